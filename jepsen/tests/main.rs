@@ -10,6 +10,7 @@ mod consistency;
 mod disks;
 mod feed;
 mod groups;
+mod growth;
 mod kill_all;
 mod logs;
 mod lost_disks;

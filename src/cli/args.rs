@@ -195,9 +195,18 @@ impl Connection {
     }
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
+        self.client_of(&self.server)
+    }
+
+    /// Returns a client for some of the servers in `--server`, with the credentials of the whole list.
+    pub(super) fn client_of(&self, servers: &str) -> Result<Client, Failure> {
+        let chosen = Self {
+            server: servers.to_owned(),
+            ..self.clone()
+        };
         match (self.token()?, &self.jwt_file) {
-            (None, Some(file)) => Ok(self.client_with(None)?.with_jwt_file(file)),
-            (token, _) => self.client_with(token),
+            (None, Some(file)) => Ok(chosen.client_with(None)?.with_jwt_file(file)),
+            (token, _) => chosen.client_with(token),
         }
     }
 

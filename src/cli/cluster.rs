@@ -1,15 +1,22 @@
 //! Implements `punctual cluster`, which shows the cluster's status and manages its members and leader.
 
-use clap::Subcommand;
+use std::time::Duration;
 
-use super::args::{PauseArgs, ResumeArgs};
+use clap::Subcommand;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::timeout;
+
+use super::args::{Connection, PauseArgs, ResumeArgs};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
-use punctual_client::Client;
+use punctual_client::{Answer, Call, Client, Method};
 use punctual_raft::configured_id;
 use punctual_wire::{AddMember, Cluster, Member, TransferLeadership};
+
+/// How long `status` waits for the other servers, if the first one reaches no majority.
+const OTHER_SERVERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The subcommands of `punctual cluster`.
 #[derive(Debug, Subcommand)]
@@ -62,11 +69,12 @@ pub(super) enum ClusterCommand {
 
 pub(super) async fn run(
     verb: ClusterCommand,
+    connection: &Connection,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        ClusterCommand::Status => output.response(&client.cluster().await?, |c| show(c, output)),
+        ClusterCommand::Status => status(connection, client, output).await?,
         ClusterCommand::AddMember {
             node,
             peer,
@@ -121,6 +129,52 @@ pub(super) async fn run(
         }
     }
     Ok(Code::Ok)
+}
+
+async fn status(connection: &Connection, client: &Client, output: &Output) -> Result<(), Failure> {
+    let mut answer = client.cluster().await?;
+    if !has_majority(&answer.value)
+        && client.servers().len() > 1
+        && let Ok(Some(other)) =
+            timeout(OTHER_SERVERS_TIMEOUT, status_of_majority(connection)).await
+    {
+        output.note(&format!(
+            "node {} is cut off from the majority, so this status is from node {}",
+            answer.value.node, other.value.node
+        ));
+        answer = other;
+    }
+    output.response(&answer, |cluster| show(cluster, output));
+    Ok(())
+}
+
+/// Asks all listed servers at once, and returns the first response from a node that reaches a majority.
+async fn status_of_majority(connection: &Connection) -> Option<Answer<Cluster>> {
+    let ask = |server| async move {
+        let call = Call::new(Method::Get, "/v1/cluster").query("consistency", Some("stale"));
+        let answer = connection.client_of(server).ok()?.call_once(call).await;
+        answer.ok().filter(|it| has_majority(&it.value))
+    };
+    let mut answers: FuturesUnordered<_> = connection.server.split(',').map(ask).collect();
+    loop {
+        if let Some(answer) = answers.next().await? {
+            return Some(answer);
+        }
+    }
+}
+
+/// Counts the voters that the responding node reaches, and all voters.
+fn count_voters(cluster: &Cluster) -> (usize, usize) {
+    let voters = cluster.members.iter().filter(|m| m.voter);
+    (
+        voters.clone().filter(|m| is_up(cluster, m)).count(),
+        voters.count(),
+    )
+}
+
+fn has_majority(cluster: &Cluster) -> bool {
+    let (up, all) = count_voters(cluster);
+    up * 2 > all
 }
 
 async fn remove(node: u64, client: &Client, output: &Output) -> Result<(), Failure> {
@@ -237,14 +291,10 @@ fn show(cluster: &Cluster, output: &Output) {
         ("leased", totals.leased.to_string()),
     ]);
     show_members(cluster, output);
-    let voters = cluster.members.iter().filter(|m| m.voter);
-    let (all, up) = (
-        voters.clone().count(),
-        voters.filter(|m| is_up(cluster, m)).count(),
-    );
-    if all > 0 && up * 2 <= all {
+    let (up, all) = count_voters(cluster);
+    if all > 0 && !has_majority(cluster) {
         return output.line(&format!(
-            "no majority: this node reaches only {up} of {all} voting nodes. Start the others, or see docs/guides/disaster-recovery.md"
+            "no majority: this node reaches only {up} of {all} voting nodes. The others may still work: list them all in --server to check. If they are down, start them. If they are lost, see docs/guides/disaster-recovery.md"
         ));
     }
     let leads = cluster.members.iter().find(|m| m.leader);
@@ -253,6 +303,12 @@ fn show(cluster: &Cluster, output: &Output) {
         output.note(&format!(
             "for replication progress, ask the leader: punctual --server {api} cluster status"
         ));
+    }
+    if all > 0
+        && cluster.version == env!("CARGO_PKG_VERSION")
+        && cluster.feature_level < punctual_base::record::LEVEL
+    {
+        output.note("the feature level rises once every member runs this version without a lower feature_level_max");
     }
     if cluster.joint {
         output.note("a membership change is in progress");

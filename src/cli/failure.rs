@@ -147,7 +147,7 @@ impl Failure {
             Self::Request(error @ Error::Unavailable { cause, .. })
                 if cause.contains("no_quorum") || cause.contains("no_leader") => vec![
                 format!("no server is available: {error}"),
-                "  the cluster needs a majority of its nodes: start them or, if they are lost, see docs/guides/disaster-recovery.md".into(),
+                "  the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md".into(),
                 "  a write that timed out may still have been applied".into(),
             ],
             Self::Request(error @ Error::Unavailable { cause, .. }) if cause.starts_with("429 ") => {

@@ -291,7 +291,7 @@ async fn run_with_client(
         CliCommand::Token(verb) => token::run(verb, &client, output).await,
         CliCommand::Audit(verb) => audit::run(verb, connection, output).await,
         CliCommand::Feed(verb) => feed::run(verb, &client, output).await,
-        CliCommand::Cluster(verb) => cluster::run(verb, &client, output).await,
+        CliCommand::Cluster(verb) => cluster::run(verb, connection, &client, output).await,
         CliCommand::Calendar(verb) => calendar::run(verb, &client, output).await,
         CliCommand::Channel(verb) => channel::run(verb, &client, output).await,
         CliCommand::Tzdata(verb) => tzdata::run(verb, &client, output).await,

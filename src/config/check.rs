@@ -26,6 +26,7 @@ impl ServeConfig {
         self.check_tls(&mut found);
         self.check_peer_port(&mut found);
         self.check_peers(&mut found);
+        self.check_peer_addr(&mut found);
         self.check_raft(&mut found);
         self.check_log(&mut found);
         self.check_oidc(&mut found);
@@ -159,6 +160,23 @@ impl ServeConfig {
             ));
         }
         self.check_unique_peers(found);
+    }
+
+    fn check_peer_addr(&self, found: &mut Vec<Problem>) {
+        let Some(address) = &self.peer_addr else {
+            return;
+        };
+        let own = self.peers.iter().find(|peer| peer.id == self.node_id);
+        let what = if self.peer_listen.is_none() {
+            "needs peer_listen, the address on which this node listens for the other nodes"
+        } else if !punctual_raft::names_a_host(address) {
+            "is a wildcard; write the host name or IP address at which the other nodes reach this one"
+        } else if own.is_some_and(|own| own.peer_addr != *address) {
+            "differs from this node's entry in [[peers]]; remove it, and put the address in that entry"
+        } else {
+            return;
+        };
+        found.push(Problem::of_key("peer_addr", what));
     }
 
     fn check_unique_peers(&self, found: &mut Vec<Problem>) {

@@ -270,6 +270,20 @@ const TOP: &[Key] = &[
         )
     },
     Key {
+        example: "\"jobs-1.example:7170\"",
+        range: "host:port",
+        since: "0.4.0",
+        set: |c, v| host_port(v).map(|a| c.peer_addr = Some(a)),
+        get: |c| quoted(c.peer_addr.as_ref()?),
+        ..key(
+            "peer_addr",
+            &[
+                "The address at which other nodes reach peer_listen. It replaces the address that the",
+                "cluster has stored. Default: this node's peer_addr in [[peers]], or else peer_listen.",
+            ],
+        )
+    },
+    Key {
         example: "\"this-is-no-secret-make-your-own-one\"",
         range: "32 to 256 characters without spaces; or two secrets separated by a space",
         scope: Scope::Cluster,
@@ -344,6 +358,21 @@ const TOP: &[Key] = &[
             &[
                 "Let a node that restarts with an empty disk become a voter again automatically. If false,",
                 "it waits for `punctual cluster replace`.",
+            ],
+        )
+    },
+    Key {
+        example: "4",
+        range: "2 to 1,000",
+        scope: Scope::Cluster,
+        since: "0.4.0",
+        set: |c, v| integer(v, 2, 1_000).map(|n| c.feature_level_max = u16::try_from(n).ok()),
+        get: |c| plain(c.feature_level_max?),
+        ..key(
+            "feature_level_max",
+            &[
+                "Keep the cluster's feature level from rising above this, so that you can go back to the",
+                "previous release after an upgrade. It cannot lower the level. Default: no limit.",
             ],
         )
     },

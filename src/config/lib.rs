@@ -84,6 +84,10 @@ pub struct ServeConfig {
     pub peer_ca_file: Option<PathBuf>,
     /// The address on which the node listens for other nodes. `None` for a single node.
     pub peer_listen: Option<SocketAddr>,
+    /// The `host:port` at which other nodes reach `peer_listen`, for a node without `peers`.
+    pub peer_addr: Option<String>,
+    /// The highest feature level to which this node lets the cluster rise.
+    pub feature_level_max: Option<u16>,
     /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,
     /// Wait to be added to a running cluster instead of founding one from `peers`.
@@ -298,6 +302,8 @@ impl Default for ServeConfig {
             peer_tls: TlsConfig::default(),
             peer_ca_file: None,
             peer_listen: None,
+            peer_addr: None,
+            feature_level_max: None,
             peers: Vec::new(),
             join: false,
             auto_replace: true,

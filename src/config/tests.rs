@@ -339,3 +339,18 @@ fn contradictions_are_reported_with_the_position_of_their_key() {
     let said = ServeConfig::load(Some(&path), &flags).unwrap_err();
     assert!(said.to_string().contains("p.toml: clock: "), "{said}");
 }
+
+#[test]
+fn an_unusable_peer_addr_is_rejected() {
+    let listens = "peer_listen = '127.0.0.1:1'\n";
+    let listed =
+        format!("{listens}[[peers]]\nid = 1\npeer_addr = 'localhost:1'\napi_url = 'http://a'");
+    for (address, rest, words) in [
+        ("a:1", "", "needs peer_listen"),
+        ("[::]:1", listens, "wildcard"),
+        ("a:1", &listed, "differs"),
+    ] {
+        let config = ServeConfig::parse(&format!("peer_addr = '{address}'\n{rest}")).unwrap();
+        assert!(config.check()[0].message.contains(words), "{words}");
+    }
+}

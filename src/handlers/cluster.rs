@@ -11,7 +11,7 @@ use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
-use punctual_base::{record, width};
+use punctual_base::width;
 use punctual_leader::clock::has_begun;
 use punctual_model::command::admin::PauseScope;
 use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
@@ -139,7 +139,7 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
         (said.age(now) <= REPORT_MAX_AGE).then_some(said)
     };
     let reads = |id: u64| match id == status.id {
-        true => Some(record::level()),
+        true => Some(api.consensus.supported_level()),
         false => said(id).map(|said| said.supported_level),
     };
     let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
@@ -279,6 +279,7 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if call.dry_run.is_some() {
         return would_add(&api, body.node, address, body.voter);
     }
+    let address = api.consensus.check_joining(body.node, address).await?;
     let change = change_members(&api, &call).await;
     api.consensus.add_learner(body.node, address).await?;
     change.record().await;

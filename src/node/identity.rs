@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::sync::{Arc, Weak};
 
 use crate::certificates::Certificates;
-use crate::settings::{members, own_address};
+use crate::settings::{configured_addresses, members, own_address};
 use crate::stop::{end_process_duplicate_id, end_process_rejected, own_command};
 use crate::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
@@ -106,8 +106,8 @@ fn is_authenticated(own: &LocalPeer) -> bool {
     own.secrets.are_set() || own.tls.is_some()
 }
 
-/// Starts the task that joins this node to its cluster. On the leader, it also invites replacements for unresponsive
-/// voters.
+/// Starts the task that joins this node to its cluster, and keeps its stored addresses current. On the leader, it also
+/// invites replacements for unresponsive voters.
 pub(super) fn join_cluster(
     config: &ServeConfig,
     node: &Arc<TokioNode>,
@@ -129,7 +129,8 @@ pub(super) fn join_cluster(
                 join_by_invitation(&config, &node, draw).await;
             }
         };
-        futures::future::join(inviting, entering).await;
+        let advertising = node.advertise(configured_addresses(&config));
+        futures::future::join3(inviting, entering, advertising).await;
     };
     rt.spawn("entrance", Box::pin(task)).into()
 }

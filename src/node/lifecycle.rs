@@ -224,6 +224,12 @@ fn open_state(
     let store = store_maintenance::start_writer(store, |fault| end_process(fault))?;
     let store = ErrorReportingStore::new(store, Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
+    let level = replica.memory().cluster.level();
+    if let Some(max) = config.feature_level_max.filter(|max| *max < level) {
+        tracing::warn!(
+            "feature_level_max = {max} cannot lower the cluster's feature level, which is already {level}"
+        );
+    }
     Ok((Arc::new(replica), unreadable, Arc::downgrade(&rocks)))
 }
 
@@ -368,14 +374,12 @@ fn announce(config: &ServeConfig, is_alone: bool) {
 }
 
 fn announce_joining(config: &ServeConfig) {
-    let peer = config.peer_listen.map(|a| a.to_string());
     tracing::info!(
         "this node is empty and waits to be added. If it replaces a voter that lost its data, and the cluster has a peer \
          secret or peer TLS, that happens automatically. To add it as a new node, run: punctual --server URL-OF-A-MEMBER \
-         cluster add-member --node {} --peer {} --api {}",
+         cluster add-member --node {} {}",
         config.node_id,
-        peer.unwrap_or_default(),
-        config.own_api_url()
+        crate::settings::add_member_flags(config)
     );
 }
 

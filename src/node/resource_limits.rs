@@ -116,6 +116,9 @@ pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
 
 /// Warns if the store may use more memory than is available, because the node would be killed once the cache fills.
 pub(super) fn check_memory(config: &ServeConfig) {
+    if let Some(warning) = throttling_warning(config, crate::environment::memory_high()) {
+        tracing::warn!("{warning}");
+    }
     let Ok(system) = nix::sys::sysinfo::sysinfo() else {
         return;
     };
@@ -132,9 +135,40 @@ pub(super) fn check_memory(config: &ServeConfig) {
     }
 }
 
+/// Warns if the kernel may throttle the node within its budget. `memory.high` does not become the budget by itself,
+/// because the node would then reject requests that earlier releases accepted with the same settings.
+fn throttling_warning(config: &ServeConfig, high: Option<u64>) -> Option<String> {
+    let high = high.filter(|high| *high < config.memory_budget.unwrap_or(u64::MAX))?;
+    let (mib, minimum) = (high >> 20, punctual_config::MEMORY_MIN >> 20);
+    let fix = match mib < minimum {
+        true => {
+            format!("raise that to at least {minimum} MiB, and set memory_limit to the same size")
+        }
+        false => format!("set memory_limit = \"{mib}MiB\" to keep it below that"),
+    };
+    Some(format!(
+        "the kernel throttles this node above {mib} MiB (memory.high, or MemoryHigh= in systemd); {fix}"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_budget_above_memory_high_gets_a_warning_with_the_fix() {
+        let warning = |memory_budget| {
+            let config = ServeConfig {
+                memory_budget,
+                ..ServeConfig::default()
+            };
+            throttling_warning(&config, Some(512 << 20))
+        };
+        for budget in [None, Some(1 << 30)] {
+            assert!(warning(budget).is_some_and(|it| it.contains("memory_limit = \"512MiB\"")));
+        }
+        assert_eq!(warning(Some(512 << 20)), None);
+    }
 
     #[test]
     fn everything_fits_into_the_limit_whatever_it_is() {

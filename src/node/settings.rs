@@ -6,12 +6,12 @@ use std::time::Duration;
 use punctual_api::ApiConfig;
 use punctual_api::access::AuthMode;
 use punctual_base::time::Millis;
-use punctual_base::width;
+use punctual_base::{record, width};
 use punctual_config::{PeerConfig, ServeConfig};
 use punctual_http::ServerConfig;
 use punctual_leader::LeaderSettings;
 use punctual_leader::clock::ClockLimits;
-use punctual_raft::{NodeAddress, RaftSettings};
+use punctual_raft::{ConfiguredAddresses, NodeAddress, RaftSettings, names_a_host};
 
 /// Returns the addresses at which other nodes reach this node.
 #[must_use]
@@ -19,13 +19,46 @@ pub fn own_address(config: &ServeConfig) -> NodeAddress {
     members(config).remove(&config.node_id).unwrap_or_default()
 }
 
+pub(super) fn configured_addresses(config: &ServeConfig) -> ConfiguredAddresses {
+    let explicit = match config.peers.is_empty() {
+        true => NodeAddress {
+            peer: config.peer_addr.clone().unwrap_or_default(),
+            api: config.api_url.clone().unwrap_or_default(),
+        },
+        false => own_address(config),
+    };
+    // A node without a peer listener is alone, so a changed `listen` concerns no other node.
+    let listeners = config.peer_listen.map(|peer| NodeAddress {
+        peer: peer.to_string(),
+        api: config.listen_url(),
+    });
+    ConfiguredAddresses {
+        explicit,
+        listeners: listeners.unwrap_or_default(),
+    }
+}
+
+/// Returns the flags `--peer` and `--api` with which to add this node. A placeholder stands for a wildcard address.
+pub(super) fn add_member_flags(config: &ServeConfig) -> String {
+    let [peer, api] = [own_address(config).peer, config.own_api_url()].map(|address| {
+        if names_a_host(&address) {
+            address
+        } else if address.is_empty() {
+            "THIS-HOST:PORT".to_owned()
+        } else {
+            address
+                .replace("0.0.0.0", "THIS-HOST")
+                .replace("[::]", "THIS-HOST")
+        }
+    });
+    format!("--peer {peer} --api {api}")
+}
+
 /// Returns the cluster's initial members: the nodes in `[[peers]]`, or only this node if there are none.
 pub(super) fn members(config: &ServeConfig) -> BTreeMap<u64, NodeAddress> {
     if config.peers.is_empty() {
-        let peer = config
-            .peer_listen
-            .map(|a| a.to_string())
-            .unwrap_or_default();
+        let listener = config.peer_listen.map(|a| a.to_string());
+        let peer = config.peer_addr.clone().or(listener).unwrap_or_default();
         let own = NodeAddress {
             peer,
             api: config.own_api_url(),
@@ -55,6 +88,7 @@ pub(super) fn raft_settings(config: &ServeConfig) -> RaftSettings {
         clock_skew_max_ms: ms(config.max_clock_skew),
         auto_replace: config.auto_replace,
         auto_join: config.auto_join,
+        supported_level: record::level().min(config.feature_level_max.unwrap_or(u16::MAX)),
         ..RaftSettings::default()
     }
 }
@@ -134,6 +168,19 @@ mod tests {
         assert_eq!((leader.commands_max, leader.claims_max), (99, 18));
         assert_eq!(api_config(&config, 0).waiting_max, 18);
         assert_eq!(server_config(&config).connections_max, 17);
+    }
+
+    #[test]
+    fn add_member_is_never_suggested_with_a_wildcard() {
+        let flags = |more: &str| {
+            let text = format!("listen = '[::]:1'\npeer_listen = '0.0.0.0:2'\n{more}");
+            add_member_flags(&ServeConfig::parse(&text).expect("a good file"))
+        };
+        assert_eq!(flags(""), "--peer THIS-HOST:2 --api http://THIS-HOST:1");
+        assert_eq!(
+            flags("peer_addr = '10.0.0.0:3'\napi_url = 'http://a'"),
+            "--peer 10.0.0.0:3 --api http://a"
+        );
     }
 
     #[test]

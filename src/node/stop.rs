@@ -109,11 +109,7 @@ fn rejoin_instructions(config: &ServeConfig, by: u64, last_known: Option<u64>) -
     let new = listed.max(last_known).max(Some(old)).unwrap_or(old) + 1;
     let server = config.peers.iter().find(|p| p.id == by);
     let server = server.map_or("http://ANOTHER-NODE:7070", |p| p.api_url.as_str());
-    let own = config.peers.iter().find(|p| p.id == old);
-    let listens = config.peer_listen.map(|a| a.to_string());
-    let peer = own.map(|p| p.peer_addr.clone()).or(listens);
-    let peer = peer.unwrap_or_else(|| "HOST:PORT".into());
-    let api = config.own_api_url();
+    let addresses = crate::settings::add_member_flags(config);
     let file = join_config(config, new).replace('\n', "\n       ");
     let dir = config.data_dir.display();
     format!(
@@ -124,7 +120,7 @@ fn rejoin_instructions(config: &ServeConfig, by: u64, last_known: Option<u64>) -
          1. punctual --server {server} cluster remove-member {old}\n  \
          2. empty {dir}, and start the node with this in its configuration, without [[peers]]:\n       \
          {file}\n  \
-         3. punctual --server {server} cluster add-member --node {new} --peer {peer} --api {api}"
+         3. punctual --server {server} cluster add-member --node {new} {addresses}"
     )
 }
 

@@ -28,7 +28,7 @@ use punctual_base::fault::Fault;
 use punctual_store::log::LogRecord;
 
 /// Handshake timeout for a node that is being added.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a forwarded request or response.
 const FORWARD_BYTES_MAX: usize = 8 * 1024 * 1024 + 64 * 1024;
 
@@ -88,7 +88,7 @@ impl<R: NodeRuntime> SharedRaftState<R> {
     }
 
     /// Gives a new leader time to commit an entry of its own term. Until then, openraft rejects membership changes.
-    async fn wait_for_first_commit(&self) {
+    pub(super) async fn wait_for_first_commit(&self) {
         let wait = self.raft.wait(Some(self.settings.barrier_deadline()));
         let committed = wait.metrics(
             |now| {
@@ -127,7 +127,7 @@ impl<R: NodeRuntime> SharedRaftState<R> {
     }
 }
 
-fn membership_error<R: NodeRuntime>(
+pub(super) fn membership_error<R: NodeRuntime>(
     error: &RaftError<TypeConfig<R>, ClientWriteError<TypeConfig<R>>>,
 ) -> MembershipError {
     match error {
@@ -184,15 +184,27 @@ pub(super) async fn add_learner<R: NodeRuntime>(
     match known {
         Some(same) if *same == address => return check_member(shared, id, &address).await,
         Some(_) => {
-            let why = format!("node {id} is already a member with another address");
+            let why = format!(
+                "node {id} is already a member with another address; to move it, set its peer_addr and api_url, and restart it"
+            );
             return Err(MembershipError::Rejected(why));
         }
         None => {}
     }
-    // Check the connection now, rather than adding a learner that never catches up.
+    check_new_node(shared, id, &address).await?;
+    let nodes = BTreeMap::from([(id, address)]);
+    shared.change(ChangeMembers::AddNodes(nodes), true).await
+}
+
+/// Checks the connection to a new node, so that no learner is added that never catches up.
+pub(super) async fn check_new_node<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    id: u64,
+    address: &NodeAddress,
+) -> Result<(), MembershipError> {
     if let Err(error) = shared
         .transport
-        .check_peer(id, &address, HANDSHAKE_TIMEOUT)
+        .check_peer(id, address, HANDSHAKE_TIMEOUT)
         .await
     {
         let why = format!(
@@ -200,8 +212,7 @@ pub(super) async fn add_learner<R: NodeRuntime>(
         );
         return Err(MembershipError::Rejected(why));
     }
-    let nodes = BTreeMap::from([(id, address)]);
-    shared.change(ChangeMembers::AddNodes(nodes), true).await
+    Ok(())
 }
 
 /// When an existing member is added again, checks that the node at its address really is that member, and has not lost
@@ -401,6 +412,15 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
     fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.applied_at_least(index).await })
+    }
+
+    fn check_joining(
+        &self,
+        id: u64,
+        address: NodeAddress,
+    ) -> BoxFuture<'static, Result<NodeAddress, MembershipError>> {
+        let shared = self.shared.clone();
+        Box::pin(async move { super::connectivity::check_joining(&shared, id, address).await })
     }
 
     fn add_learner(

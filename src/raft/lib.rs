@@ -29,8 +29,10 @@ use punctual_base::fault::Fault;
 use punctual_state::state_machine::EntryResult;
 use punctual_store::log::{LogRecord, Position};
 
+mod addresses;
 mod bootstrap;
 mod compaction;
+mod connectivity;
 mod consensus;
 mod data_loss_check;
 mod divergence;
@@ -66,6 +68,7 @@ mod tests;
 mod transport;
 mod types;
 
+pub use addresses::{ConfiguredAddresses, names_a_host};
 pub use invite::Invitation;
 pub use lost_entries::{other_voters, unreadable};
 pub use node::{RaftDependencies, RaftNode};
@@ -275,6 +278,16 @@ pub trait Consensus: Send + Sync + 'static {
     /// another is known.
     fn is_isolated(&self) -> bool {
         false
+    }
+
+    /// Checks that a new node and every running member can connect to each other. Returns the addresses for
+    /// [`Self::add_learner`], which are the stored ones if `address` is another way to reach the same member.
+    fn check_joining(
+        &self,
+        _id: u64,
+        address: NodeAddress,
+    ) -> BoxFuture<'static, Result<NodeAddress, MembershipError>> {
+        Box::pin(std::future::ready(Ok(address)))
     }
 
     /// Adds an empty node as a learner. Repeating it with the same address changes nothing.

@@ -72,6 +72,10 @@ pub(super) enum Request {
     },
     /// The leader sends the other voters' addresses to the address of an unresponsive voter.
     Invite(super::invite::Invitation),
+    /// Asks the receiver for a handshake with `node` at `peer`. Since 0.4.0.
+    Reach { node: u64, peer: String },
+    /// Asks the leader to store new addresses for a member. Since 0.4.0.
+    SetAddress(super::addresses::AddressChange),
 }
 
 /// A response to a [`Request`].
@@ -120,6 +124,10 @@ pub(super) enum Reply {
     Replacing(super::replace::Progress),
     /// Confirms a [`Request::Invite`]: this node has the `node_id` of the voter to be replaced.
     Invited,
+    /// Response to [`Request::Reach`], with the error if the handshake failed.
+    Reached(Option<String>),
+    /// The leader's response to [`Request::SetAddress`], with the error if it stored nothing.
+    AddressSet(Option<String>),
 }
 
 fn encode(message: &impl Serialize, capacity: usize) -> Bytes {

@@ -150,14 +150,13 @@ async fn respond<R: NodeRuntime>(
         Request::Transfer { from, to, last } => {
             let last = last.map(|p| from_position(&p));
             let rpc = TransferLeaderRequest::new(from_vote(&from), to, last);
-            match shared.raft.handle_transfer_leader(rpc).await {
-                Ok(outcome) => Reply::Transferred(outcome.is_ok()),
-                Err(error) => Reply::Failed(error.to_string()),
-            }
+            take_over(shared, rpc).await
         }
         Request::ReadIndex => read_index(shared).await,
         Request::Clock => clock(shared, from),
         Request::Invite(invitation) => super::invite::receive(shared, invitation),
+        Request::Reach { node, peer } => super::connectivity::respond(shared, node, peer).await,
+        Request::SetAddress(change) => super::addresses::respond(shared, from, change).await,
         Request::Replace { peer, api, auto } => {
             let step = replace::step(shared, from, super::NodeAddress { peer, api }, auto).await;
             Reply::Replacing(step.unwrap_or_else(|why| Progress::Waits(why.to_string())))
@@ -242,6 +241,16 @@ async fn append<R: NodeRuntime>(
         shared.wait_for_apply(LAG_PAUSE).await;
     }
     reply
+}
+
+async fn take_over<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    rpc: TransferLeaderRequest<TypeConfig<R>>,
+) -> Reply {
+    match shared.raft.handle_transfer_leader(rpc).await {
+        Ok(outcome) => Reply::Transferred(outcome.is_ok()),
+        Err(error) => Reply::Failed(error.to_string()),
+    }
 }
 
 async fn vote_on<R: NodeRuntime>(

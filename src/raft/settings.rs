@@ -49,7 +49,7 @@ pub struct RaftSettings {
     pub auto_replace: bool,
     /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
     pub auto_join: bool,
-    /// The highest feature level that this node supports. The simulation lowers it to imitate an older build.
+    /// The highest feature level that this node supports. `feature_level_max` and the simulation lower it.
     pub supported_level: u16,
 }
 

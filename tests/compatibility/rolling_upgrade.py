@@ -2,7 +2,8 @@
 
 Each mixed cluster runs once under an old and once under a new leader. No acknowledged job may be lost or doubled, no
 tick may be missed, and all nodes must end with the same rows. If the release has them, chains, batches and host runs are
-in flight too, and its `punctual worker` serves one of the hosts. Needs clients/python/src in PYTHONPATH.
+in flight too, and its `punctual worker` serves one of the hosts. From 0.3.0 on, the cluster first tries the new binary
+with its feature level held, and goes back. Needs clients/python/src in PYTHONPATH.
 """
 
 import contextlib
@@ -26,6 +27,7 @@ NODES = (1, 2, 3)
 BASE_PORT = 20_000 + os.getpid() % 1_000 * 10
 SECONDS_MAX = 120
 FIRST_LEVEL_WITH_GROUPS = 3
+FIRST_LEVEL_WITH_ROLLBACK = 4
 
 
 class Load:
@@ -85,6 +87,15 @@ def upgrade(old, new, directory, cluster, cleanup):
         for load in loads:
             load.continues()
 
+    if level >= FIRST_LEVEL_WITH_ROLLBACK:
+        for binary, variables in ((new, {"PUNCTUAL_FEATURE_LEVEL_MAX": str(level)}), (old, {})):
+            for node in NODES:
+                cluster(binary, "stop", node, "--signal", "KILL" if node == 2 else "TERM")
+                cluster(binary, "start", node, **variables)
+                continues()
+            continues()
+            assert client.get_cluster()["feature_level"] == level, "the level was not held"
+
     for node in NODES:
         assert client.get_cluster()["feature_level"] == level, "the level rose beside an old node"
         cluster(old, "stop", node, "--signal", "KILL" if node == 2 else "TERM")
@@ -108,9 +119,10 @@ def upgrade(old, new, directory, cluster, cleanup):
 def main():
     with tempfile.TemporaryDirectory() as scratch:
 
-        def cluster(binary, *words):
+        def cluster(binary, *words, **variables):
             command = [DEV_CLUSTER, *map(str, words), "--dir", scratch, "--base-port", str(BASE_PORT)]
-            subprocess.run(command, env={**os.environ, "PUNCTUAL_BIN": binary}, check=True, stdout=subprocess.DEVNULL)
+            env = {**os.environ, **variables, "PUNCTUAL_BIN": binary}
+            subprocess.run(command, env=env, check=True, stdout=subprocess.DEVNULL)
 
         old, new = sys.argv[1:]
         try:

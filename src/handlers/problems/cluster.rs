@@ -30,6 +30,13 @@ fn paused(pause: &PauseInfo) -> String {
     }
 }
 
+/// Splits a name such as `2025b` or `2025b-rearguard` into its year and the rest. Other names have no known age.
+fn iana_version(release: &str) -> Option<(u16, &str)> {
+    let (year, rest) = release.split_at_checked(4)?;
+    rest.starts_with(|it: char| it.is_ascii_lowercase())
+        .then_some((year.parse().ok()?, rest))
+}
+
 impl Finder<'_> {
     pub(super) fn cluster(&mut self) {
         let pause = self.api.replica.memory().cluster.paused.clone();
@@ -68,6 +75,44 @@ impl Finder<'_> {
             self.add_of_cluster(None, ProblemCause::Compaction, detail.to_owned());
         }
         self.nodes();
+        self.missing_addresses();
+        self.old_zone_data();
+    }
+
+    fn missing_addresses(&mut self) {
+        let members = self.api.consensus.status().members;
+        if members.voters.len() + members.learners.len() < 2 {
+            return;
+        }
+        for (node, address) in members.voters.iter().chain(&members.learners) {
+            if !punctual_raft::names_a_host(&address.peer) {
+                let detail =
+                    format!("Node {node} has no peer address that other machines can connect to");
+                self.add_of_cluster(Some(*node), ProblemCause::Address, detail);
+            }
+        }
+    }
+
+    fn old_zone_data(&mut self) {
+        let active = self
+            .api
+            .compiler
+            .zones(&self.api.replica.memory().calendar_data);
+        let bundled = punctual_calendar::ZoneData::bundled();
+        let (active, bundled) = (active.release(), bundled.release());
+        if iana_version(active).is_some_and(|it| Some(it) < iana_version(bundled)) {
+            let detail = format!(
+                "The cluster uses time zone data {active}, but this version of Punctual has {bundled}, so schedules can run at the wrong local time"
+            );
+            let about = concern(About::Cluster, "", ProblemCause::Tzdata, detail);
+            let mut problem = FoundProblem::new(NO_TENANT, "0 Cluster tzdata", about);
+            // An acknowledgement lasts until an upgrade brings still newer data.
+            bundled.clone_into(&mut problem.incident);
+            problem.shown.next_step =
+                "preview with `punctual tzdata put --bundled`, then repeat it with --apply"
+                    .to_owned();
+            self.add(problem);
+        }
     }
 
     fn nodes(&mut self) {
@@ -123,6 +168,9 @@ impl Finder<'_> {
             ProblemCause::Disk => Some("free some space on the node's disk"),
             ProblemCause::Certificate => {
                 Some("replace the certificate's files, which the node then reloads")
+            }
+            ProblemCause::Address => {
+                Some("set peer_listen and peer_addr in the node's configuration, and restart it")
             }
             ProblemCause::Backup => Some("fix the error, and wait for the next scheduled backup"),
             _ => None,

@@ -344,3 +344,31 @@ async fn a_change_and_a_forecast_go_by_a_clock_that_was_set_back() {
         (&json!("2026-03-01T06:00:00.000Z"), &json!(1))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn zone_data_older_than_the_bundled_release_is_a_problem() {
+    let node = TestNode::leading();
+    let bundled = punctual_calendar::ZoneData::bundled();
+    for (release, is_old) in [
+        ("2025b", true),
+        (bundled.release(), false),
+        ("2024a-rearguard", true),
+        ("2099a", false),
+        ("1-ours", false),
+    ] {
+        good(
+            &node,
+            "PUT",
+            "/v1/tzdata",
+            &BERLIN_AS_UTC.replace("2099a", release),
+        )
+        .await;
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        let problems = good(&node, "GET", "/v1/problems", "").await.to_string();
+        assert_eq!(
+            problems.contains("tzdata put --bundled"),
+            is_old,
+            "{release}: {problems}"
+        );
+    }
+}

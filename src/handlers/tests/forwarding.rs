@@ -33,6 +33,31 @@ pub(super) async fn following_with(leader: &TestNode, url: &str, login: AuthMode
     node
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_member_without_a_peer_address_is_a_problem_unless_it_is_alone() {
+    let node = TestNode::leading();
+    for (id, peer, is_listed) in [
+        (1, "", false),
+        (2, "b:1", true),
+        (1, "0.0.0.0:1", true),
+        (1, "a:1", false),
+    ] {
+        let address = NodeAddress {
+            peer: peer.to_owned(),
+            api: String::new(),
+        };
+        node.consensus
+            .status
+            .lock()
+            .members
+            .voters
+            .insert(id, address);
+        tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        let problems = node.ask("GET", "/v1/problems", "").await.body.to_string();
+        assert_eq!(problems.contains("peer_addr"), is_listed, "{problems}");
+    }
+}
+
 #[tokio::test]
 async fn a_follower_passes_the_whole_request_on_and_names_the_leader() {
     let leader = TestNode::leading();

@@ -27,7 +27,11 @@ impl FakeMembers {
     }
 
     pub(super) fn members(&self) -> Members {
-        let voters = self.0.keys().map(|node| (*node, NodeAddress::default()));
+        let address = |node| NodeAddress {
+            peer: format!("node-{node}:7170"),
+            api: String::new(),
+        };
+        let voters = self.0.keys().map(|node| (*node, address(node)));
         Members {
             voters: voters.collect(),
             ..Members::default()

@@ -33,6 +33,8 @@ impl Request {
             | Self::Forward(_)
             | Self::Replace { .. }
             | Self::Invite(_)
+            | Self::Reach { .. }
+            | Self::SetAddress(_)
             | Self::Clock { .. } => None,
         }
     }
@@ -67,6 +69,8 @@ impl Request {
             | Self::Forward(_)
             | Self::Replace { .. }
             | Self::Invite(_)
+            | Self::Reach { .. }
+            | Self::SetAddress(_)
             | Self::Clock { .. } => true,
         }
     }
@@ -88,6 +92,8 @@ impl Reply {
             | Self::Forwarded(_)
             | Self::Replacing(_)
             | Self::Invited
+            | Self::Reached(_)
+            | Self::AddressSet(_)
             | Self::Clock { .. }
             | Self::Failed(_) => true,
         }

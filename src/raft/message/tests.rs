@@ -165,12 +165,12 @@ fn unknown_fields_and_kinds_are_named() {
     vote[1] = 4;
     vote.push(1);
     let answers = [
-        Request::decode(&[kind + 3]).map(drop),
+        Request::decode(&[kind + 50]).map(drop),
         Reply::decode(&vote).map(drop),
     ];
     for (answer, said) in answers
         .into_iter()
-        .zip(["variant 11", "field 4 of LogVote"])
+        .zip(["variant 58", "field 4 of LogVote"])
     {
         let is_named = matches!(&answer, Err(Fault::UnknownFormat(why)) if why.contains(said));
         assert!(is_named, "{answer:?}");

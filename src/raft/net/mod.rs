@@ -50,5 +50,13 @@ pub use peer_identity::{
 pub use secret::PeerSecrets;
 pub use stream::{PeerTls, Stream, stream_of};
 
+/// Whether the right node responded, and rejected this one only because it is not a member. Without a peer secret, that
+/// is the best result that a node can get before it is added.
+pub(crate) fn is_unknown_caller(error: &crate::PeerError) -> bool {
+    error
+        .to_string()
+        .ends_with(handshake::HandshakeStatus::Unknown.to_caller())
+}
+
 #[cfg(test)]
 mod tests;
