@@ -71,6 +71,15 @@ pub(crate) fn install_tls() {
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
 }
 
+fn client_builder() -> reqwest::ClientBuilder {
+    install_tls();
+    Client::builder()
+        .connect_timeout(Duration::from_secs(2))
+        .pool_max_idle_per_host(256)
+        .tcp_nodelay(true)
+        .no_proxy()
+}
+
 /// An HTTP client for the nodes at `urls`.
 #[derive(Clone, Debug)]
 pub struct Api {
@@ -86,20 +95,20 @@ impl Api {
     /// # Errors
     /// Fails if the HTTP client cannot be built.
     pub fn new(urls: Vec<String>) -> Result<Self, String> {
-        install_tls();
-        let client = Client::builder()
-            .connect_timeout(Duration::from_secs(2))
-            .pool_max_idle_per_host(256)
-            .tcp_nodelay(true)
-            .no_proxy()
-            .build()
-            .map_err(|e| e.to_string())?;
+        let client = client_builder().build().map_err(|e| e.to_string())?;
         Ok(Self {
             client,
             urls,
             timeout: Duration::from_secs(70),
             token: Some(TOKEN.to_owned()),
         })
+    }
+
+    /// Trusts only the certificate authority in `pem`.
+    pub(crate) fn trusting(mut self, pem: &[u8]) -> reqwest::Result<Self> {
+        let authority = reqwest::Certificate::from_pem(pem)?;
+        self.client = client_builder().tls_certs_only([authority]).build()?;
+        Ok(self)
     }
 
     /// Sets the timeout for each request.

@@ -13,11 +13,12 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use jepsen::chaos::check::Verdict;
+use jepsen::chaos::deployed::matrix;
 use jepsen::chaos::{network, run, soak};
 
 /// Breaks a Punctual cluster while clients use it, and checks what they saw.
 ///
-/// Exit code: 0 valid, 1 invalid, 2 unknown. More in docs/guides/chaos-testing.md.
+/// Exit code: 0 valid, 1 invalid, 2 unknown, 77 skipped. More in docs/guides/chaos-testing.md.
 #[derive(Debug, Parser)]
 #[command(bin_name = "scripts/chaos", args_conflicts_with_subcommands = true)]
 struct ChaosArgs {
@@ -33,6 +34,8 @@ enum ChaosCommand {
     Check { dir: PathBuf },
     /// Run the six 60-second chaos tests of scripts/test in parallel
     Ci,
+    /// Run every lasting fault with the shipped clients, and print their failover times
+    Matrix(matrix::MatrixOptions),
     /// Run many chaos tests, and append each result to a results file
     Soak(soak::SoakOptions),
     /// Print the totals of a results file written by `soak`
@@ -48,13 +51,17 @@ async fn main() -> ExitCode {
     let judged = match task {
         Some(ChaosCommand::Check { dir }) => run::check_run(&dir),
         Some(ChaosCommand::Ci) => soak::ci().await,
+        Some(ChaosCommand::Matrix(options)) => match matrix::matrix(&options).await.transpose() {
+            Some(judged) => judged,
+            None => return ExitCode::from(77),
+        },
         Some(ChaosCommand::Soak(options)) => soak::soak(&options).await,
         Some(ChaosCommand::Ledger { file }) => soak::ledger(&file),
         None => {
             // Do not isolate the network if the user gave servers or commands, because those need the machine's
             // network.
             if run.servers.is_empty() && run.heal.is_none() && !run.proxy && !run.isolated {
-                network::isolate();
+                network::isolate(run.lasting.is_some());
             }
             run::run(run).await
         }

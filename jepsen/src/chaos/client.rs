@@ -130,6 +130,12 @@ impl ClusterApi {
         })
     }
 
+    /// Trusts only the certificate authority in `pem`.
+    pub(super) fn trusting(mut self, pem: &[u8]) -> ChaosResult<Self> {
+        self.http = self.http.trusting(pem)?;
+        Ok(self)
+    }
+
     async fn exchange(
         &self,
         node: usize,

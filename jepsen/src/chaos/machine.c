@@ -9,6 +9,7 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -16,7 +17,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { LEAP_MS, JUMP_MS, DRIFT_PERCENT, DRIFT_SINCE_MS, SYNC_MS, SYNC_FAILS, FULL, HITS, DIALS };
+enum { LEAP_MS, JUMP_MS, DRIFT_PERCENT, DRIFT_SINCE_MS, SYNC_MS, SYNC_FAILS, FULL, HUNG, HITS, DIALS };
 static int64_t at_rest[DIALS];
 static volatile int64_t *dial = at_rest;
 static int home, journal;
@@ -48,8 +49,22 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
   return 0;
 }
 
+// Only the data directory is on the disk that hangs.
+static void wait_for_disk(int fd) {
+  if (!dial[HUNG]) return;
+  char link[32], path[PATH_MAX] = {0};
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  if (readlink(link, path, sizeof path - 1) < 0 || !strstr(path, "/data-")) return;
+  while (felt(HUNG)) usleep(50000);
+}
+
+ssize_t read(int fd, void *bytes, size_t count) { return wait_for_disk(fd), syscall(SYS_read, fd, bytes, count); }
+ssize_t pread(int fd, void *bytes, size_t count, off_t at) { return wait_for_disk(fd), syscall(SYS_pread64, fd, bytes, count, at); }
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) { return pread(fd, bytes, count, at); }
+
 static int is_full(int fd) {
   struct stat file;
+  wait_for_disk(fd);
   if (!dial[FULL] || fd <= 2 || fstat(fd, &file) || !S_ISREG(file.st_mode) || !felt(FULL)) return 0;
   return errno = ENOSPC;
 }
@@ -62,6 +77,7 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) { return p
 int fsync(int fd) {
   struct stat file;
   if (fstat(fd, &file)) return -1;
+  wait_for_disk(fd);
   for (int waited = 0; waited < felt(SYNC_MS); waited += 10) usleep(10000);
   if (felt(SYNC_FAILS)) return errno = EIO, -1;
   if (!S_ISREG(file.st_mode)) return 0;

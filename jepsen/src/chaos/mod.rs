@@ -15,6 +15,7 @@
 
 pub mod check;
 mod client;
+pub mod deployed;
 mod edn_export;
 mod history;
 pub mod nemesis;

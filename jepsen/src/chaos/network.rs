@@ -1,4 +1,4 @@
-//! Sets up the network between a run's nodes, and injects faults into it. Clients can always reach every node.
+//! Sets up the network between a run's nodes, and injects faults into it. The harness can always reach every node.
 //!
 //! With network namespaces, the harness is a router with a veth pair to each node, and faults affect packets. Otherwise
 //! nodes connect through the proxies in [`PeerProxies`], and faults affect TCP streams.
@@ -15,32 +15,40 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{ChaosResult, compile, require, shell, sleep_ms};
+use super::{ChaosResult, compile, execute, require, shell, sleep_ms};
 use crate::peer_proxies::PeerProxies;
 
 const ROUTER: &str = "ip link set lo up; cd /proc/sys/net/ipv4; echo 1 >ip_forward
     echo 0 >conf/all/rp_filter; echo 0 >conf/default/rp_filter";
 
-/// Re-executes this program with `--isolated` in a new network namespace. Returns only if that is not permitted.
-pub fn isolate() {
-    let unshare = || {
-        let mut command = std::process::Command::new("unshare");
-        if !nix::unistd::geteuid().is_root() {
-            command.arg("--map-root-user");
-        }
-        command.arg("--net");
-        command
-    };
+fn unshare(with_mounts: bool) -> std::process::Command {
+    let mut command = std::process::Command::new("unshare");
+    if !nix::unistd::geteuid().is_root() {
+        command.arg("--map-root-user");
+    }
+    command.arg("--net").args(with_mounts.then_some("--mount"));
+    command
+}
+
+/// Whether a new network namespace can be a router, and can run `script`.
+pub(super) fn can_isolate(with_mounts: bool, script: &str) -> bool {
     let trial = format!(
-        "{ROUTER}; ip link add name one type veth peer name two; ip rule add iif one blackhole; nsenter -t $$ -n true"
+        "{ROUTER}; ip link add name one type veth peer name two; ip rule add iif one blackhole; nsenter -t $$ -n true; {script}"
     );
-    let tried = unshare().args(["sh", "-ec", &trial]).output();
-    if let (true, Ok(own)) = (
-        tried.is_ok_and(|t| t.status.success()),
-        std::env::current_exe(),
-    ) {
+    let tried = unshare(with_mounts).args(["sh", "-ec", &trial]).output();
+    tried.is_ok_and(|ended| ended.status.success())
+}
+
+/// Re-executes this program with `--isolated` in a new network namespace, and optionally a new mount namespace. Returns
+/// only if that is not permitted.
+pub fn isolate(with_mounts: bool) {
+    if let (true, Ok(own)) = (can_isolate(with_mounts, ""), std::env::current_exe()) {
         let words = std::env::args_os().skip(1);
-        let _the_proxy_then = unshare().arg(own).args(words).arg("--isolated").exec();
+        let _the_proxy_then = unshare(with_mounts)
+            .arg(own)
+            .args(words)
+            .arg("--isolated")
+            .exec();
     }
 }
 
@@ -141,6 +149,20 @@ impl Network {
             "env",
         ]);
         command
+    }
+
+    /// Gives `node` a second address, from which its new connections come. Returns that address.
+    pub(super) async fn add_address(&self, node: usize) -> ChaosResult<String> {
+        require(
+            matches!(self, Self::Namespaces { .. }),
+            "a new address needs network namespaces",
+        )?;
+        let subnet = format!("10.77.{}", node + 1);
+        let script = format!(
+            "ip address add {subnet}.3/24 dev eth0; ip route replace default via {subnet}.1 src {subnet}.3"
+        );
+        execute(Command::from(self.enter(node)).args(["sh", "-ec", &script])).await?;
+        Ok(format!("{subnet}.3"))
     }
 
     async fn divert(&self, ways: &[DirectedLink], action: &str, ms: i64) -> ChaosResult {

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::process::Command;
 
+use super::deployed::site;
 use super::history::History;
 use super::network::Network;
 use super::run::Options;
@@ -44,6 +45,7 @@ pub(super) enum FaultControlField {
     SyncMs,
     SyncFails,
     Full,
+    Hung,
     Hits,
 }
 
@@ -93,6 +95,8 @@ pub(super) struct Nodes {
     pub(super) all: Vec<Node>,
     pub(super) network: Network,
     settings: String,
+    /// Whether the nodes are known by name, and so listen on every address of their machine.
+    has_names: bool,
     scratch: TempDir,
 }
 
@@ -110,14 +114,26 @@ impl Nodes {
         )
         .await?;
         fs::write(at.join("token"), TOKEN)?;
-        let network = Network::create(options.nodes.into(), options.isolated, at).await?;
+        let has_names = options.lasting.is_some();
+        let machines = usize::from(options.nodes) + if has_names { site::MACHINE_COUNT } else { 0 };
+        let scheme = if has_names && !options.plain {
+            "https"
+        } else {
+            "http"
+        };
+        let network = Network::create(machines, options.isolated, at).await?;
         let (mut all, mut peers) = (Vec::new(), String::new());
         for (place, id) in (1..=u64::from(options.nodes)).enumerate() {
-            let (machine, host) = (at.join(format!("machine-{id}")), network.host(place));
+            let machine = at.join(format!("machine-{id}"));
+            let host = if has_names {
+                format!("n{id}.test")
+            } else {
+                network.host(place)
+            };
             fs::create_dir(&machine)?;
             let dials = File::create_new(machine.join("dials"))?;
-            dials.set_len(64)?;
-            let url = format!("http://{host}:17070");
+            dials.set_len((FaultControlField::Hits as u64 + 1) * 8)?;
+            let url = format!("{scheme}://{host}:17070");
             let peer = network.connect(place, id, format!("{host}:17170")).await?;
             peers += &format!("[[peers]]\nid = {id}\npeer_addr = {peer:?}\napi_url = {url:?}\n");
             all.push(Node {
@@ -135,26 +151,49 @@ impl Nodes {
             });
         }
         let settings = format!(
-            "cluster_name = \"chaos\"\nadmin_token_file = {:?}\npeer_secret = {TOKEN:?}\nmax_clock_leap = \"{CLOCK_LEAP_MS}ms\"\n{SETTINGS}{}",
+            "cluster_name = \"chaos\"\nadmin_token_file = {:?}\npeer_secret = {TOKEN:?}\n",
             at.join("token"),
-            if options.timing { "" } else { SLOW_RAFT }
         );
-        let nodes = Self {
+        let mut nodes = Self {
             all,
             network,
             settings,
+            has_names,
             scratch,
         };
+        let tuning = nodes.tuning(options).await?;
+        nodes.settings += &tuning;
         (0..nodes.all.len()).try_for_each(|place| nodes.configure(place, &peers))?;
         Ok(nodes)
     }
 
+    /// The settings that depend on the kind of run.
+    async fn tuning(&self, options: &Options) -> ChaosResult<String> {
+        let settings = if self.has_names {
+            site::prepare(self, options.plain).await?
+        } else {
+            format!("max_clock_leap = \"{CLOCK_LEAP_MS}ms\"\n{SETTINGS}")
+        };
+        Ok(settings + if options.timing { "" } else { SLOW_RAFT })
+    }
+
+    /// The directory for files that are removed after the run.
+    pub(super) fn scratch(&self) -> &Path {
+        self.scratch.path()
+    }
+
     fn configure(&self, place: usize, peers: &str) -> ChaosResult {
-        let (node, host) = (&self.all[place], self.network.host(place));
+        let node = &self.all[place];
+        let host = if self.has_names {
+            "0.0.0.0".to_owned()
+        } else {
+            self.network.host(place)
+        };
         let text = format!(
-            "node_id = {}\ndata_dir = {:?}\nlisten = \"{host}:17070\"\npeer_listen = \"{host}:17170\"\njoin = {}\n{}{peers}",
+            "node_id = {}\ndata_dir = {:?}\napi_url = {:?}\nlisten = \"{host}:17070\"\npeer_listen = \"{host}:17170\"\njoin = {}\n{}{peers}",
             node.id.get(),
             node.data,
+            node.url,
             peers.is_empty(),
             self.settings
         );

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::check::{self, Verdict};
 use super::client::{ClusterApi, Request};
+use super::deployed::{self, Case, LastingFault, Role, site};
 use super::history::{self, History, MS};
 use super::nemesis::{self, Nemesis, name};
 use super::nodes::{CLOCK_LEAP_MS, Nodes};
@@ -72,6 +73,20 @@ pub struct Options {
     /// Put the nodes behind a proxy even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
+    /// Run the shipped clients against a cluster with host names, TLS and load balancers, while this one fault lasts
+    #[arg(long, value_name = "FAULT", conflicts_with_all = ["workload", "nemesis", "time", "seed", "servers", "break", "speed", "proxy"])]
+    pub lasting: Option<LastingFault>,
+    /// The role of the node that the lasting fault hits
+    #[arg(
+        long,
+        default_value = "leader",
+        requires = "lasting",
+        value_name = "ROLE"
+    )]
+    pub on: Role,
+    /// With --lasting: let the nodes serve HTTP instead of HTTPS
+    #[arg(long, requires = "lasting")]
+    pub plain: bool,
     /// A new directory for history, logs and report [default: one in target/chaos]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -85,6 +100,9 @@ pub(super) fn names(of: &[impl ValueEnum]) -> String {
 
 impl Options {
     pub(super) fn workloads(&self) -> Vec<Workload> {
+        if self.lasting.is_some() {
+            return vec![Workload::Applications];
+        }
         let has_all = self.workload.contains(&Workload::All);
         let is_plain = |w: &Workload| {
             w.nemesis().is_none() && (self.servers.is_empty() || *w != Workload::Feed)
@@ -102,6 +120,9 @@ impl Options {
     }
 
     pub(super) fn nemeses(&self) -> Vec<Nemesis> {
+        if self.lasting.is_some() {
+            return Vec::new();
+        }
         let mut all = [self.nemesis.clone(), self.implied()].concat();
         if all.contains(&Nemesis::All) {
             let is_possible = |n: &Nemesis| self.servers.is_empty() || !n.needs_machines();
@@ -120,6 +141,13 @@ impl Options {
             "scripts/chaos --workload {workload} --nemesis {nemesis} --time {}s --seed {}",
             self.time, self.seed
         );
+        if let Some(fault) = self.lasting {
+            line = format!(
+                "scripts/chaos --lasting {} --on {}",
+                name(&fault),
+                name(&self.on)
+            );
+        }
         let quoted = |text: &Option<String>| text.as_deref().unwrap_or("").replace('\'', r"'\''");
         for (is_given, words) in [
             (self.nodes != 3, format!(" --nodes {}", self.nodes)),
@@ -138,6 +166,7 @@ impl Options {
             ),
             (self.timing, " --timing".to_owned()),
             (self.proxy, " --proxy".to_owned()),
+            (self.plain, " --plain".to_owned()),
         ] {
             line.extend(is_given.then_some(words));
         }
@@ -163,6 +192,8 @@ pub(super) struct ChaosRun {
     pub(super) nodes: Option<Nodes>,
     /// The index of the node that was last seen as leader.
     pub(super) leader: Cell<usize>,
+    /// The latest term that had a leader, and when that was first seen.
+    pub(super) elected: Cell<(i64, i64)>,
     /// Number of leases that workers have mishandled during the current `workers` fault, or `None` outside that fault.
     pub(super) mishandled: Cell<Option<u32>>,
     /// The wall-clock time at which the run's history begins, in Unix milliseconds.
@@ -244,6 +275,9 @@ impl ChaosRun {
             if let Ok(mut view) = self.servers.at(place, &request).await {
                 if view["in_office"] == true {
                     self.leader.set(place);
+                    if view.int("term") > self.elected.get().0 {
+                        self.elected.set((view.int("term"), self.history.now()));
+                    }
                 }
                 view["place"] = (place + 1).into();
                 self.history.note("", "view", view);
@@ -259,15 +293,11 @@ impl ChaosRun {
     }
 
     async fn faults(&self) -> ChaosResult {
-        let (mut interrupt, mut terminate) = (
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-        );
+        let interrupted = interruption()?;
         let timer = async {
             tokio::select! {
                 () = self.sleep_during(Phase::Faults, self.options.time * 1000) => {}
-                _ = interrupt.recv() => self.say("interrupted: healing first"),
-                _ = terminate.recv() => self.say("interrupted: healing first"),
+                () = interrupted => self.say("interrupted: healing first"),
             }
             self.enter(Phase::Healing);
         };
@@ -297,15 +327,28 @@ impl ChaosRun {
         Ok(())
     }
 
+    /// Waits for the cluster to recover, records its final state, and ends the run.
+    pub(super) async fn finish(&self, stages: &[WorkloadRunner<'_>]) {
+        let problem = self.recover(stages).await.err().map(|e| e.to_string());
+        self.history
+            .note("", "recovery", json!({"problem": problem}));
+        self.enter(Phase::Over);
+    }
+
     async fn run_workloads(&self, stages: &[WorkloadRunner<'_>]) -> ChaosResult {
         self.settle().await?;
         try_join_all(stages.iter().map(WorkloadRunner::prepare)).await?;
+        if let Some(fault) = self.options.lasting {
+            let case = Case {
+                fault,
+                on: self.options.on,
+                is_timed: self.options.timing,
+            };
+            return Box::pin(deployed::perform(self, case, stages)).await;
+        }
         let direct = async {
             self.record_error(self.faults().await);
-            let problem = self.recover(stages).await.err().map(|e| e.to_string());
-            self.history
-                .note("", "recovery", json!({"problem": problem}));
-            self.enter(Phase::Over);
+            self.finish(stages).await;
         };
         tokio::join!(
             direct,
@@ -338,6 +381,15 @@ impl ChaosRun {
     }
 }
 
+/// Catches SIGINT and SIGTERM from now on. The future ends at the first of them.
+fn interruption() -> ChaosResult<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(async move {
+        tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
+    })
+}
+
 /// A name for a new directory of results.
 pub(super) fn fresh_dir() -> PathBuf {
     let now = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
@@ -355,7 +407,11 @@ async fn cluster(options: &Options, dir: &Path) -> ChaosResult<(ClusterApi, Opti
                 .set(nemeses.contains(&Nemesis::Upgrade).then_some("before"));
         }
         let urls = nodes.all.iter().map(|node| node.url.clone()).collect();
-        return Ok((ClusterApi::new(urls, Some(TOKEN.to_owned()))?, Some(nodes)));
+        let mut servers = ClusterApi::new(urls, Some(TOKEN.to_owned()))?;
+        if options.lasting.is_some() {
+            servers = servers.trusting(&fs::read(nodes.scratch().join("ca.pem"))?)?;
+        }
+        return Ok((servers, Some(nodes)));
     }
     if let Some(nemesis) = nemeses.iter().find(|nemesis| nemesis.needs_machines()) {
         let fix = "with --servers use transfer, workers, or --break and --heal";
@@ -382,6 +438,27 @@ async fn cluster(options: &Options, dir: &Path) -> ChaosResult<(ClusterApi, Opti
 /// # Errors
 /// Fails if the run cannot start, or its files cannot be written.
 pub async fn run(options: Options) -> ChaosResult<(Verdict, String)> {
+    require(
+        !options.workload.contains(&Workload::Applications),
+        "use --lasting to run the applications",
+    )?;
+    if options.lasting.is_none() {
+        return run_to_end(options).await;
+    }
+    if let Some(why) = site::missing_support() {
+        return Err(why.into());
+    }
+    require(options.isolated, "--lasting could not enter its namespaces")?;
+    require(options.nodes >= 3, "--lasting needs at least three nodes")?;
+    site::programs()?;
+    // Nothing needs healing: dropping the run kills its processes and removes its data.
+    tokio::select! {
+        () = interruption()? => Err("interrupted".into()),
+        judged = run_to_end(options) => judged,
+    }
+}
+
+async fn run_to_end(options: Options) -> ChaosResult<(Verdict, String)> {
     let dir = options.out.clone().unwrap_or_else(fresh_dir);
     fs::create_dir_all(&dir)?;
     require(
@@ -419,6 +496,7 @@ pub async fn run(options: Options) -> ChaosResult<(Verdict, String)> {
         nodes,
         epoch_ms,
         leader: Cell::new(0),
+        elected: Cell::default(),
         mishandled: Cell::new(None),
         phase: watch::channel(Phase::Faults).0,
         processes: Cell::new(0),

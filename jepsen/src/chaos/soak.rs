@@ -84,6 +84,7 @@ pub(super) fn summary(facts: &HistoryView, rows: &[CheckResult]) -> Value {
     json!({
         "command": facts.setting["command"], "verdict": check::verdict(rows).name(), "failed": failed,
         "network": facts.setting["network"],
+        "measured": rows.iter().flat_map(|row| &row.measured).collect::<BTreeMap<_, _>>(),
         "seconds": facts.ok("healed").map(|note| (note.end - note.value.int("since")) / MS / 1000).sum::<i64>(),
         "installed": faults.values().sum::<usize>(), "faults": faults, "elections": facts.elections(),
         "calls": facts.of_clients().count(),
@@ -101,7 +102,7 @@ pub(super) fn counts(summaries: &[Value]) -> String {
         .join(", ")
 }
 
-fn totals(summaries: &[Value]) -> (Verdict, String) {
+pub(super) fn totals(summaries: &[Value]) -> (Verdict, String) {
     let count = |verdict: Verdict| {
         summaries
             .iter()
@@ -150,7 +151,7 @@ pub fn ledger(path: &Path) -> ChaosResult<(Verdict, String)> {
 
 /// Performs one chaos run in a child process, and returns its summary.
 #[allow(clippy::print_stderr, reason = "progress for whoever watches")]
-async fn launch(words: String, dir: PathBuf) -> ChaosResult<Value> {
+pub(super) async fn launch(words: String, dir: PathBuf) -> ChaosResult<Value> {
     let mut command = Command::new(std::env::current_exe()?);
     let ended = command
         .args(words.split(' '))

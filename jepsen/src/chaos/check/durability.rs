@@ -85,14 +85,14 @@ pub(super) fn no_phantoms(facts: &HistoryView, row: &mut CheckResult) {
             .filter(|call| call.outcome != Outcome::Fail)
     };
     let submits = possible().filter(|call| matches!(call.f.as_str(), "submit" | "flood"));
-    let submits = grouped(submits, |call| call.value.text("payload"));
+    let submits = grouped(submits, |call| call.value["payload"].to_string());
     let submitted = facts
         .executions
         .values()
         .filter(|e| e["cause"] == "submitted");
-    for (payload, made) in grouped(submitted, |e| e.text("payload")) {
+    for (payload, made) in grouped(submitted, |e| e["payload"].to_string()) {
         let is_asked = submits
-            .get(payload)
+            .get(&payload)
             .is_some_and(|calls| calls.len() >= made.len() || calls[0].f == "flood");
         row.check_record(is_asked, made[0], "exists more often than it was submitted");
     }

@@ -8,6 +8,7 @@
 
 mod admission;
 mod durability;
+mod failover;
 mod leases;
 mod lifecycle;
 mod occurrences;
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+pub(super) use self::failover::{in_seconds, misreports};
 pub(super) use self::occurrences::targets;
 pub(super) use self::provider_moves::runs_of_moved;
 use super::JsonFields;
@@ -195,6 +197,21 @@ const OF_EACH_WORKLOAD: &[Check] = &[
 
 const OF_THE_RUN: &[Check] = &[
     (
+        "A1",
+        "Applications work during a lasting fault",
+        failover::progress,
+    ),
+    (
+        "A2",
+        "No job is killed or runs again",
+        failover::jobs_survive,
+    ),
+    (
+        "A3",
+        "A node that cannot serve is reported",
+        failover::failures_reported,
+    ),
+    (
         "N1",
         "No crash, no 500, and equal rows on all disks",
         whole_run::nodes_healthy,
@@ -219,6 +236,8 @@ pub(super) struct CheckResult {
     pub(super) cases: usize,
     pub(super) problems: Vec<String>,
     pub(super) metrics: Vec<String>,
+    /// Measurements for the run's summary.
+    pub(super) measured: BTreeMap<String, i64>,
 }
 
 impl CheckResult {

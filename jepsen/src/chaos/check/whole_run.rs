@@ -187,7 +187,7 @@ pub(super) fn meaningful(facts: &HistoryView, row: &mut CheckResult) {
         "no fault was installed",
     );
     let healed = facts.ok("healed").next().map_or(0, |note| note.end);
-    for workload in Workload::each() {
+    for workload in Workload::each().into_iter().chain([Workload::Applications]) {
         let name = name(&workload);
         if facts
             .setting

@@ -55,6 +55,9 @@ pub enum Workload {
     Misfire,
     /// The targets workload, plus writes of a field from the next release, during a rolling upgrade
     Upgrade,
+    /// The shipped clients, which only `--lasting` runs
+    #[value(hide = true)]
+    Applications,
 }
 
 /// An event that must occur for the workload to be a meaningful test: its description, and a predicate that detects it.
@@ -75,8 +78,11 @@ const MOVED: &[RequiredEvent] = &[
 ];
 
 impl Workload {
+    /// The workloads that `--workload` can select.
     pub(super) fn each() -> Vec<Self> {
-        Self::value_variants()[1..].to_vec()
+        let mut all = Self::value_variants().to_vec();
+        all.retain(|workload| !matches!(workload, Self::All | Self::Applications));
+        all
     }
 
     pub(super) const fn nemesis(self) -> Option<Nemesis> {
@@ -96,6 +102,7 @@ impl Workload {
             Self::Set | Self::Audit => (3, 900, 0),
             Self::All | Self::Targets | Self::Failover | Self::Moves | Self::Misfire => (0, 0, 3),
             Self::Plans => (1, 700, 0),
+            Self::Applications => (0, 0, 0),
             Self::Queue | Self::Races | Self::Feed => (3, 900, 3),
             Self::Lease | Self::Retries => (2, 1600, 4),
             Self::Idempotency => (4, 700, 1),
@@ -165,7 +172,7 @@ impl Workload {
             ],
             Self::Misfire => &[RAN, ("a time made up", |c| c.value["cause"] == "catch_up")],
             Self::Upgrade => &[RAN, ("the new field accepted", |c| c.did("use-new"))],
-            Self::All | Self::Targets | Self::Queue | Self::Failover => &[RAN],
+            Self::All | Self::Targets | Self::Queue | Self::Failover | Self::Applications => &[RAN],
         }
     }
 

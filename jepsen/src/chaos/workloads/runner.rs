@@ -19,7 +19,7 @@ pub(in crate::chaos) struct WorkloadRunner<'a> {
     pub(in crate::chaos) workload: Workload,
     pub(super) name: String,
     /// The name of the workload's queue, and also of its tenant.
-    pub(super) queue: String,
+    pub(in crate::chaos) queue: String,
     /// The API path of the workload's tenant.
     pub(super) tenant_path: String,
     /// Total number of client actions so far. Keys are derived from it, so that clients contend on the same keys even

@@ -1,0 +1,59 @@
+// The Go application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol.
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"strings"
+	"time"
+
+	"punctual"
+)
+
+type arguments struct {
+	ID string `json:"id"`
+}
+
+var task = punctual.NewTask[arguments, any]("work", punctual.Options{Queue: os.Args[1]})
+
+func work(ctx context.Context, job *punctual.Job, named arguments) (any, error) {
+	fmt.Println("started", named.ID, job.ExecutionID)
+	for ctx.Err() == nil {
+		if _, err := os.Stat(named.ID); err != nil {
+			fmt.Println("finished", named.ID, job.ExecutionID)
+			return nil, nil
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	return nil, ctx.Err()
+}
+
+func submit(client *punctual.Client, name string) {
+	var options punctual.Options
+	if strings.HasPrefix(name, "timed") {
+		options.Timeout = 10 * time.Second
+	}
+	if job, err := task.With(options).Enqueue(context.Background(), client, arguments{name}); err != nil {
+		fmt.Println("failed", name, err)
+	} else {
+		fmt.Println("accepted", name, job.ID)
+	}
+}
+
+func main() {
+	client, err := punctual.NewClient(punctual.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	go func() {
+		for names := bufio.NewScanner(os.Stdin); names.Scan(); {
+			go submit(client, names.Text())
+		}
+	}()
+	worker := punctual.NewWorker(client, punctual.WorkerConfig{Slots: 10})
+	task.Register(worker, work)
+	log.Fatal(worker.Run(context.Background()))
+}

@@ -1,0 +1,21 @@
+// The TypeScript library's application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol.
+import { existsSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { App } from "punctual";
+
+const app = new App();
+const work = app.task("work", { queue: process.argv[2] }, async ({ id }, job) => {
+  console.log("started", id, job.execution_id);
+  while (existsSync(id)) await sleep(100, undefined, { signal: job.signal });
+  console.log("finished", id, job.execution_id);
+});
+
+createInterface({ input: process.stdin }).on("line", (id) =>
+  work.enqueue({ id }, id.startsWith("timed") ? { timeout: "10s" } : {}).then(
+    (job) => console.log("accepted", id, job.id),
+    (error) => console.log("failed", id, error.message),
+  ),
+);
+await app.run();

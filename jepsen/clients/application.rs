@@ -1,0 +1,57 @@
+//! The Rust application of a deployed chaos run. `src/chaos/deployed/applications.rs` describes its protocol.
+
+#![allow(
+    clippy::print_stdout,
+    clippy::disallowed_methods,
+    reason = "it is a user's program, outside the product's runtime"
+)]
+
+use std::path::Path;
+use std::time::Duration;
+
+use punctual_client::Client;
+use punctual_client::task::{Task, Tasks};
+use punctual_client::worker::{self, Worker};
+
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Arguments {
+    id: String,
+}
+
+fn task(queue: &'static str) -> Task<Arguments> {
+    Task::checked("work").queue(queue)
+}
+
+async fn submit(client: Client, queue: &'static str, name: String) {
+    let mut task = task(queue);
+    if name.starts_with("timed") {
+        task = task.timeout(Duration::from_secs(10));
+    }
+    match task.enqueue(&client, &Arguments { id: name.clone() }).await {
+        Ok(job) => println!("accepted {name} {}", job.id()),
+        Err(error) => println!("failed {name} {error}"),
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let queue: &str = std::env::args().nth(1).ok_or("name a queue")?.leak();
+    let client = Client::from_env()?;
+    let tasks = Tasks::new().register(&task(queue), |Arguments { id }, work| async move {
+        println!("started {id} {}", work.lease().execution_id);
+        while Path::new(&id).exists() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        println!("finished {id} {}", work.lease().execution_id);
+        Ok(())
+    });
+    let worker = Worker::new(tasks.settings(10), client.clone(), tasks);
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::spawn(move || {
+        for name in std::io::stdin().lines().map_while(Result::ok) {
+            runtime.spawn(submit(client.clone(), queue, name));
+        }
+    });
+    worker.run(worker::drain_on_signals()?).await?;
+    Ok(())
+}
