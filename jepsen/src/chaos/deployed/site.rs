@@ -144,8 +144,9 @@ impl<'a> Site<'a> {
                 "token create app-{number} --role producer --role worker --for-tenant {tenant}"
             ))
             .await
-        });
-        site.token = token.await?.trim().to_owned();
+        })
+        .await?;
+        site.token = token.trim().to_owned();
         Ok(site)
     }
 
