@@ -3,9 +3,10 @@
 queue=$1
 
 submit() {
-  local said options=(--kind work --queue "$queue" --payload "{\"id\":\"$1\"}" --output json)
-  [[ $1 != timed* ]] || options+=(--attempt-timeout 10s)
-  if said=$("$PUNCTUAL_BIN" execution submit "${options[@]}" 2>&1) && [[ $said =~ \"execution_id\":\ ?\"([^\"]+) ]]; then
+  local said settings='{}' options=(--kind work --queue "$queue" --payload "{\"id\":\"$1\"}" --output json)
+  [[ $1 != timed* ]] || settings='{"timeouts": {"attempt": "10s"}}'
+  if said=$("$PUNCTUAL_BIN" execution submit "${options[@]}" --file - <<<"$settings" 2>&1) &&
+    [[ $said =~ \"execution_id\":\ ?\"([^\"]+) ]]; then
     echo "accepted $1 ${BASH_REMATCH[1]}"
   else
     echo "failed $1 ${said//$'\n'/ }"
