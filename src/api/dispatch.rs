@@ -215,10 +215,7 @@ impl Api {
     ) -> Result<Reply, Error> {
         let fresh = ReadFreshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
-        let _memory = match self.leader.budget() {
-            Some(budget) => self.take_memory(budget, route, &mut call, waits).await?,
-            None => [None, None],
-        };
+        let _memory = self.take_memory(route, &mut call, waits).await?;
         // Large branches are boxed: every request's future is as large as the largest branch, and is copied several
         // times.
         match route.access {
@@ -288,7 +285,7 @@ impl Api {
 
     async fn run_handler(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
         check_path_object(self, route, &call)?;
-        let mut handling = (route.handler)(Arc::clone(self), call);
+        let mut handling = (route.handler.run)(Arc::clone(self), call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
             handling = Box::pin(std::future::poll_fn(move |context| {

@@ -6,12 +6,10 @@ pub mod rates;
 pub mod read;
 pub mod write;
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::tenant_shares::CapacityPool;
+use crate::tenant_shares::RequestLimit;
 use punctual_wire::limits;
 
 /// A node's limits on writing and reading job logs.
@@ -20,7 +18,7 @@ pub struct JobLogLimits {
     rates: Mutex<rates::LogRateLimiter>,
     /// Limits the bytes of job output that can be queued ahead of other writes.
     in_flight: Semaphore,
-    pub readers: Arc<CapacityPool>,
+    pub readers: RequestLimit,
 }
 
 impl Default for JobLogLimits {
@@ -28,7 +26,7 @@ impl Default for JobLogLimits {
         Self {
             rates: Mutex::default(),
             in_flight: Semaphore::new(write::IN_FLIGHT_BYTES),
-            readers: CapacityPool::new("log readers", limits::LOG_READERS.longest()),
+            readers: RequestLimit::shared("log readers", limits::LOG_READERS.longest()),
         }
     }
 }

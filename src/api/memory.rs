@@ -1,5 +1,4 @@
-//! Estimates the memory that a request needs, and takes it from the node's budget before the handler runs. Without a
-//! memory limit, nothing here has any effect.
+//! Estimates the memory that a request needs, and takes it from the node's budget before the handler runs.
 //!
 //! Invariant: a request is rejected for lack of memory only before it has changed anything.
 
@@ -12,14 +11,13 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::Permission;
 use crate::request::Call;
-use crate::routes::Route;
+use crate::routes::{Cost, Route};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
-pub use punctual_leader::budget::{MemoryBudget, MemoryPermit, MemoryPool, Part};
-use punctual_leader::row_weight;
-use punctual_model::command::executions::ExecutionCommand;
-use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::command::{Command, Envelope};
+use punctual_budget::thresholds::{SMALL_BODY, SMALL_REQUEST};
+use punctual_budget::{MemoryBudget, Part, Permit};
+use punctual_model::command::Envelope;
+use punctual_state::cost::{copies_job, rows::UNIT_BYTES};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 
@@ -29,28 +27,13 @@ pub const PAGE_MEMORY: usize = 3 * limits::PAGE_BYTES.longest();
 pub const NO_WAIT: &str = "no-memory-to-wait";
 /// Memory of any request in progress.
 const REQUEST_BYTES: usize = 12 * 1024;
-/// A larger request also waits until the process really has room for it.
-const LARGE_REQUEST_BYTES: usize = 1 << 20;
-/// New work with a longer body waits while the store is behind with compaction.
-const LARGE_WRITE_BYTES: usize = 64 * 1024;
 /// The largest estimate for a body. The number of items is limited, so further values are payloads, which stay text.
 const PARSED_BYTES_MAX: usize = 80 << 20;
-/// A claim with a longer body does not wait for jobs, because it would keep that body in memory.
-const WAITING_BODY_MAX: usize = 64 * 1024;
 /// Memory of one decoded part of a stored plan.
 const PLAN_PART_BYTES: usize = 192 * 1024;
-/// Endpoints besides lists whose memory depends on stored data.
-const LARGE_READS: [&str; 6] = [
-    "createPlan",
-    "fixDrift",
-    "createRollback",
-    "getPlan",
-    "testPolicy",
-    "getChain",
-];
 
 /// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
-type RequestMemory = [Option<MemoryPermit>; 2];
+type RequestMemory = [Option<Permit>; 2];
 
 /// What a tenant can do when its share of `part` is used up.
 #[must_use]
@@ -77,7 +60,7 @@ pub fn exhausted(part: Part) -> Error {
 }
 
 async fn admit_write(budget: &MemoryBudget, call: &Call, bytes: usize) -> Result<(), Error> {
-    if bytes <= LARGE_WRITE_BYTES {
+    if bytes <= SMALL_BODY {
         return Ok(());
     }
     let detail =
@@ -122,38 +105,39 @@ fn parsed_bytes(body: &[u8]) -> usize {
 }
 
 impl Api {
+    #[must_use]
+    pub fn budget(&self) -> &MemoryBudget {
+        self.leader.budget()
+    }
+
     /// Says so if the leader has lately withheld leases of `tenant`, or dropped progress, for lack of memory.
     #[must_use]
     pub fn lease_shortage(&self, tenant: TenantNo) -> Option<&'static str> {
         let text = "the tenant's share of the memory for running jobs is used up, so ready jobs can wait and progress can be lost";
-        self.leader
-            .budget()?
-            .state
-            .is_short(Part::Leases, Some(tenant))
-            .then_some(text)
+        let usage = &self.budget().state;
+        usage.is_short(Part::Leases, Some(tenant)).then_some(text)
     }
 
-    /// Takes the memory for a request. A claim that has none to wait is served at once, so that work always drains.
+    /// Takes the memory for a request.
     pub(crate) async fn take_memory(
         &self,
-        budget: &MemoryBudget,
         route: &Route,
         call: &mut Call,
         waits: bool,
     ) -> Result<RequestMemory, Error> {
-        if route.tag == "cluster" && waits {
-            // An operator can always repair the cluster.
+        let budget = self.budget();
+        if route.handler.cost == Cost::Repair {
             return Ok([None, None]);
         }
         if waits && !call.is_dry_run()? {
-            let (length, is_claim) = (call.request.body.len(), route.tag == "leases");
+            let (length, is_claim) = (call.request.body.len(), route.handler.cost == Cost::Claim);
             let (pool, bytes) = (budget.pool(Part::Waiting), REQUEST_BYTES + 6 * length);
             // Idle workers must leave room for clients that wait for a result.
             let permit = match is_claim {
                 true => pool.try_take_large(&call.rights.share, bytes),
                 false => pool.try_take(&call.rights.share, bytes),
             };
-            match permit.filter(|_| !is_claim || length <= WAITING_BODY_MAX) {
+            match permit.filter(|_| !is_claim || length <= budget.threshold(SMALL_BODY)) {
                 None if is_claim => call.request.headers.push(("prefer".into(), NO_WAIT.into())),
                 None => return Err(exhausted(Part::Waiting)),
                 permit => return Ok([permit, None]),
@@ -162,40 +146,30 @@ impl Api {
         if route.adds_work {
             admit_write(budget, call, call.request.body.len()).await?;
         }
-        self.memory_to_handle(budget, route, call).await
+        self.memory_to_handle(route, call).await
     }
 
     /// A trigger or replay has a small body but copies a stored job, so a large one waits for compaction too.
     pub(crate) async fn admit_copy(&self, call: &Call, commands: &[Envelope]) -> Result<(), Error> {
-        let (Some(budget), [Envelope { command, .. }]) = (self.leader.budget(), commands) else {
-            return Ok(());
-        };
-        let is_copy = matches!(
-            command,
-            Command::Schedule(ScheduleCommand::Trigger(_))
-                | Command::Execution(ExecutionCommand::Replay(_))
-        );
-        if is_copy {
+        if let [Envelope { command, .. }] = commands
+            && copies_job(command)
+        {
             // The weight counts each row twice: as read and as written.
-            let weight = row_weight::of_request(&self.replica, command).await / 2;
-            admit_write(budget, call, weight * row_weight::UNIT_BYTES).await?;
+            let weight = self.leader.row_weight(command).await / 2;
+            admit_write(self.budget(), call, weight * UNIT_BYTES).await?;
         }
         Ok(())
     }
 
     /// Takes the memory for handling a request that does not wait.
-    async fn memory_to_handle(
-        &self,
-        budget: &MemoryBudget,
-        route: &Route,
-        call: &Call,
-    ) -> Result<RequestMemory, Error> {
+    async fn memory_to_handle(&self, route: &Route, call: &Call) -> Result<RequestMemory, Error> {
+        let budget = self.budget();
         let share = &call.rights.share;
-        let bytes = self.request_bytes(budget, route, call)?;
-        if matches!(route.id, "createToken" | "mintToken") && !call.is_dry_run()? {
-            self.admit_token(budget, call)?;
+        let bytes = self.request_bytes(route, call)?;
+        if route.handler.cost == Cost::Token && !call.is_dry_run()? {
+            self.admit_token(call)?;
         }
-        let is_vital = route.is_vital || route.right() == Permission::Work;
+        let is_vital = route.handler.cost == Cost::Vital || route.right() == Permission::Work;
         let part = match is_vital && bytes <= budget.pool(Part::Reports).size() {
             true => Part::Reports,
             false => Part::Requests,
@@ -208,7 +182,7 @@ impl Api {
             _ => bytes,
         };
         let may_respond = || is_vital || !bodies.is_overdrawn_by(share);
-        let needs_room = !is_vital && bytes > LARGE_REQUEST_BYTES;
+        let needs_room = !is_vital && bytes > SMALL_REQUEST;
         if taken == bytes
             && (!needs_room || budget.has_room(bytes, 0))
             && let Some(permit) = pool.try_take(share, bytes).filter(|_| may_respond())
@@ -227,48 +201,32 @@ impl Api {
             let store = budget.pool(Part::Store);
             // A backup borrows for another process, whose memory is not measured.
             let unmeasured = if taken < bytes { store.lent() } else { 0 };
-            let excess = store.charge(share, bytes - permit.bytes());
+            let excess = store.charge(share, bytes - permit.amount());
             if needs_room {
                 budget.room_for(bytes + unmeasured, bytes).await;
             }
             [Some(permit), Some(excess)]
         };
         let taken = Box::pin(briefly(part, taking)).await;
-        taken.map_err(|error| {
-            if has_permit {
-                near_limit(budget)
-            } else {
-                error
-            }
+        taken.map_err(|error| match has_permit {
+            true => near_limit(budget),
+            false => error,
         })
     }
 
     /// Memory for the body of a request, and for the stored data that it loads.
-    fn request_bytes(
-        &self,
-        budget: &MemoryBudget,
-        route: &Route,
-        call: &Call,
-    ) -> Result<usize, Error> {
-        let mut bytes = parsed_bytes(&call.request.body);
-        if route.lists || LARGE_READS.contains(&route.id) {
-            bytes += PAGE_MEMORY;
-        }
-        let checks_plan = matches!(route.id, "approvePlan" | "applyPlan");
-        if checks_plan || route.id == "testPolicy" {
-            bytes += self.plan_bytes(call)?;
-        }
-        // These work on a copy of the in-memory state.
-        if call.is_dry_run()?
-            || checks_plan
-            || matches!(
-                route.id,
-                "createPlan" | "createRollback" | "fixDrift" | "acceptDrift"
-            )
-        {
-            bytes += budget.state_bytes();
-        }
-        Ok(bytes)
+    fn request_bytes(&self, route: &Route, call: &Call) -> Result<usize, Error> {
+        let (stored, copies_state) = match route.handler.cost {
+            Cost::Small | Cost::Cpu | Cost::Token => (0, false),
+            Cost::Vital | Cost::Claim | Cost::Repair => (0, false),
+            Cost::List | Cost::LargeRead => (PAGE_MEMORY, false),
+            Cost::StateCopy => (0, true),
+            Cost::NewPlan => (PAGE_MEMORY, true),
+            Cost::PlanCheck => (self.plan_bytes(call)?, true),
+            Cost::PlanScan => (PAGE_MEMORY + self.plan_bytes(call)?, false),
+        };
+        let copy = (call.is_dry_run()? || copies_state).then(|| self.budget().state_bytes());
+        Ok(parsed_bytes(&call.request.body) + stored + copy.unwrap_or(0))
     }
 
     /// Memory for all changes of the stored plan that the request names, or else of the largest one.
@@ -285,10 +243,10 @@ impl Api {
 
 /// Keeps `permit` until the last copy of `body` is dropped.
 #[must_use]
-pub fn holding(body: bytes::Bytes, permit: Arc<MemoryPermit>) -> bytes::Bytes {
+pub fn holding(body: bytes::Bytes, permit: Arc<Permit>) -> bytes::Bytes {
     struct Owner {
         body: bytes::Bytes,
-        _permit: Arc<MemoryPermit>,
+        _permit: Arc<Permit>,
     }
     impl AsRef<[u8]> for Owner {
         fn as_ref(&self) -> &[u8] {

@@ -16,9 +16,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::Api;
 use crate::access::Permission;
 use crate::request::Call;
-use crate::routes::Route;
+use crate::routes::{Cost, Route};
 use punctual_base::rt::blocking;
 use punctual_base::time::corrections::Corrections;
+use punctual_budget::Permit;
 use punctual_validate::deadline::ComputeTimeGuard;
 use punctual_validate::problem::{Code, Error};
 
@@ -82,14 +83,18 @@ impl Caller {
     }
 }
 
-/// Whether the cost of a request grows with its input or with stored data. All schedule endpoints count, because nearly
-/// all of them compile a schedule's rule.
+/// Whether the cost of a request grows with its input or with stored data.
 pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
     let long = match call.rights.share {
         Some(_) => LONG_TENANT_BODY,
         None => LONG_BODY,
     };
-    route.lists || matches!(route.tag, "schedules" | "plans") || call.request.body.len() > long
+    let is_long = call.request.body.len() > long;
+    match route.handler.cost {
+        Cost::Small | Cost::Token | Cost::Vital | Cost::Claim | Cost::Repair => is_long,
+        Cost::Cpu | Cost::List | Cost::LargeRead => true,
+        Cost::StateCopy | Cost::NewPlan | Cost::PlanCheck | Cost::PlanScan => true,
+    }
 }
 
 /// Runs blocking `work` on this thread, while Tokio moves the thread's other tasks to another thread.
@@ -106,13 +111,13 @@ impl Api {
         &self,
         caller: &str,
         may_reject: bool,
-    ) -> Result<[Option<OwnedSemaphorePermit>; 2], Error> {
+    ) -> Result<(Permit, Option<OwnedSemaphorePermit>), Error> {
         let own = match may_reject {
-            true => Some(self.shares.threads.take(caller, 1).await?),
+            true => self.shares.threads.take(caller, 1).await?,
             false => self.shares.threads.wait_for(caller, 1).await,
         };
         let shared = Semaphore::acquire_owned(Arc::clone(&self.threads)).await;
-        Ok([own, shared.ok()])
+        Ok((own, shared.ok()))
     }
 
     /// Runs the future `work` so that polling it never blocks the async threads that serve other requests.
@@ -168,8 +173,8 @@ impl Api {
             return read();
         }
         let thread = match CALLER.try_with(Caller::clone) {
-            Ok(caller) => self.thread_for(&caller.name, caller.only_reads).await?,
-            Err(_) => [None, None],
+            Ok(caller) => Some(self.thread_for(&caller.name, caller.only_reads).await?),
+            Err(_) => None,
         };
         let clock = self.runtime.clock();
         let counted = move || {

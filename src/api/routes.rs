@@ -20,17 +20,53 @@ use punctual_validate::problem::{Code, Error};
 
 pub use matching::{RouteMatch, Routes};
 
-/// A function that handles the requests to one endpoint.
-pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>>;
+/// The function that handles the requests to one endpoint, and what they cost.
+#[derive(Clone, Copy)]
+pub struct Handler {
+    pub run: fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>>,
+    pub cost: Cost,
+}
+
+/// What a request needs besides the memory for its body. [`crate::memory`] turns this into bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cost {
+    /// Nothing more.
+    Small,
+    /// One of its caller's threads, for example to compile a rule.
+    Cpu,
+    /// A thread, and memory for a page of a list. The route gets the parameters [`LIST_PARAMS`].
+    List,
+    /// A thread, and as much memory as a page.
+    LargeRead,
+    /// A thread, and a copy of the in-memory state.
+    StateCopy,
+    /// A thread, a page, and a copy of the in-memory state.
+    NewPlan,
+    /// A thread, the stored plan in the path, and a copy of the in-memory state.
+    PlanCheck,
+    /// A thread, a page, and the largest stored plan.
+    PlanScan,
+    /// Room for one more token among the definitions.
+    Token,
+    /// Reserved capacity, so that it is served when the node is at its limits.
+    Vital,
+    /// Memory to wait for jobs. If there is none, the request is served at once, so that work always drains.
+    Claim,
+    /// No memory at all, so that an operator can always repair the cluster.
+    Repair,
+}
 
 /// A check that can reject a request before its handler runs.
 pub type Guard = fn(&Api, &Call) -> Result<(), Error>;
 
-/// Wraps an async function as a [`Handler`].
+/// Wraps an async function as a [`Handler`] with a [`Cost`]: `handler!(list, List)`.
 #[macro_export]
 macro_rules! handler {
-    ($function:path) => {
-        |api, call| Box::pin($function(api, call))
+    ($function:path, $cost:ident) => {
+        $crate::routes::Handler {
+            run: |api, call| Box::pin($function(api, call)),
+            cost: $crate::routes::Cost::$cost,
+        }
     };
 }
 pub use handler;
@@ -147,10 +183,6 @@ pub struct Route {
     /// Runs before the handler, to check that the caller may access the objects in the path.
     pub guard: Option<Guard>,
     pub waits: LongPoll,
-    /// Whether the route has reserved capacity when the node is at its limit of concurrent requests.
-    pub is_vital: bool,
-    /// Whether the response is a page of a list.
-    pub lists: bool,
     pub params: Vec<QueryParam>,
     /// Whether a request with `consistency=stale` is served even before a restarted node has caught up. Used by routes
     /// that describe the node itself.
@@ -197,9 +229,10 @@ impl Route {
             takes_grants: false,
             guard: None,
             waits: LongPoll::Never,
-            is_vital: false,
-            lists: false,
-            params: Vec::from_iter(may_change.then_some(DRY_RUN)),
+            params: match handler.cost {
+                Cost::List => LIST_PARAMS.to_vec(),
+                _ => Vec::from_iter(may_change.then_some(DRY_RUN)),
+            },
             any_time: false,
             adds_work: false,
             keyed: false,
@@ -227,7 +260,7 @@ impl Route {
         self.access = ServedBy::Read;
         self.needs = self.needs.or(Some(Permission::Read));
         self.params.retain(|param| *param != DRY_RUN);
-        self.params.extend_from_slice(READ_PARAMS);
+        self.params = [READ_PARAMS, &self.params].concat();
         self
     }
 
@@ -335,21 +368,6 @@ impl Route {
     #[must_use]
     pub fn conditional(mut self) -> Self {
         self.conditional = true;
-        self
-    }
-
-    /// Serves the route even when the node is at its limit of concurrent requests.
-    #[must_use]
-    pub fn vital(mut self) -> Self {
-        self.is_vital = true;
-        self
-    }
-
-    /// Marks the route as a paginated list.
-    #[must_use]
-    pub fn lists(mut self) -> Self {
-        self.lists = true;
-        self.params.extend_from_slice(LIST_PARAMS);
         self
     }
 

@@ -1,111 +1,15 @@
 //! Limits each tenant's share of a node's capacity, so that one tenant cannot starve the others.
 //!
-//! A [`CapacityPool`] divides a fixed capacity and rejects at once. A [`PerCallerLimit`] gives every caller the same
-//! capacity and makes requests wait briefly. [`crate::access::Rights::share`] names a caller's share. Tokens that can
-//! access all tenants have none.
+//! [`crate::access::CallerPermissions::share`] names a caller's share. Tokens that can access all tenants have none.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
-
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::Arc;
 
 use crate::request::Call;
 use punctual_base::time::Millis;
-use punctual_base::width;
+use punctual_base::width::to_u64;
+use punctual_budget::{Permit, Pool, Sharing};
 use punctual_validate::problem::{Code, Error, ReachedLimit};
 use punctual_wire::limits::{self, Bound};
-
-/// A [`PerCallerLimit`] removes the entries of idle callers once it tracks at least this many callers.
-const CLEANUP_THRESHOLD: usize = 1_024;
-
-/// A capacity that all tenants share.
-#[derive(Debug)]
-pub struct CapacityPool {
-    /// The name of the limited resource, for error messages.
-    what: &'static str,
-    limit: u64,
-    usage: Mutex<PoolUsage>,
-}
-
-#[derive(Debug, Default)]
-struct PoolUsage {
-    total: u64,
-    by_share: BTreeMap<Arc<str>, u64>,
-}
-
-/// Holds one unit of a [`CapacityPool`] until dropped.
-#[derive(Debug)]
-pub struct PoolPermit {
-    pool: Arc<CapacityPool>,
-    share: Option<Arc<str>>,
-}
-
-impl CapacityPool {
-    pub fn new(what: &'static str, limit: usize) -> Arc<Self> {
-        Arc::new(Self {
-            what,
-            limit: width::to_u64(limit),
-            usage: Mutex::default(),
-        })
-    }
-
-    /// Takes one unit of the capacity. `share` names the caller's tenants, which may use only part of the pool. With
-    /// `None`, the caller may use all of it.
-    ///
-    /// # Errors
-    /// `too_many_requests`.
-    pub fn take(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<PoolPermit, Error> {
-        let (what, mut usage) = (self.what, self.usage.lock());
-        if usage.total >= self.limit {
-            let detail = format!(
-                "this node is at its limit of {} {what}; retry shortly",
-                self.limit
-            );
-            return Err(Error::new(Code::TooManyRequests, detail));
-        }
-        if let Some(share) = share {
-            let own = usage.by_share.get(share).copied().unwrap_or(0);
-            let most = limits::tenant_share(self.limit, usage.total - own);
-            if own >= most {
-                let detail = format!(
-                    "this tenant is using its whole share of {most} {what}; send fewer at a time"
-                );
-                return Err(too_many(&limits::TENANT_SHARE, most, detail));
-            }
-            usage.by_share.insert(Arc::clone(share), own + 1);
-        }
-        usage.total += 1;
-        Ok(PoolPermit {
-            pool: Arc::clone(self),
-            share: share.cloned(),
-        })
-    }
-
-    /// Like [`CapacityPool::take`], but takes nothing if `share` is `None` (a caller that can access all tenants). Use
-    /// it when the total is limited elsewhere.
-    pub fn take_share(
-        self: &Arc<Self>,
-        share: Option<&Arc<str>>,
-    ) -> Result<Option<PoolPermit>, Error> {
-        share.map(|share| self.take(Some(share))).transpose()
-    }
-}
-
-impl Drop for PoolPermit {
-    fn drop(&mut self) {
-        let mut usage = self.pool.usage.lock();
-        usage.total -= 1;
-        if let Some(share) = &self.share
-            && let Some(own) = usage.by_share.get_mut(share)
-        {
-            *own -= 1;
-            if *own == 0 {
-                usage.by_share.remove(share);
-            }
-        }
-    }
-}
 
 fn too_many(bound: &Bound, limit: u64, detail: String) -> Error {
     Error {
@@ -119,55 +23,69 @@ fn too_many(bound: &Bound, limit: u64, detail: String) -> Error {
     }
 }
 
-/// A limit that applies to each caller separately. Requests of one caller are served in order of arrival.
+/// A [`Pool`] that explains its rejections to the caller.
 #[derive(Debug)]
-pub struct PerCallerLimit {
+pub struct RequestLimit {
     /// The name of the limited resource, for error messages.
     what: &'static str,
     limit: &'static Bound,
-    callers: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    pool: Arc<Pool>,
 }
 
-impl PerCallerLimit {
-    pub fn new(what: &'static str, bound: &'static Bound) -> Self {
-        Self {
-            what,
-            limit: bound,
-            callers: Mutex::default(),
-        }
+impl RequestLimit {
+    /// A number of slots that all tenants share.
+    pub fn shared(what: &'static str, slots: usize) -> Self {
+        let limit = &limits::TENANT_SHARE;
+        let pool = Pool::new(slots, 0, Sharing::AmongTenants);
+        Self { what, limit, pool }
     }
 
-    fn of(&self, caller: &str) -> Arc<Semaphore> {
-        let mut callers = self.callers.lock();
-        if let Some(found) = callers.get(caller).and_then(Weak::upgrade) {
-            return found;
+    /// A limit that applies to each caller separately. Requests of one caller are served in order of arrival.
+    pub fn per_caller(what: &'static str, limit: &'static Bound) -> Self {
+        let pool = Pool::new(limit.longest(), 0, Sharing::Separate);
+        Self { what, limit, pool }
+    }
+
+    /// Takes one slot without waiting.
+    ///
+    /// # Errors
+    /// `too_many_requests`.
+    pub fn try_take(&self, share: Option<&Arc<str>>) -> Result<Permit, Error> {
+        let Self { what, limit, pool } = self;
+        let share = share.cloned();
+        if let Some(permit) = pool.try_take(&share, 1) {
+            return Ok(permit);
         }
-        if callers.len() >= CLEANUP_THRESHOLD && callers.len().is_multiple_of(CLEANUP_THRESHOLD) {
-            callers.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let (size, used) = (to_u64(pool.size()), to_u64(pool.lent()));
+        if used >= size || share.is_none() {
+            let detail = format!("this node is at its limit of {size} {what}; retry shortly");
+            return Err(Error::new(Code::TooManyRequests, detail));
         }
-        let made = Arc::new(Semaphore::new(self.limit.longest()));
-        callers.insert(caller.to_owned(), Arc::downgrade(&made));
-        made
+        let (own, _) = pool.held_and_available(&share);
+        let most = limits::tenant_share(size, used.saturating_sub(to_u64(own)));
+        let detail =
+            format!("this tenant is using its whole share of {most} {what}; send fewer at a time");
+        Err(too_many(limit, most, detail))
+    }
+
+    /// Like [`Self::try_take`], but takes nothing for a caller without a share. Use it when the total is limited elsewhere.
+    pub fn take_share(&self, share: Option<&Arc<str>>) -> Result<Option<Permit>, Error> {
+        share.map(|share| self.try_take(Some(share))).transpose()
     }
 
     /// Acquires `amount` units, capped at the limit. Waits without a timeout.
-    pub(crate) async fn wait_for(
-        &self,
-        caller: &str,
-        amount: usize,
-    ) -> Option<OwnedSemaphorePermit> {
-        let amount = u32::try_from(amount.min(self.limit.longest())).ok()?;
-        self.of(caller).acquire_many_owned(amount).await.ok()
+    pub(crate) async fn wait_for(&self, caller: &str, amount: usize) -> Permit {
+        self.pool.take(&Some(caller.into()), amount).await
     }
 
     /// Acquires `amount` units, capped at the limit.
     ///
     /// # Errors
     /// `too_many_requests` after waiting for [`limits::TENANT_WAIT_MS`].
-    pub async fn take(&self, caller: &str, amount: usize) -> Result<OwnedSemaphorePermit, Error> {
+    pub async fn take(&self, caller: &str, amount: usize) -> Result<Permit, Error> {
         let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
         let taken = tokio::time::timeout(patience, self.wait_for(caller, amount)).await;
-        taken.ok().flatten().ok_or_else(|| {
+        taken.map_err(|_| {
             let detail = format!(
                 "this tenant or token has too many {} in progress ({} in /v1/limits); send fewer at a time",
                 self.what,
@@ -180,12 +98,8 @@ impl PerCallerLimit {
     /// Limits a tenant's queued writes, so that they do not delay other tenants' writes or the firing of schedules.
     ///
     /// # Errors
-    /// The errors of [`PerCallerLimit::take`].
-    pub async fn pace(
-        &self,
-        call: &Call,
-        items: usize,
-    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    /// The errors of [`RequestLimit::take`].
+    pub async fn pace(&self, call: &Call, items: usize) -> Result<Option<Permit>, Error> {
         let Some(share) = call.rights.share.as_ref().filter(|_| items > 0) else {
             return Ok(None);
         };
@@ -198,46 +112,25 @@ impl PerCallerLimit {
 #[derive(Debug)]
 pub struct TenantRequestLimits {
     /// Limits concurrent long polls, including those that other nodes forward.
-    pub waiting: Arc<CapacityPool>,
-    pub consumers: Arc<CapacityPool>,
-    pub threads: PerCallerLimit,
-    pub dry_runs: PerCallerLimit,
-    pub writes: PerCallerLimit,
+    pub waiting: RequestLimit,
+    pub consumers: RequestLimit,
+    pub threads: RequestLimit,
+    pub dry_runs: RequestLimit,
+    pub writes: RequestLimit,
     /// Limits workers' queued reports. It is separate from `writes`, so that a tenant's lease renewals do not wait
     /// behind its own batch submissions.
-    pub reports: PerCallerLimit,
+    pub reports: RequestLimit,
 }
 
 impl TenantRequestLimits {
     pub(crate) fn new(waiting_max: usize) -> Self {
         Self {
-            waiting: CapacityPool::new("waiting requests", waiting_max),
-            consumers: CapacityPool::new("feed consumers", limits::FEED_CONSUMERS.longest()),
-            threads: PerCallerLimit::new("expensive requests", &limits::TENANT_THREADS),
-            dry_runs: PerCallerLimit::new("dry runs", &limits::TENANT_DRY_RUNS),
-            writes: PerCallerLimit::new("writes", &limits::TENANT_WRITES),
-            reports: PerCallerLimit::new("lease reports", &limits::TENANT_WRITES),
+            waiting: RequestLimit::shared("waiting requests", waiting_max),
+            consumers: RequestLimit::shared("feed consumers", limits::FEED_CONSUMERS.longest()),
+            threads: RequestLimit::per_caller("expensive requests", &limits::TENANT_THREADS),
+            dry_runs: RequestLimit::per_caller("dry runs", &limits::TENANT_DRY_RUNS),
+            writes: RequestLimit::per_caller("writes", &limits::TENANT_WRITES),
+            reports: RequestLimit::per_caller("lease reports", &limits::TENANT_WRITES),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn fill(pool: &Arc<CapacityPool>, share: Option<&str>) -> Vec<PoolPermit> {
-        let share = share.map(Arc::from);
-        std::iter::from_fn(|| pool.take(share.as_ref()).ok()).collect()
-    }
-
-    #[test]
-    fn every_tenant_leaves_capacity_for_the_next() {
-        let pool = CapacityPool::new("things", 1_000);
-        let taken = [Some("a"), Some("b"), Some("c"), None].map(|share| fill(&pool, share));
-        assert_eq!(taken.each_ref().map(Vec::len), [900, 90, 9, 1]);
-        drop(taken);
-        assert!(pool.usage.lock().by_share.is_empty());
-        assert_eq!(fill(&pool, None).len(), 1_000);
-        assert_eq!(fill(&CapacityPool::new("things", 1), Some("a")).len(), 1);
     }
 }

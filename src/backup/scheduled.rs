@@ -16,12 +16,12 @@ use crate::backup_directory::{prune, remove};
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
-use punctual_api::memory::{MemoryBudget, MemoryPermit, Part};
 use punctual_api::request::Request;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::rt::blocking;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::{MemoryBudget, Part, Permit};
 use punctual_calendar::CompiledRule;
 use punctual_config::{BackupConfig, ServeConfig};
 use punctual_model::cluster::{BackupAttempt, ClusterState};
@@ -75,7 +75,7 @@ pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp
 
 /// Borrows the memory of the verifying process from the store's cache, because a container's limit includes child
 /// processes. Also returns the size of that process's block cache.
-fn borrow_memory(budget: &MemoryBudget) -> (MemoryPermit, usize) {
+fn borrow_memory(budget: &MemoryBudget) -> (Permit, usize) {
     let store = budget.pool(Part::Store);
     let cache = (store.size() / 20).clamp(4 << 20, crate::check::CACHE_BYTES);
     let state = budget.state_bytes();
@@ -129,7 +129,9 @@ impl BackupScheduler {
     /// Takes one backup, and returns its name.
     async fn take(&mut self) -> Result<String, String> {
         // Borrow first, so that the cache shrinks while the backup is written.
-        let (borrowed, cache_bytes) = self.api.leader.budget().map(borrow_memory).unzip();
+        let api = Arc::clone(&self.api);
+        let budget = api.budget();
+        let (borrowed, cache_bytes) = borrow_memory(budget);
         let (path, manifest) = self.write().await?;
         let name = path
             .file_name()
@@ -137,15 +139,13 @@ impl BackupScheduler {
             .to_string_lossy()
             .into_owned();
         let unverified = UnverifiedBackupGuard(Some(path.clone()));
-        if let Some((budget, permit)) = self.api.leader.budget().zip(borrowed.as_ref()) {
-            let room = budget.room_for(permit.bytes(), permit.bytes());
-            if tokio::time::timeout(MEMORY_WAIT, room).await.is_err() {
-                let memory = budget.describe_use();
-                tracing::warn!(
-                    memory,
-                    "verifying the backup although memory stayed short; raise memory_limit"
-                );
-            }
+        let room = budget.room_for(borrowed.amount(), borrowed.amount());
+        if tokio::time::timeout(MEMORY_WAIT, room).await.is_err() {
+            let memory = budget.describe_use();
+            tracing::warn!(
+                memory,
+                "verifying the backup although memory stayed short; raise memory_limit"
+            );
         }
         child_processes::verify(&path, cache_bytes).await?;
         drop(borrowed);

@@ -140,7 +140,7 @@ async fn render_cached(visitor: &RequestContext, recent: &PageCache) -> Result<R
     let began = tokio::time::Instant::now();
     let reply = Box::pin(pages::route_page(visitor)).await?;
     if let Some(key) = key.filter(|_| reply.status == 200) {
-        let budget = visitor.api().leader.budget();
+        let budget = visitor.api().budget();
         recent.keep(budget, &visitor.share(), key, began, &reply.body);
     }
     Ok(reply)

@@ -7,18 +7,15 @@
 //!    seen.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use punctual_api::memory::{MemoryBudget, MemoryPermit, MemoryPool, Part};
+use punctual_budget::{MemoryBudget, Part, Permit, Share};
 
 const KEPT: Duration = Duration::from_millis(4_900);
-/// Size of the cache on a node without a memory limit.
-const CACHE_BYTES: usize = 16 << 20;
 /// A page counts as at least this size, which limits the number of pages.
 const BYTES_MIN: usize = 8 << 10;
 const BYTES_MAX: usize = 128 << 10;
@@ -27,23 +24,12 @@ const BYTES_MAX: usize = 128 << 10;
 const TURN: Duration = Duration::from_millis(100);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PageCache {
     /// Cached pages by permissions and URL, each with the time at which its reads began.
-    pages: Mutex<BTreeMap<String, (Instant, Bytes, MemoryPermit)>>,
-    default_pool: Arc<MemoryPool>,
+    pages: Mutex<BTreeMap<String, (Instant, Bytes, Permit)>>,
     /// The time of the last refresh scheduled so far. The next browser's refresh is scheduled after it.
     turn: Mutex<Option<Instant>>,
-}
-
-impl Default for PageCache {
-    fn default() -> Self {
-        Self {
-            pages: Mutex::default(),
-            default_pool: MemoryPool::new(CACHE_BYTES),
-            turn: Mutex::default(),
-        }
-    }
 }
 
 impl PageCache {
@@ -65,18 +51,17 @@ impl PageCache {
     /// Caches a page, if it fits in the `share` of the visitor's tenant.
     pub(crate) fn keep(
         &self,
-        budget: Option<&MemoryBudget>,
-        share: &Option<Arc<str>>,
+        budget: &MemoryBudget,
+        share: &Share,
         key: String,
         began: Instant,
         page: &[u8],
     ) {
-        let pool = budget.map_or(&self.default_pool, |budget| budget.pool(Part::Pages));
         let mut pages = self.pages.lock();
         pages.retain(|_, (began, ..)| began.elapsed() < KEPT);
         let bytes = (key.len() + page.len()).max(BYTES_MIN);
         if bytes <= BYTES_MAX
-            && let Some(permit) = pool.try_take(share, bytes)
+            && let Some(permit) = budget.pool(Part::Pages).try_take(share, bytes)
         {
             pages.insert(key, (began, Bytes::copy_from_slice(page), permit));
         }
@@ -90,10 +75,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_tenant_cannot_fill_the_cache() {
         let (cache, page) = (PageCache::default(), vec![0; 60_000]);
+        let budget = MemoryBudget::new(punctual_budget::MemoryLimit::UNLIMITED);
         for tenant in ["a", "b"] {
             for n in 0..300 {
                 cache.keep(
-                    None,
+                    &budget,
                     &Some(tenant.into()),
                     format!("{tenant}{n}"),
                     Instant::now(),

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use punctual_api::Api;
-use punctual_api::memory::Part;
 use punctual_base::fault::Fault;
+use punctual_budget::Part;
 use punctual_manifest::field_error;
 use punctual_model::control::{
     ChangePlan, DesiredState, PlannedChange, ResourceName, ResourceSpec,
@@ -90,10 +90,8 @@ pub(crate) struct SpecAllowance {
 impl SpecAllowance {
     pub(crate) fn of(api: &Api) -> Self {
         // At the smallest supported limit, this is half as much again as the largest request.
-        let max = api
-            .leader
-            .budget()
-            .map(|budget| budget.pool(Part::Requests).size() / 8 * 3);
+        let size = api.budget().pool(Part::Requests).size();
+        let max = api.budget().is_limited().then_some(size / 8 * 3);
         Self { max, used: 0 }
     }
 

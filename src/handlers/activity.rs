@@ -27,7 +27,7 @@ const RUNNING_EXAMINED: usize = 50;
 const RUNNING_SHOWN: usize = 10;
 
 pub(super) fn route() -> Route {
-    Route::new("GET", "/v1/activity", "getActivity", handler!(get))
+    Route::new("GET", "/v1/activity", "getActivity", handler!(get, Small))
         .summary(
             "executions",
             "Shows the outcomes of the last 24 hours, and running jobs.",

@@ -23,14 +23,13 @@ const NO_TENANT: TenantNo = TenantNo(0);
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/audit", "listAudit", handler!(list))
+        Route::new("GET", "/v1/audit", "listAudit", handler!(list, List))
             .summary(
                 "audit",
                 "Lists audit records, newest first. Records are kept for 90 days.",
             )
             .reads()
             .scoped()
-            .lists()
             .param("tenant", "string", "Only records about this tenant and its objects.")
             .param(
                 "object",
@@ -44,10 +43,9 @@ pub(crate) fn routes() -> Vec<Route> {
             .param("until", "instant", "Before it.")
             .page_response::<v1::AuditRecord>("A page.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
-        Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain))
+        Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain, List))
             .summary("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")
             .reads()
-            .lists()
             .page_response::<wire::AuditLink>("A page of the chain. The audit log is intact if no item on any page has a `problem`.")
             .errors(&[Code::InvalidCursor]),
     ]

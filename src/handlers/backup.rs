@@ -42,7 +42,7 @@ const LOG_PAGE: u64 = 1 << 20;
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/cluster/backup", "getBackup", handler!(get))
+        Route::new("GET", "/v1/cluster/backup", "getBackup", handler!(get, Small))
             .summary(
                 "cluster",
                 "A tar archive of the whole state at one log entry, including payloads. Its last file, `manifest`, lists the \
@@ -52,7 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .needs(Permission::Administer)
             .raw_response(200, "The backup.", TAR)
             .errors(&[Code::TooManyRequests]),
-        Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
+        Route::new("GET", "/v1/cluster/log", "getLog", handler!(log, Small))
             .summary("cluster", "This node's log entries in their internal format, including payloads, about 1 MiB per request. Used \
              by `punctual store verify --peer`.")
             .reads()

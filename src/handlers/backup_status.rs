@@ -15,7 +15,7 @@ pub(super) fn route() -> Route {
         "GET",
         "/v1/cluster/backup/status",
         "getBackupStatus",
-        handler!(get),
+        handler!(get, Small),
     )
     .summary(
         "cluster",

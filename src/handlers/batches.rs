@@ -12,7 +12,7 @@ use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_model::batch::{BatchAction, BatchState, JobBatch, SteerBatch};
 use punctual_model::command::outcome::Refusal;
 use punctual_validate::convert::batch::batch_out;
@@ -24,7 +24,7 @@ const ACTION_ERRORS: &[Code] = &[Code::TenantNotFound, Code::BatchNotFound, Code
 
 #[must_use]
 pub(super) fn routes() -> Vec<Route> {
-    let write = |pattern, id, handler: Handler, summary| {
+    let write = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
             .summary("batches", summary)
             .writes()
@@ -35,7 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
         write(
             COLLECTION,
             "createBatch",
-            handler!(create),
+            handler!(create, Small),
             "Creates a batch: a group of executions with counters, and follow-ups that are submitted when it ends. Add members by submitting executions with `?batch=ID`.",
         )
         .adds_work()
@@ -46,14 +46,14 @@ pub(super) fn routes() -> Vec<Route> {
         write(
             "/v1/tenants/{tenant}/batches/{batch}:seal",
             "sealBatch",
-            handler!(seal),
+            handler!(seal, Small),
             "Seals a batch, so that it ends when all its members have ended.",
         )
         .response::<wire::Batch>(200, changed),
         write(
             "/v1/tenants/{tenant}/batches/{batch}:cancel",
             "cancelBatch",
-            handler!(cancel),
+            handler!(cancel, Small),
             "Cancels a batch and its unfinished members. Its `on_success`, `on_failure` and `on_end` jobs are not submitted.",
         )
         .optional_request::<wire::Cancel>()
@@ -61,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
         write(
             "/v1/tenants/{tenant}/batches/{batch}:retry",
             "retryBatch",
-            handler!(retry),
+            handler!(retry, Small),
             "Replays the failed members of a batch. For a schedule with `each: host`, this creates a new batch that skips the hosts that succeeded.",
         )
         .adds_work()

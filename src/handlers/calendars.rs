@@ -27,7 +27,7 @@ const GENERATIONS: &str = "/v1/tenants/{tenant}/calendars/{calendar}/generations
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("PUT", ITEM, "putCalendar", handler!(put))
+        Route::new("PUT", ITEM, "putCalendar", handler!(put, Small))
             .summary("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
                 that would change.")
             .writes().conditional().param("cursor", "string", moved_times::CURSOR)
@@ -35,19 +35,19 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<wire::Calendar>(201, "Created.")
             .response::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
-        Route::new("GET", ITEM, "getCalendar", handler!(get))
+        Route::new("GET", ITEM, "getCalendar", handler!(get, Small))
             .summary("calendars", "Reads a calendar.").reads()
             .response::<wire::Calendar>(200, "The calendar.")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound]),
-        Route::new("GET", ALL, "listCalendars", handler!(list))
-            .summary("calendars", "Lists calendars by name.").reads().lists()
+        Route::new("GET", ALL, "listCalendars", handler!(list, List))
+            .summary("calendars", "Lists calendars by name.").reads()
             .page_response::<wire::Calendar>("A page.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
-        Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations))
-            .summary("calendars", "Lists a calendar's last ten definitions, newest first.").reads().lists()
+        Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations, List))
+            .summary("calendars", "Lists a calendar's last ten definitions, newest first.").reads()
             .page_response::<wire::Calendar>("A page.")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
-        Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete))
+        Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete, Small))
             .summary("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
             .raw_response(204, "Deleted.", "")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),

@@ -38,7 +38,7 @@ const NOT_STARTED: &str = "no node picked up the test message; check that http_c
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("PUT", ITEM, "putChannel", handler!(put))
+        Route::new("PUT", ITEM, "putChannel", handler!(put, Small))
             .summary(
                 "channels",
                 "Creates or replaces a channel for notifications.",
@@ -53,18 +53,17 @@ pub(super) fn routes() -> Vec<Route> {
                 Code::RevisionMismatch,
                 Code::QuotaReached,
             ]),
-        Route::new("GET", ITEM, "getChannel", handler!(get))
+        Route::new("GET", ITEM, "getChannel", handler!(get, Small))
             .summary("channels", "Reads a channel with its delivery status.")
             .reads()
             .response::<wire::Channel>(200, "The channel.")
             .errors(&[Code::TenantNotFound, Code::ChannelNotFound]),
-        Route::new("GET", ALL, "listChannels", handler!(list))
+        Route::new("GET", ALL, "listChannels", handler!(list, List))
             .summary("channels", "Lists channels by name.")
             .reads()
-            .lists()
             .page_response::<wire::Channel>("A page.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
-        Route::new("DELETE", ITEM, "deleteChannel", handler!(delete))
+        Route::new("DELETE", ITEM, "deleteChannel", handler!(delete, Small))
             .summary(
                 "channels",
                 "Deletes a channel. Jobs that still name it notify only their other channels.",
@@ -77,7 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
                 Code::ChannelNotFound,
                 Code::RevisionMismatch,
             ]),
-        Route::new("POST", TEST, "testChannel", handler!(test))
+        Route::new("POST", TEST, "testChannel", handler!(test, Small))
             .summary(
                 "channels",
                 "Sends a test message and waits for the result. A dry run sends nothing.",

@@ -28,14 +28,14 @@ const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/brake";
 
 pub(super) fn routes() -> Vec<Route> {
     let puts = |pattern, id| {
-        Route::new("PUT", pattern, id, handler!(put))
+        Route::new("PUT", pattern, id, handler!(put, Small))
             .summary("brakes", "Sets the circuit breaker; mode `off` removes it.")
             .writes()
             .request::<wire::Brake>()
             .response::<wire::Brake>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };
     let gets = |pattern, id| {
-        Route::new("GET", pattern, id, handler!(get))
+        Route::new("GET", pattern, id, handler!(get, Small))
             .summary(
                 "brakes",
                 "Reads the circuit breaker. If none is set, the mode is `off`.",
@@ -44,10 +44,9 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<wire::Brake>(200, "The brake.")
     };
     vec![
-        Route::new("GET", "/v1/brakes", "listBrakes", handler!(list))
+        Route::new("GET", "/v1/brakes", "listBrakes", handler!(list, List))
             .summary("brakes", "Lists the circuit breakers that are not off.")
             .reads()
-            .lists()
             .page_response::<wire::Brake>("A page.")
             .errors(&[Code::InvalidCursor]),
         puts(OF_QUEUE, "putQueueBrake").errors(&[Code::QueueNotFound, Code::QuotaReached]),

@@ -43,7 +43,7 @@ fn act(pattern: &'static str, id: &'static str, handler: Handler, summary: &'sta
 fn members_and_log() -> Vec<Route> {
     const MEMBERSHIP: &[Code] = &[Code::MembershipInProgress, Code::MembershipRefused];
     vec![
-        Route::new("GET", "/v1/cluster", "getCluster", handler!(get))
+        Route::new("GET", "/v1/cluster", "getCluster", handler!(get, Small))
             .summary(
                 "cluster",
                 "Shows the cluster's status as the responding node sees it.",
@@ -54,7 +54,7 @@ fn members_and_log() -> Vec<Route> {
         act(
             "/v1/cluster/members",
             "addMember",
-            handler!(add_member),
+            handler!(add_member, Repair),
             "Adds an empty node to the cluster, and responds when it has become a voter.",
         )
         .waits()
@@ -68,7 +68,7 @@ fn members_and_log() -> Vec<Route> {
         act(
             "/v1/cluster/members/{node}:remove",
             "removeMember",
-            handler!(remove_member),
+            handler!(remove_member, Small),
             "Removes a node, dead or alive; its id is never used again.",
         )
         .raw_response(204, "Removed.", "")
@@ -76,7 +76,7 @@ fn members_and_log() -> Vec<Route> {
         act(
             "/v1/cluster:transfer-leadership",
             "transferLeadership",
-            handler!(transfer),
+            handler!(transfer, Small),
             "Hands leadership to another voter.",
         )
         .needs(Permission::Operate)
@@ -85,7 +85,7 @@ fn members_and_log() -> Vec<Route> {
         act(
             "/v1/cluster:accept-clock",
             "acceptClock",
-            handler!(accept_clock),
+            handler!(accept_clock, Small),
             "Accepts the leader's current wall clock, and responds once the cluster uses that time.",
         )
         .response::<wire::LeaderClock>(200, "The clock."),
@@ -93,7 +93,7 @@ fn members_and_log() -> Vec<Route> {
             "POST",
             "/v1/cluster:snapshot",
             "takeSnapshot",
-            handler!(snapshot),
+            handler!(snapshot, Small),
         )
         .summary(
             "cluster",
@@ -108,7 +108,7 @@ fn pauses() -> Vec<Route> {
         act(
             "/v1/cluster:pause",
             "pauseCluster",
-            handler!(pause),
+            handler!(pause, Small),
             "Pauses the cluster: no schedule fires and no lease is granted until it is resumed.",
         )
         .needs(Permission::Operate)
@@ -119,7 +119,7 @@ fn pauses() -> Vec<Route> {
         act(
             "/v1/cluster:resume",
             "resumeCluster",
-            handler!(resume),
+            handler!(resume, Small),
             "Resumes firing schedules and granting leases.",
         )
         .needs(Permission::Operate)

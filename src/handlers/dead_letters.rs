@@ -36,17 +36,17 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/dead-letters:replay",
             "replayDeadLetters",
-            handler!(replay),
+            handler!(replay, Small),
             "Replays dead letters: up to 1,000 by id, or all that match a filter.",
         )
         .adds_work(),
         act(
             "/v1/tenants/{tenant}/dead-letters:discard",
             "discardDeadLetters",
-            handler!(discard),
+            handler!(discard, Small),
             "Deletes dead letters: up to 1,000 by id, or all that match.",
         ),
-        Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
+        Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit, Small))
             .summary("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
             .writes()
             .needs(Permission::Operate)

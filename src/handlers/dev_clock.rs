@@ -32,7 +32,7 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
 #[must_use]
 pub(super) fn route() -> Route {
-    Route::new("POST", "/v1/dev/clock:advance", "advanceClock", handler!(advance))
+    Route::new("POST", "/v1/dev/clock:advance", "advanceClock", handler!(advance, Small))
         .summary(
             "system",
             "Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been processed, or \

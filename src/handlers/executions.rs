@@ -62,23 +62,34 @@ fn writes() -> Vec<Route> {
         Code::QueueNotAllowed,
     ];
     vec![
-        Route::new("POST", COLLECTION, "submitExecution", handler!(submit))
-            .summary("executions", "Submits work, to run now or later.")
-            .writes()
+        Route::new(
+            "POST",
+            COLLECTION,
+            "submitExecution",
+            handler!(submit, Small),
+        )
+        .summary("executions", "Submits work, to run now or later.")
+        .writes()
+        .param("keep_latest", "boolean", KEEP_LATEST)
+        .param("batch", "string", BATCH)
+        .param("added_by", "string", ADDED_BY)
+        .adds_work()
+        .request::<wire::SubmitExecution>()
+        .response::<v1::Execution>(
+            201,
+            "The new execution. With `Prefer: return=minimal`, the response contains only its id.",
+        )
+        .response::<v1::Execution>(200, "An existing execution, or the result of a dry run.")
+        .errors(SUBMIT),
+        batch::route()
             .param("keep_latest", "boolean", KEEP_LATEST)
             .param("batch", "string", BATCH)
-            .param("added_by", "string", ADDED_BY)
-            .adds_work()
-            .request::<wire::SubmitExecution>()
-            .response::<v1::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
-            .response::<v1::Execution>(200, "An existing execution, or the result of a dry run.")
-            .errors(SUBMIT),
-        batch::route().param("keep_latest", "boolean", KEEP_LATEST).param("batch", "string", BATCH).param("added_by", "string", ADDED_BY),
+            .param("added_by", "string", ADDED_BY),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/executions/{execution}:cancel",
             "cancelExecution",
-            handler!(cancel),
+            handler!(cancel, Small),
         )
         .summary(
             "executions",
@@ -93,7 +104,7 @@ fn writes() -> Vec<Route> {
             Code::ExecutionNotFound,
             Code::RevisionMismatch,
         ]),
-        Route::new("DELETE", ITEM, "deleteExecution", handler!(delete))
+        Route::new("DELETE", ITEM, "deleteExecution", handler!(delete, Small))
             .summary("executions", "Deletes a final execution from history.")
             .writes()
             .raw_response(204, "Deleted.", "")
@@ -110,7 +121,6 @@ fn reads() -> Vec<Route> {
         Route::new("GET", pattern, id, handler)
             .summary("executions", summary)
             .reads()
-            .lists()
             .param(
                 "view",
                 "string",
@@ -143,7 +153,7 @@ fn reads() -> Vec<Route> {
     };
     let states = "Execution states, separated by commas. `running` is an alias of `leased`, and `failed` of `dead_lettered`.";
     vec![
-        Route::new("GET", ITEM, "getExecution", handler!(get))
+        Route::new("GET", ITEM, "getExecution", handler!(get, Small))
             .summary(
                 "executions",
                 "Reads an execution with its attempts, or waits for its result.",
@@ -160,7 +170,7 @@ fn reads() -> Vec<Route> {
         list(
             COLLECTION,
             "listExecutions",
-            handler!(list_all),
+            handler!(list_all, List),
             "Lists executions.",
         )
         .param("state", "string", states)
@@ -168,7 +178,7 @@ fn reads() -> Vec<Route> {
         list(
             "/v1/tenants/{tenant}/dead-letters",
             "listDeadLetters",
-            handler!(list_dead),
+            handler!(list_dead, List),
             "Lists dead letters.",
         ),
     ]

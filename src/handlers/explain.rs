@@ -19,7 +19,7 @@ pub(crate) fn routes() -> Vec<Route> {
         "GET",
         "/v1/tenants/{tenant}/executions/{execution}:explain",
         "explainExecution",
-        handler!(execution),
+        handler!(execution, Small),
     )
     .summary(
         "executions",
@@ -30,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
         "GET",
         "/v1/tenants/{tenant}/schedules/{schedule}:explain",
         "explainSchedule",
-        handler!(schedule),
+        handler!(schedule, Cpu),
     )
     .summary(
         "schedules",
@@ -41,7 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
         "GET",
         "/v1/queues/{queue}:explain",
         "explainQueue",
-        handler!(queue),
+        handler!(queue, Small),
     )
     .summary(
         "queues",

@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
     let polls = events(
         "/v1/events:poll",
         "pollEvents",
-        handler!(poll),
+        handler!(poll, Small),
         "Reads the next changes, in order, or waits for one.",
     )
     .param("page_size", "integer", "Most events.")
@@ -66,21 +66,23 @@ pub(super) fn routes() -> Vec<Route> {
         "The events, if any, and the position for the next request.",
     );
     vec![
-        events("/v1/events", "streamEvents", handler!(stream), STREAMS).raw_response(
-            200,
-            "The `data` of each message is a `FeedEvent`.",
-            STREAM,
-        ),
+        events(
+            "/v1/events",
+            "streamEvents",
+            handler!(stream, Small),
+            STREAMS,
+        )
+        .raw_response(200, "The `data` of each message is a `FeedEvent`.", STREAM),
         Route {
             waits: LongPoll::IfAsked,
             ..polls
         },
-        Route::new("GET", "/v1/feed", "getFeed", handler!(get))
+        Route::new("GET", "/v1/feed", "getFeed", handler!(get, Small))
             .summary("feed", "Whether the change feed is on, and its retention.")
             .reads()
             .scoped()
             .response::<wire::Feed>(200, "The settings."),
-        Route::new("PUT", "/v1/feed", "putFeed", handler!(put))
+        Route::new("PUT", "/v1/feed", "putFeed", handler!(put, Small))
             .summary(
                 "feed",
                 "Turns the change feed on or off, or sets its retention.",

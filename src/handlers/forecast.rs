@@ -30,7 +30,7 @@ const MINUTE: Millis = Millis::minutes(1);
 const SAMPLE_MIN: u64 = 500;
 
 pub(super) fn route() -> Route {
-    Route::new("GET", "/v1/forecast", "getForecast", handler!(get))
+    Route::new("GET", "/v1/forecast", "getForecast", handler!(get, Cpu))
         .summary(
             "schedules",
             "Forecasts occurrences per minute. With many schedules, the result is estimated from a sample.",

@@ -24,13 +24,12 @@ use punctual_wire as wire;
 #[must_use]
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list))
+        Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list, List))
             .summary("hosts", "Lists the known values of the worker label `host`, by name.")
             .reads()
-            .lists()
             .page_response::<wire::Host>("A page of hosts.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
-        Route::new("DELETE", "/v1/tenants/{tenant}/hosts/{host}", "retireHost", handler!(retire))
+        Route::new("DELETE", "/v1/tenants/{tenant}/hosts/{host}", "retireHost", handler!(retire, Small))
             .summary(
                 "hosts",
                 "Retires a host, so that later runs do not wait for it. Stop its workers first, or it is recorded again.",

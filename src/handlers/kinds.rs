@@ -8,7 +8,7 @@ use punctual_api::Api;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_base::ids::Kind;
 use punctual_model::command::admin::PauseScope;
 use punctual_validate::convert::paused;
@@ -17,7 +17,7 @@ use punctual_wire as wire;
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
-    let act = |pattern, id, handler: Handler, summary| {
+    let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
             .summary("kinds", summary)
             .writes()
@@ -26,22 +26,21 @@ pub(crate) fn routes() -> Vec<Route> {
             .errors(&[Code::QuotaReached])
     };
     vec![
-        Route::new("GET", "/v1/kinds", "listPausedKinds", handler!(list))
+        Route::new("GET", "/v1/kinds", "listPausedKinds", handler!(list, List))
             .summary("kinds", "Lists the kinds that are paused, by name.")
             .reads()
-            .lists()
             .page_response::<wire::KindPause>("A page.")
             .errors(&[Code::InvalidCursor]),
         act(
             "/v1/kinds/{kind}:pause",
             "pauseKind",
-            handler!(pause),
+            handler!(pause, Small),
             "Pauses a kind: none of its executions is leased, in any queue or tenant, until it is resumed.",
         ),
         act(
             "/v1/kinds/{kind}:resume",
             "resumeKind",
-            handler!(resume),
+            handler!(resume, Small),
             "Resumes a paused job kind, so that workers can claim its executions again.",
         ),
     ]

@@ -21,13 +21,13 @@ const PATH: &str = "/v1/tenants/{tenant}/indexed-labels";
 pub(super) fn routes() -> Vec<Route> {
     let put = "Sets the labels that are indexed for fast searches. Existing executions are indexed in the background.";
     vec![
-        Route::new("PUT", PATH, "putIndexedLabels", handler!(put_labels))
+        Route::new("PUT", PATH, "putIndexedLabels", handler!(put_labels, Small))
             .summary("tenants", put)
             .writes()
             .request::<wire::IndexedLabels>()
             .response::<wire::IndexedLabels>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::TenantNotFound, Code::QuotaReached]),
-        Route::new("GET", PATH, "getIndexedLabels", handler!(get_labels))
+        Route::new("GET", PATH, "getIndexedLabels", handler!(get_labels, Small))
             .summary("tenants", "Shows the labels that a tenant indexes.")
             .reads()
             .response::<wire::IndexedLabels>(200, "The indexed labels.")

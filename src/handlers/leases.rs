@@ -57,7 +57,7 @@ fn claims() -> Vec<Route> {
         row(
             "/v1/queues/{queue}/leases:claim",
             "claimFromQueue",
-            handler!(claim_one),
+            handler!(claim_one, Claim),
             "Claims work from one queue, waiting for it if necessary.",
         )
         .waits()
@@ -67,7 +67,7 @@ fn claims() -> Vec<Route> {
         row(
             "/v1/leases:claim",
             "claim",
-            handler!(claim_several),
+            handler!(claim_several, Claim),
             "Claims work from several queues, in order of preference.",
         )
         .waits()
@@ -84,54 +84,49 @@ fn reports() -> Vec<Route> {
         row(
             "/v1/leases:renew",
             "renewLeases",
-            handler!(renew),
+            handler!(renew, Vital),
             "Renews leases.",
         )
-        .vital()
         .request::<wire::RenewLeases>()
         .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:complete",
             "completeLeases",
-            handler!(complete),
+            handler!(complete, Vital),
             "Reports success.",
         )
-        .vital()
         .request::<v1::CompleteLeases>()
         .response::<wire::ReportResults>(200, results)
         .errors(&[Code::PayloadTooLarge]),
         row(
             "/v1/leases:fail",
             "failLeases",
-            handler!(fail),
+            handler!(fail, Vital),
             "Reports failure.",
         )
-        .vital()
         .request::<v1::FailLeases>()
         .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:release",
             "releaseLeases",
-            handler!(release),
+            handler!(release, Vital),
             "Releases leases without using an attempt.",
         )
-        .vital()
         .request::<v1::ReleaseLeases>()
         .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:report",
             "reportLeases",
-            handler!(report),
+            handler!(report, Vital),
             "Reports completions, failures and releases together.",
         )
-        .vital()
         .request::<v1::ReportLeases>()
         .response::<wire::ReportResults>(200, results)
         .errors(&[Code::PayloadTooLarge]),
         row(
             "/v1/leases:revoke",
             "revokeLeases",
-            handler!(revoke),
+            handler!(revoke, Small),
             "Revokes leases at an operator's request; each counts as a lease loss.",
         )
         .needs(Permission::Operate)
@@ -221,20 +216,14 @@ async fn respond_to_claim(
 ) -> Result<Reply, Error> {
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
     let parents = claim_response::parent_count(&claimed.leases);
-    let _for_parents = match api.leader.budget().filter(|_| parents > INLINE_PARENTS) {
-        Some(budget) => {
-            let most =
-                (parents * limits::RESULT_BYTES.longest()).min(limits::CLAIM_BYTES.longest());
-            let taking = budget
-                .pool(memory::Part::Requests)
-                .take(&call.rights.share, 2 * most);
-            // The leases are running out, so after a short wait the response is built anyway.
-            Box::pin(tokio::time::timeout(REPORT_PERMIT_TIME, taking))
-                .await
-                .ok()
-        }
-        None => None,
-    };
+    let mut _for_parents = None;
+    if parents > INLINE_PARENTS {
+        let most = (parents * limits::RESULT_BYTES.longest()).min(limits::CLAIM_BYTES.longest());
+        let pool = api.budget().pool(punctual_budget::Part::Requests);
+        let taking = Box::pin(pool.take(&call.rights.share, 2 * most));
+        // The leases are running out, so after a short wait the response is built anyway.
+        _for_parents = tokio::time::timeout(REPORT_PERMIT_TIME, taking).await.ok();
+    }
     let reply = move |api: &Api| {
         let mut answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
         lease::add_final_states(api, &items, &mut answer.reports)?;

@@ -36,7 +36,7 @@ type BodySender = Sender<io::Result<Bytes>>;
 pub(super) fn routes() -> Vec<Route> {
     let mut rows = reads();
     rows.extend([
-        Route::new("POST", "/v1/leases:log", "appendLogs", handler!(append))
+        Route::new("POST", "/v1/leases:log", "appendLogs", handler!(append, Small))
             .summary(
                 "leases",
                 "Appends output to the logs of running jobs. It does not renew their leases.",
@@ -46,7 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
             .needs(Permission::Work)
             .request::<wire::AppendLogs>()
             .response::<wire::AppendLogsResult>(200, "A result for each item, in order."),
-        Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit))
+        Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit, Small))
             .summary(
                 "queues",
                 "Reads how much of each attempt's log a queue keeps.",
@@ -55,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
             .scoped()
             .response::<wire::LogLimit>(200, "The limit.")
             .errors(&[Code::QueueNotFound]),
-        Route::new("PUT", LIMIT, "putLogLimit", handler!(put_limit))
+        Route::new("PUT", LIMIT, "putLogLimit", handler!(put_limit, Small))
             .summary(
                 "queues",
                 "Sets how much of each attempt's log a queue keeps; `{}` restores the default.",
@@ -91,7 +91,7 @@ fn reads() -> Vec<Route> {
     let pages = read(
         "/v1/tenants/{tenant}/executions/{execution}/logs",
         "getExecutionLogs",
-        handler!(page),
+        handler!(page, Small),
         "Reads a page of an execution's log, or waits for more. The token must be able to see payloads.",
     )
     .param("wait_ms", "integer", "How long to wait for output.")
@@ -102,14 +102,14 @@ fn reads() -> Vec<Route> {
         read(
             "/v1/tenants/{tenant}/executions/{execution}/logs:stream",
             "streamExecutionLogs",
-            handler!(stream),
+            handler!(stream, Small),
             "Streams an execution's log as server-sent events until it is finished. `Last-Event-ID` overrides `cursor`.",
         )
         .raw_response(200, "The `data` of each message is a `LogPage`.", STREAM),
         read(
             "/v1/tenants/{tenant}/executions/{execution}/logs:download",
             "downloadExecutionLogs",
-            handler!(download),
+            handler!(download, Small),
             "Downloads an execution's log so far.",
         )
         .raw_response(200, "The bytes that the job wrote, unfiltered, with a marker line for each gap.", BYTES),
@@ -166,7 +166,7 @@ async fn page(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let wait = call.wait()?.to_duration();
     let mut _slot = None;
     if !wait.is_zero() {
-        _slot = Some(api.logs.readers.take(call.rights.share.as_ref())?);
+        _slot = Some(api.logs.readers.try_take(call.rights.share.as_ref())?);
         // Make sure that this node's state is up to date. The dispatcher does that for ordinary reads, but not for long
         // polls.
         api.consensus.read_barrier().await?;
@@ -186,7 +186,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let is_head = call.request.method == "HEAD";
-    let slot = api.logs.readers.take(call.rights.share.as_ref())?;
+    let slot = api.logs.readers.try_take(call.rights.share.as_ref())?;
     let reader = LogReader::open(Arc::clone(api), call)?;
     if is_head {
         return Ok(Reply::raw(200, media, Bytes::new()));

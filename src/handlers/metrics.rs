@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::backup_status::backup_status;
 use punctual_api::Api;
-use punctual_api::memory::Part;
 use punctual_api::metrics::{NodeMetric, text_of};
 use punctual_api::reads::backlog;
 use punctual_base::fault::Fault;
 use punctual_base::ids::QueueNo;
 use punctual_base::width;
+use punctual_budget::Part;
 use punctual_control::metrics::control_metrics;
 use punctual_leader::clock::age;
 use punctual_leader::metric::{MetricSample, Value};
@@ -102,10 +102,10 @@ fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
 }
 
 fn memory_metrics(api: &Api, all: &mut Vec<MetricSample>) {
-    let backlog = api.leader.budget().map_or(0, |it| it.compaction_backlog());
+    let backlog = api.budget().compaction_backlog();
     all.push(NodeMetric::CompactionBacklog.sample(&[], Value::Whole(backlog)));
     for (part, name) in Part::ALL {
-        let pool = api.leader.budget().map(|budget| budget.pool(part));
+        let pool = api.budget().is_limited().then(|| api.budget().pool(part));
         let (used, size) = pool.map_or((0, 0), |pool| (pool.used(), pool.size()));
         all.push(NodeMetric::MemoryUsed.sample(&[name], Value::Whole(width::to_u64(used))));
         all.push(NodeMetric::MemoryBudget.sample(&[name], Value::Whole(width::to_u64(size))));

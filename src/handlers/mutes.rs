@@ -18,14 +18,14 @@ use punctual_wire::{self as wire, limits};
 pub(super) fn routes() -> Vec<Route> {
     const SCHEDULE: &[Code] = &[Code::TenantNotFound, Code::ScheduleNotFound];
     const CHANNEL: &[Code] = &[Code::TenantNotFound, Code::ChannelNotFound];
-    let start = |pattern, id| {
-        Route::new("POST", pattern, id, handler!(mute))
+    let start = |pattern, id, handler| {
+        Route::new("POST", pattern, id, handler)
             .writes()
             .request::<wire::Mute>()
             .response::<wire::MuteStatus>(200, "When the mute ends.")
     };
-    let end = |pattern, id| {
-        Route::new("POST", pattern, id, handler!(unmute))
+    let end = |pattern, id, handler| {
+        Route::new("POST", pattern, id, handler)
             .writes()
             .optional_request::<wire::Unmute>()
             .response::<wire::MuteStatus>(200, "The mute has ended, or there was none.")
@@ -34,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
         start(
             "/v1/tenants/{tenant}/schedules/{schedule}:mute",
             "muteSchedule",
+            handler!(mute, Cpu),
         )
         .summary(
             "schedules",
@@ -43,6 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         end(
             "/v1/tenants/{tenant}/schedules/{schedule}:unmute",
             "unmuteSchedule",
+            handler!(unmute, Cpu),
         )
         .summary(
             "schedules",
@@ -52,6 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
         start(
             "/v1/tenants/{tenant}/channels/{channel}:mute",
             "muteChannel",
+            handler!(mute, Small),
         )
         .summary(
             "channels",
@@ -61,6 +64,7 @@ pub(super) fn routes() -> Vec<Route> {
         end(
             "/v1/tenants/{tenant}/channels/{channel}:unmute",
             "unmuteChannel",
+            handler!(unmute, Small),
         )
         .summary(
             "channels",

@@ -10,7 +10,7 @@ use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{OperationId, TenantId};
 use punctual_leader::bulk_steps::{MatchCount, count};
 use punctual_model::command::operations::Steer;
@@ -29,7 +29,7 @@ const COLLECTION: &str = "/v1/operations";
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
-    let steers = |pattern, id, handler: Handler, summary| {
+    let steers = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
             .summary("operations", summary)
             .writes()
@@ -39,7 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .errors(&[Code::OperationNotFound, Code::OperationEnded])
     };
     vec![
-        Route::new("POST", COLLECTION, "createOperation", handler!(create))
+        Route::new("POST", COLLECTION, "createOperation", handler!(create, Small))
             .summary(
                 "operations",
                 "Starts a bulk operation that replays, discards, cancels, pauses, resumes, updates or deletes everything that currently matches.",
@@ -50,15 +50,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .response::<v1::Operation>(201, "It has begun.")
             .response::<v1::Operation>(200, "The result of a dry run: the number of matches, and the first ones.")
             .errors(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded, Code::DiskReserve]),
-        Route::new("GET", COLLECTION, "listOperations", handler!(list))
+        Route::new("GET", COLLECTION, "listOperations", handler!(list, List))
             .summary("operations", "Lists operations, newest first. Finished operations are kept for 30 days.")
             .reads()
             .scoped()
-            .lists()
             .param("tenant", "string", "Only operations of this tenant.")
             .page_response::<v1::Operation>("A page.")
             .errors(&[Code::InvalidCursor]),
-        Route::new("GET", "/v1/operations/{operation}", "getOperation", handler!(get))
+        Route::new("GET", "/v1/operations/{operation}", "getOperation", handler!(get, Small))
             .summary("operations", "Reads an operation with its progress.")
             .reads()
             .scoped()
@@ -67,19 +66,19 @@ pub(crate) fn routes() -> Vec<Route> {
         steers(
             "/v1/operations/{operation}:pause",
             "pauseOperation",
-            handler!(pause),
+            handler!(pause, Small),
             "Pauses an operation until it is resumed.",
         ),
         steers(
             "/v1/operations/{operation}:resume",
             "resumeOperation",
-            handler!(resume),
+            handler!(resume, Small),
             "Resumes an operation where it stopped, with new canaries if it uses them.",
         ),
         steers(
             "/v1/operations/{operation}:abort",
             "abortOperation",
-            handler!(abort),
+            handler!(abort, Small),
             "Aborts an operation. Changes already made are not undone.",
         ),
     ]

@@ -18,7 +18,7 @@ use punctual_wire as wire;
 const SHOWN: usize = 20;
 
 pub(super) fn route() -> Route {
-    Route::new("GET", "/v1/overview", "getOverview", handler!(get))
+    Route::new("GET", "/v1/overview", "getOverview", handler!(get, Small))
         .summary("cluster", "Shows problems that need attention, most severe first, and the load and lateness of the last hour.")
         .asks_leader()
         .needs(Permission::Read)

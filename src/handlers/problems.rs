@@ -24,13 +24,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, Permission};
-use punctual_api::memory::Part;
 use punctual_api::problems::{CLUSTER_PAUSE, ConnectedWorkers, Diagnosis, FORGOTTEN_AFTER};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::PROBLEMS_EXAMINED;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::Part;
 use punctual_model::problem::{Acknowledgement, EvidenceChange, ProblemCause, ProblemChange};
 use punctual_state::memory::MemoryState;
 use punctual_state::problems::{ProblemRow, problem_id};
@@ -241,10 +241,8 @@ impl<'a> Finder<'a> {
 
     /// Adds the problem of a late queue, if the list has memory for it. Half of that memory is divided among the tenants.
     fn add_late(&mut self, problem: FoundProblem) {
-        let (budget, tenant) = (self.api.leader.budget(), problem.tenant);
-        let half = budget.map_or(usize::MAX, |it| {
-            it.pool(Part::Queues).size() / 16 / PROBLEM_BYTES
-        });
+        let tenant = problem.tenant;
+        let half = self.api.budget().pool(Part::Queues).size() / 16 / PROBLEM_BYTES;
         let reserved = (half / self.tenants.len().max(1)).clamp(1, RESERVED_MAX);
         let mut own = self.found.range((tenant, String::new())..);
         if self.found.len() < half

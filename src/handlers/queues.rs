@@ -42,13 +42,13 @@ fn pauses() -> Vec<Route> {
         act(
             "/v1/queues/{queue}:pause",
             "pauseQueue",
-            handler!(pause),
+            handler!(pause, Small),
             "Pauses a queue: none of its executions is leased until it is resumed.",
         ),
         act(
             "/v1/queues/{queue}:resume",
             "resumeQueue",
-            handler!(resume),
+            handler!(resume, Small),
             "Resumes a paused queue.",
         ),
     ]
@@ -57,7 +57,7 @@ fn pauses() -> Vec<Route> {
 fn definitions() -> Vec<Route> {
     const NONE: &[Code] = &[Code::QueueNotFound];
     vec![
-        Route::new("PUT", ITEM, "putQueue", handler!(put))
+        Route::new("PUT", ITEM, "putQueue", handler!(put, Small))
             .summary(
                 "queues",
                 "Creates or replaces a queue; sending the same content again changes nothing.",
@@ -68,20 +68,19 @@ fn definitions() -> Vec<Route> {
             .response::<wire::Queue>(201, "Created.")
             .response::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::RevisionMismatch, Code::QuotaReached]),
-        Route::new("GET", ITEM, "getQueue", handler!(get))
+        Route::new("GET", ITEM, "getQueue", handler!(get, Small))
             .summary("queues", "Reads a queue.")
             .reads()
             .scoped()
             .response::<wire::Queue>(200, "The queue.")
             .errors(NONE),
-        Route::new("GET", "/v1/queues", "listQueues", handler!(list))
+        Route::new("GET", "/v1/queues", "listQueues", handler!(list, List))
             .summary("queues", "Lists queues by name.")
             .reads()
             .scoped()
-            .lists()
             .page_response::<wire::Queue>("A page.")
             .errors(&[Code::InvalidCursor]),
-        Route::new("DELETE", ITEM, "deleteQueue", handler!(delete))
+        Route::new("DELETE", ITEM, "deleteQueue", handler!(delete, Small))
             .summary(
                 "queues",
                 "Deletes a queue that has no open executions and that no schedule uses.",
@@ -99,7 +98,7 @@ fn definitions() -> Vec<Route> {
             "GET",
             "/v1/queues/{queue}/stats",
             "queueStats",
-            handler!(stats),
+            handler!(stats, Small),
         )
         .summary(
             "queues",

@@ -49,7 +49,7 @@ const CREATE_ERRORS: &[Code] = &[
 ];
 
 fn puts() -> Vec<Route> {
-    let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put))
+    let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put, Cpu))
         .summary("schedules", "Creates or replaces a schedule; sending the same content again changes nothing.")
         .writes()
         .adds_work()
@@ -72,7 +72,7 @@ fn puts() -> Vec<Route> {
     patch.id = "patchSchedule";
     patch.summary =
         "Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation.";
-    patch.handler = handler!(write::patch);
+    patch.handler = handler!(write::patch, Cpu);
     patch.responses.retain(|(status, ..)| *status == 200);
     vec![
         put,
@@ -81,7 +81,7 @@ fn puts() -> Vec<Route> {
             "POST",
             COLLECTION,
             "createSchedule",
-            handler!(write::create),
+            handler!(write::create, Cpu),
         )
         .summary(
             "schedules",
@@ -100,7 +100,7 @@ fn puts() -> Vec<Route> {
             "POST",
             "/v1/tenants/{tenant}/schedules:batch",
             "putSchedules",
-            handler!(write::batch),
+            handler!(write::batch, Cpu),
         )
         .summary(
             "schedules",
@@ -116,7 +116,7 @@ fn puts() -> Vec<Route> {
 }
 
 fn delete() -> Route {
-    Route::new("DELETE", ITEM, "deleteSchedule", handler!(lifecycle::delete))
+    Route::new("DELETE", ITEM, "deleteSchedule", handler!(lifecycle::delete, Cpu))
         .summary("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
         .writes()
         .param(
@@ -149,7 +149,7 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:pause",
             "pauseSchedule",
-            handler!(lifecycle::pause),
+            handler!(lifecycle::pause, Cpu),
             "Pauses a schedule until it is resumed.",
         )
         .conditional()
@@ -158,7 +158,7 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:resume",
             "resumeSchedule",
-            handler!(lifecycle::resume),
+            handler!(lifecycle::resume, Cpu),
             "Resumes a schedule. Occurrences missed during the pause run only if requested.",
         )
         .conditional()
@@ -167,7 +167,7 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:trigger",
             "triggerSchedule",
-            handler!(lifecycle::trigger),
+            handler!(lifecycle::trigger, Cpu),
             "Runs a schedule now, in addition to its regular occurrences.",
         )
         .adds_work()
@@ -177,7 +177,7 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
-            handler!(backfill::start),
+            handler!(backfill::start, Cpu),
             "Starts a backfill operation that runs the occurrences of a past time range.",
         )
         .adds_work()
@@ -198,71 +198,83 @@ fn actions() -> Vec<Route> {
 fn reads() -> Vec<Route> {
     const NONE: &[Code] = &[Code::TenantNotFound, Code::ScheduleNotFound];
     vec![
-        Route::new("GET", "/v1/upcoming", "listUpcoming", handler!(read::list_upcoming))
-            .summary("schedules", "Lists upcoming occurrences, by time.")
-            .needs(Permission::Read)
-            .scoped()
-            .reads()
-            .param("count", "integer", "How many.")
-            .param("tenant", "string", "Only schedules of this tenant.")
-            .response::<wire::UpcomingOccurrences>(
-                200,
-                "The next occurrence of each schedule that fires soon.",
-            ),
+        Route::new(
+            "GET",
+            "/v1/upcoming",
+            "listUpcoming",
+            handler!(read::list_upcoming, Cpu),
+        )
+        .summary("schedules", "Lists upcoming occurrences, by time.")
+        .needs(Permission::Read)
+        .scoped()
+        .reads()
+        .param("count", "integer", "How many.")
+        .param("tenant", "string", "Only schedules of this tenant.")
+        .response::<wire::UpcomingOccurrences>(
+            200,
+            "The next occurrence of each schedule that fires soon.",
+        ),
         Route::new(
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/days",
             "scheduleDays",
-            handler!(read::days),
+            handler!(read::days, Cpu),
         )
         .summary(
             "schedules",
             "Counts a schedule's execution outcomes for each of the last 35 days.",
         )
         .reads()
-        .response::<wire::ScheduleDays>(200, "One entry per day, including days without executions.")
+        .response::<wire::ScheduleDays>(
+            200,
+            "One entry per day, including days without executions.",
+        )
         .errors(NONE),
-        Route::new("GET", ITEM, "getSchedule", handler!(read::get))
+        Route::new("GET", ITEM, "getSchedule", handler!(read::get, Cpu))
             .summary("schedules", "Reads a schedule.")
             .reads()
             .response::<v1::Schedule>(200, "The schedule.")
             .errors(NONE),
-        Route::new("GET", COLLECTION, "listSchedules", handler!(read::list))
-            .summary("schedules", "Lists schedules by name.")
-            .reads()
-            .lists()
-            .param(
-                "view",
-                "string",
-                "`basic` (default) omits payloads, and `full` includes them.",
-            )
-            .param(
-                "state",
-                "string",
-                "Only schedules in these states, separated by commas: `active`, `paused`, `completed`.",
-            )
-            .param(
-                "calendar",
-                "string",
-                "Only schedules whose rule uses this calendar.",
-            )
-            .param("prefix", "string", "Only names with this prefix.")
-            .param(
-                "contains",
-                "string",
-                "Only schedules whose name contains this text, ignoring case.",
-            )
-            .param("command", "string", COMMAND_FILTER)
-            .param("queue", "string", "Only schedules in this queue.")
-            .param("kind", "string", "Only schedules of this kind.")
-            .param("label", "string", "Filter by `name=value`, or by `name`.")
-            .param(
-                "last_outcome",
-                "string",
-                "Only schedules whose last execution ended in this state.",
-            )
-            .page_response::<v1::Schedule>("A page.")
-            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new(
+            "GET",
+            COLLECTION,
+            "listSchedules",
+            handler!(read::list, List),
+        )
+        .summary("schedules", "Lists schedules by name.")
+        .reads()
+        .param(
+            "view",
+            "string",
+            "`basic` (default) omits payloads, and `full` includes them.",
+        )
+        .param(
+            "state",
+            "string",
+            "Only schedules in these states, separated by commas: `active`, `paused`, `completed`.",
+        )
+        .param(
+            "calendar",
+            "string",
+            "Only schedules whose rule uses this calendar.",
+        )
+        .param("prefix", "string", "Only names with this prefix.")
+        .param(
+            "contains",
+            "string",
+            "Only schedules whose name contains this text, ignoring case.",
+        )
+        .param("command", "string", COMMAND_FILTER)
+        .param("queue", "string", "Only schedules in this queue.")
+        .param("kind", "string", "Only schedules of this kind.")
+        .param("label", "string", "Filter by `name=value`, or by `name`.")
+        .param(
+            "last_outcome",
+            "string",
+            "Only schedules whose last execution ended in this state.",
+        )
+        .page_response::<v1::Schedule>("A page.")
+        .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
     ]
 }
 
@@ -278,7 +290,7 @@ fn times() -> Vec<Route> {
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/next",
             "nextOccurrences",
-            handler!(read::next),
+            handler!(read::next, Cpu),
         )
         .summary(
             "schedules",
@@ -292,14 +304,13 @@ fn times() -> Vec<Route> {
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/occurrences",
             "listOccurrences",
-            handler!(read::occurrences),
+            handler!(read::occurrences, List),
         )
         .summary(
             "schedules",
             "Lists a schedule's history: the outcome of each occurrence, newest first.",
         )
         .reads()
-        .lists()
         .param("skipped", "boolean", "List only the skipped occurrences.")
         .page_response::<v1::OccurrenceRecord>("A page; open executions come first.")
         .errors(PAGE),
@@ -307,14 +318,13 @@ fn times() -> Vec<Route> {
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/generations",
             "listGenerations",
-            handler!(read::generations),
+            handler!(read::generations, List),
         )
         .summary(
             "schedules",
             "Lists a schedule's current definition and the 99 before it, newest first.",
         )
         .reads()
-        .lists()
         .param(
             "view",
             "string",
@@ -326,7 +336,7 @@ fn times() -> Vec<Route> {
             "POST",
             "/v1/schedules:preview",
             "previewSchedule",
-            handler!(read::preview),
+            handler!(read::preview, Cpu),
         )
         .summary("schedules", "Previews a rule without storing it.")
         .needs(Permission::AnyToken)

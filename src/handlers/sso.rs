@@ -36,18 +36,18 @@ pub(super) fn routes() -> Vec<Route> {
                 Code::IssuerUnavailable,
             ])
     };
-    let mut redeem_code = signs_in(Route::new("POST", "/v1/sso:redeem", "redeemCode", handler!(redeem)))
+    let mut redeem_code = signs_in(Route::new("POST", "/v1/sso:redeem", "redeemCode", handler!(redeem, Small)))
         .summary("tokens", "Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a code works only once.")
         .request::<wire::RedeemCode>();
     redeem_code.params.clear();
     vec![
-        Route::new("GET", "/v1/sso", "getSso", handler!(provider))
+        Route::new("GET", "/v1/sso", "getSso", handler!(provider, Small))
             .summary("tokens", "Shows where people sign in with OpenID Connect.")
             .needs(Permission::Open)
             .response::<wire::SsoProvider>(200, "The identity provider.")
             .errors(&[Code::SsoNotConfigured, Code::IssuerUnavailable]),
         redeem_code,
-        signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange)))
+        signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange, Small)))
             .summary("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
             .request::<wire::ExchangeJwt>()
             .response::<v1::NewToken>(200, "A dry run: the secret is empty."),

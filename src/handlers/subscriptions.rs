@@ -23,7 +23,7 @@ const QUEUE: &str = "/v1/queues/{queue}/notify";
 
 pub(super) fn routes() -> Vec<Route> {
     let put = |pattern, id, summary, missing: &'static [Code]| {
-        Route::new("PUT", pattern, id, handler!(put))
+        Route::new("PUT", pattern, id, handler!(put, Small))
             .summary("channels", summary)
             .writes()
             .request::<wire::Notify>()
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(missing)
     };
     let get = |pattern, id, summary, missing: &'static [Code]| {
-        Route::new("GET", pattern, id, handler!(get))
+        Route::new("GET", pattern, id, handler!(get, Small))
             .summary("channels", summary)
             .reads()
             .response::<wire::Notify>(200, "The settings; `{}` if there are none.")

@@ -34,35 +34,33 @@ pub(crate) fn routes() -> Vec<Route> {
             .raw_response(200, "The page.", media)
     };
     vec![
-        Route::new("GET", "/healthz", "health", handler!(health))
+        Route::new("GET", "/healthz", "health", handler!(health, Vital))
             .summary("system", "Liveness check: whether the process is working.")
             .needs(Permission::Open)
-            .vital()
             .response::<wire::Health>(200, "It does.")
             .response::<wire::Health>(503, "It does not."),
-        Route::new("GET", "/readyz", "readiness", handler!(readiness))
+        Route::new("GET", "/readyz", "readiness", handler!(readiness, Vital))
             .summary("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
             .needs(Permission::Open)
-            .vital()
             .response::<wire::Health>(200, "It can.")
             .response::<wire::Health>(503, "It cannot."),
-        page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read),
-        page("/openapi.json", "openapi", handler!(openapi), "application/json", "This document."),
-        page("/", "home", handler!(home), HTML, "Links to the main endpoints."),
-        page("/docs", "docs", handler!(docs), HTML, "Interactive API documentation."),
-        page("/docs/docs.css", "docsStyle", handler!(docs_style), "text/css; charset=utf-8", "Style of the docs page."),
+        page("/metrics", "metrics", handler!(metrics, Small), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read),
+        page("/openapi.json", "openapi", handler!(openapi, Small), "application/json", "This document."),
+        page("/", "home", handler!(home, Small), HTML, "Links to the main endpoints."),
+        page("/docs", "docs", handler!(docs, Small), HTML, "Interactive API documentation."),
+        page("/docs/docs.css", "docsStyle", handler!(docs_style, Small), "text/css; charset=utf-8", "Style of the docs page."),
         page(
             "/docs/docs.js",
             "docsScript",
-            handler!(docs_script),
+            handler!(docs_script, Small),
             "text/javascript; charset=utf-8",
             "Script of the docs page.",
         ),
-        Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
+        Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits, Small))
             .summary("system", "Lists all limits and defaults of the API.")
             .needs(Permission::Open)
             .response::<limits::Limits>(200, "The bounds."),
-        Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
+        Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries, Small))
             .summary("executions", "Previews the delays of a retry policy.")
             .needs(Permission::AnyToken)
             .request::<wire::RetryPreview>()

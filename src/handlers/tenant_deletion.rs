@@ -20,7 +20,7 @@ pub(super) fn route() -> Route {
         "DELETE",
         "/v1/tenants/{tenant}",
         "deleteTenant",
-        handler!(delete),
+        handler!(delete, Small),
     )
     .summary("tenants", SUMMARY)
     .writes()

@@ -45,7 +45,7 @@ fn tenants() -> Vec<Route> {
             .errors(&[Code::TenantNotFound, Code::QuotaReached])
     };
     vec![
-        Route::new("PUT", ITEM, "putTenant", handler!(put))
+        Route::new("PUT", ITEM, "putTenant", handler!(put, Small))
             .summary(
                 "tenants",
                 "Creates or replaces a tenant; sending the same content again changes nothing.",
@@ -57,35 +57,34 @@ fn tenants() -> Vec<Route> {
             .response::<wire::Tenant>(201, "Created.")
             .response::<wire::Tenant>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::RevisionMismatch, Code::QuotaReached]),
-        Route::new("GET", ITEM, "getTenant", handler!(get))
+        Route::new("GET", ITEM, "getTenant", handler!(get, Small))
             .summary("tenants", "Reads a tenant.")
             .reads()
             .response::<wire::Tenant>(200, "The tenant.")
             .errors(NONE),
-        Route::new("GET", "/v1/tenants", "listTenants", handler!(list))
+        Route::new("GET", "/v1/tenants", "listTenants", handler!(list, List))
             .summary("tenants", "Lists tenants by name.")
             .reads()
             .scoped()
-            .lists()
             .page_response::<wire::Tenant>("A page.")
             .errors(&[Code::InvalidCursor]),
         act(
             "/v1/tenants/{tenant}:pause",
             "pauseTenant",
-            handler!(pause),
+            handler!(pause, Small),
             "Pauses a tenant: its schedules do not fire and its executions are not leased until it is resumed.",
         ),
         act(
             "/v1/tenants/{tenant}:resume",
             "resumeTenant",
-            handler!(resume),
+            handler!(resume, Small),
             "Resumes firing schedules and granting leases.",
         ),
         Route::new(
             "GET",
             "/v1/tenants/{tenant}/usage",
             "tenantUsage",
-            handler!(usage),
+            handler!(usage, Small),
         )
         .summary("tenants", "Shows a tenant's usage and quotas.")
         .reads()
@@ -107,30 +106,29 @@ fn keys() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/keys/{key}:pause",
             "pauseKey",
-            handler!(pause_key),
+            handler!(pause_key, Small),
             "Pauses a concurrency key: none of its executions is leased, in any queue, until it is resumed.",
         ),
         act(
             "/v1/tenants/{tenant}/keys/{key}:resume",
             "resumeKey",
-            handler!(resume_key),
+            handler!(resume_key, Small),
             "Resumes a paused concurrency key, so that workers can claim its executions again.",
         ),
         Route::new(
             "GET",
             "/v1/tenants/{tenant}/keys",
             "listKeys",
-            handler!(list_keys),
+            handler!(list_keys, List),
         )
         .summary(
             "keys",
             "Lists the keys that have limits or are paused, by name.",
         )
         .reads()
-        .lists()
         .page_response::<wire::KeyLimits>("A page.")
         .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
-        Route::new("PUT", KEY, "putKey", handler!(put_key))
+        Route::new("PUT", KEY, "putKey", handler!(put_key, Small))
             .summary(
                 "keys",
                 "Sets the limits of a concurrency key, over all queues of the tenant.",
@@ -139,7 +137,7 @@ fn keys() -> Vec<Route> {
             .request::<wire::KeyLimits>()
             .response::<wire::KeyLimits>(200, "The key.")
             .errors(&[Code::TenantNotFound, Code::QuotaReached]),
-        Route::new("GET", KEY, "getKey", handler!(get_key))
+        Route::new("GET", KEY, "getKey", handler!(get_key, Small))
             .summary("keys", "Limits and usage of a concurrency key.")
             .reads()
             .response::<wire::KeyLimits>(200, "The key.")

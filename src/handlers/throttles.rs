@@ -31,7 +31,7 @@ const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/throttle";
 
 pub(super) fn routes() -> Vec<Route> {
     let puts = |pattern, id| {
-        Route::new("PUT", pattern, id, handler!(put))
+        Route::new("PUT", pattern, id, handler!(put, Small))
             .summary(
                 "throttles",
                 "Sets a throttle: extra limits that can expire automatically. `{}` removes them.",
@@ -41,7 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<wire::Throttle>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };
     let gets = |pattern, id| {
-        Route::new("GET", pattern, id, handler!(get))
+        Route::new("GET", pattern, id, handler!(get, Small))
             .summary(
                 "throttles",
                 "Reads the throttle. If none is set, it has no limits.",
@@ -50,15 +50,19 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<wire::Throttle>(200, "The throttle.")
     };
     vec![
-        Route::new("GET", "/v1/throttles", "listThrottles", handler!(list))
-            .summary(
-                "throttles",
-                "Lists the throttles and ramps that have not ended.",
-            )
-            .reads()
-            .lists()
-            .page_response::<wire::Throttle>("A page.")
-            .errors(&[Code::InvalidCursor]),
+        Route::new(
+            "GET",
+            "/v1/throttles",
+            "listThrottles",
+            handler!(list, List),
+        )
+        .summary(
+            "throttles",
+            "Lists the throttles and ramps that have not ended.",
+        )
+        .reads()
+        .page_response::<wire::Throttle>("A page.")
+        .errors(&[Code::InvalidCursor]),
         puts(OF_CLUSTER, "putClusterThrottle").errors(&[Code::QuotaReached]),
         gets(OF_CLUSTER, "getClusterThrottle"),
         puts(OF_TENANT, "putTenantThrottle").errors(&[Code::TenantNotFound, Code::QuotaReached]),

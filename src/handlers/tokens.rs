@@ -11,7 +11,7 @@ use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::locks::ObjectLockGuard;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenGrant, TokenSecret, TokenSpec};
@@ -27,7 +27,7 @@ use punctual_wire::{self as wire, limits, v1};
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     const ITEM: &str = "/v1/tokens/{token}";
-    let row = |method, pattern, id, handler: Handler, summary| {
+    let row = |method, pattern, id, handler, summary| {
         Route::new(method, pattern, id, handler).summary("tokens", summary)
     };
     let makes = |route: Route| {
@@ -39,14 +39,14 @@ pub(crate) fn routes() -> Vec<Route> {
     };
     let none: &[Code] = &[Code::TokenNotFound];
     vec![
-        makes(row("POST", "/v1/tokens", "createToken", handler!(create), "Creates a token."))
+        makes(row("POST", "/v1/tokens", "createToken", handler!(create, Token), "Creates a token."))
             .request::<v1::CreateToken>()
             .errors(&[Code::AlreadyExists, Code::QuotaReached]),
         makes(row(
             "POST",
             "/v1/tokens:mint",
             "mintToken",
-            handler!(derive_token),
+            handler!(derive_token, Token),
             "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
         ))
         .needs(Permission::AnyToken)
@@ -56,18 +56,17 @@ pub(crate) fn routes() -> Vec<Route> {
             "POST",
             "/v1/tokens/{token}:rotate",
             "rotateToken",
-            handler!(rotate),
+            handler!(rotate, Small),
             "Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`.",
         ))
         .optional_request::<wire::RotateToken>()
         .errors(&[Code::TokenNotFound, Code::Forbidden]),
-        row("GET", "/v1/tokens", "listTokens", handler!(list), "Lists tokens by name.")
+        row("GET", "/v1/tokens", "listTokens", handler!(list, List), "Lists tokens by name.")
             .needs(Permission::Administer)
             .reads()
-            .lists()
             .page_response::<v1::Token>("A page.")
             .errors(&[Code::InvalidCursor]),
-        row("GET", "/v1/tokens:self", "getOwnToken", handler!(own), "The token that the caller sent.")
+        row("GET", "/v1/tokens:self", "getOwnToken", handler!(own, Small), "The token that the caller sent.")
             .needs(Permission::AnyToken)
             .reads()
             .response::<v1::Token>(200, "The token.")
@@ -76,7 +75,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "DELETE",
             ITEM,
             "revokeToken",
-            handler!(revoke),
+            handler!(revoke, Small),
             "Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived from it.",
         )
         .needs(Permission::AnyToken)

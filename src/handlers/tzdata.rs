@@ -20,10 +20,10 @@ use punctual_wire::{self as wire, limits};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/tzdata", "getTzdata", handler!(get))
+        Route::new("GET", "/v1/tzdata", "getTzdata", handler!(get, Small))
             .summary("calendars", "Shows which time zone data is active.").reads().scoped()
             .response::<wire::Tzdata>(200, "The active release."),
-        Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put))
+        Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put, Small))
             .summary("calendars", "Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that \
                 would change.")
             .writes().param("cursor", "string", moved_times::CURSOR)

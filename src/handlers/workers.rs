@@ -24,7 +24,7 @@ use punctual_wire as wire;
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/workers", "listWorkers", handler!(list))
+        Route::new("GET", "/v1/workers", "listWorkers", handler!(list, List))
             .summary(
                 "workers",
                 "Lists the workers seen since the current leader was elected, by id.",
@@ -32,7 +32,6 @@ pub(crate) fn routes() -> Vec<Route> {
             .asks_leader()
             .needs(Permission::Read)
             .scoped()
-            .lists()
             .param("shared", "boolean", "For a token that is limited to some tenants or queues: list instead the workers that also serve others. Only the token's own queues and jobs are shown, without labels or kinds.")
             .page_response::<wire::Worker>("A page.")
             .errors(&[Code::InvalidCursor]),
@@ -40,7 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "POST",
             "/v1/workers/{worker}:drain",
             "drainWorker",
-            handler!(drain),
+            handler!(drain, Small),
         )
         .summary("workers", "Drains a worker: asks it to stop claiming work.")
         .asks_leader()
@@ -52,7 +51,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "DELETE",
             "/v1/workers/{worker}",
             "signOffWorker",
-            handler!(sign_off),
+            handler!(sign_off, Small),
         )
         .summary(
             "workers",

@@ -51,10 +51,10 @@ use crate::tls::Tls;
 use connections::{ActiveRequest, Connection, Connections, RequestMode};
 use punctual_api::Api;
 use punctual_api::dispatch::RequestOrigin;
-use punctual_api::memory::Part;
 use punctual_api::reply::{JSON, Reply, StreamedBody};
-use punctual_api::tenant_shares::{CapacityPool, PerCallerLimit, PoolPermit};
+use punctual_api::tenant_shares::RequestLimit;
 use punctual_base::rt;
+use punctual_budget::{Part, Permit, thresholds::SMALL_BODY};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 use request_reader::RequestClass;
@@ -115,30 +115,28 @@ struct ServerState {
     tls: Option<Arc<Tls>>,
     config: ServerConfig,
     connections: Arc<Connections>,
-    in_flight: Arc<CapacityPool>,
-    waiting: Arc<CapacityPool>,
-    reserved: Arc<CapacityPool>,
+    in_flight: RequestLimit,
+    waiting: RequestLimit,
+    reserved: RequestLimit,
     /// Limits each tenant's connections that have a request in progress, because those cannot be closed to make room
     /// for new ones.
-    busy: Arc<CapacityPool>,
-    buffers: PerCallerLimit,
+    busy: RequestLimit,
+    buffers: RequestLimit,
 }
 
 impl ServerState {
     /// Takes a concurrency slot for a request that has completely arrived.
-    fn take_slot(
-        &self,
-        manner: RequestClass,
-        share: Option<&Arc<str>>,
-    ) -> Result<PoolPermit, Error> {
+    fn take_slot(&self, manner: RequestClass, share: Option<&Arc<str>>) -> Result<Permit, Error> {
         let places = match manner.waits {
             true => &self.waiting,
             false => &self.in_flight,
         };
-        places.take(share).or_else(|full| match manner.is_vital {
-            true => self.reserved.take(share),
-            false => Err(full),
-        })
+        places
+            .try_take(share)
+            .or_else(|full| match manner.is_vital {
+                true => self.reserved.try_take(share),
+                false => Err(full),
+            })
     }
 
     /// Counts `bytes` against the memory limit of the tenant that `share` names, so that its large bodies and lists
@@ -147,8 +145,8 @@ impl ServerState {
         &self,
         share: Option<&Arc<str>>,
         bytes: usize,
-    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
-        match share.filter(|_| bytes > request_reader::SMALL_BODY) {
+    ) -> Result<Option<Permit>, Error> {
+        match share.filter(|_| bytes > SMALL_BODY) {
             Some(share) => self.buffers.take(share, bytes).await.map(Some),
             None => Ok(None),
         }
@@ -172,11 +170,11 @@ pub async fn serve(
     stop: impl Future<Output = ()> + Send,
 ) {
     let shared = Arc::new(ServerState {
-        in_flight: CapacityPool::new("requests in progress", api.config.in_flight_max),
-        waiting: CapacityPool::new("waiting requests", api.config.waiting_max),
-        reserved: CapacityPool::new("extra health checks and lease reports", RESERVED),
-        busy: CapacityPool::new("connections", config.connections_max),
-        buffers: PerCallerLimit::new("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
+        in_flight: RequestLimit::shared("requests in progress", api.config.in_flight_max),
+        waiting: RequestLimit::shared("waiting requests", api.config.waiting_max),
+        reserved: RequestLimit::shared("extra health checks and lease reports", RESERVED),
+        busy: RequestLimit::shared("connections", config.connections_max),
+        buffers: RequestLimit::per_caller("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
         connections: Arc::default(),
         config,
         tls,
@@ -188,12 +186,8 @@ pub async fn serve(
     let mut stop = std::pin::pin!(stop);
     loop {
         let next = async {
-            let pool = shared
-                .api
-                .leader
-                .budget()
-                .map(|it| it.pool(Part::Connections));
-            if pool.is_some_and(|pool| pool.used() > pool.size() / 2 * 3) {
+            let pool = shared.api.budget().pool(Part::Connections);
+            if pool.used() > pool.size() / 2 * 3 {
                 // Accept connections no faster than idle ones are closed.
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -222,16 +216,8 @@ pub async fn serve(
 
 fn enforce_budget(shared: &Arc<ServerState>) -> rt::AbortOnDrop {
     let state = Arc::clone(shared);
-    let task = async move {
-        if let Some(budget) = state.api.leader.budget() {
-            state.connections.enforce(budget).await;
-        }
-    };
-    shared
-        .api
-        .runtime
-        .spawn("http memory", Box::pin(task))
-        .into()
+    let task = Box::pin(async move { state.connections.enforce(state.api.budget()).await });
+    shared.api.runtime.spawn("http memory", task).into()
 }
 
 async fn accept(listener: &TcpListener) -> TcpStream {
@@ -280,9 +266,7 @@ fn connection(
         tracing::debug!(%error, "TCP_NODELAY");
     }
     let opened = shared.connections.open();
-    if let Some(budget) = shared.api.leader.budget() {
-        opened.charge(budget, shared.tls.is_some());
-    }
+    opened.charge(shared.api.budget(), shared.tls.is_some());
     let watcher = graceful.watcher();
     async move {
         let _until_the_end = place;
@@ -377,12 +361,8 @@ async fn respond(
     let exchange = ActiveRequest::new(connection, Arc::clone(&shared.connections));
     let mut reply = reply(&shared, &exchange, request).await;
     exchange.set_buffered(reply.body.len());
-    let pool = shared
-        .api
-        .leader
-        .budget()
-        .map(|it| it.pool(Part::Connections));
-    if pool.is_some_and(|pool| pool.used() > pool.size()) && reply.header("connection").is_none() {
+    let pool = shared.api.budget().pool(Part::Connections);
+    if pool.used() > pool.size() && reply.header("connection").is_none() {
         reply = reply.with("connection", "close");
     }
     let body = match reply.stream.take() {
@@ -396,11 +376,8 @@ async fn reply(shared: &ServerState, exchange: &ActiveRequest, request: Request)
     let (head, body) = request.into_parts();
     let id = request_reader::request_id(&shared.api, &head);
     let handled = handle_request(shared, exchange, &head, body, &id).await;
-    let charged = handled.and_then(|reply| match shared.api.leader.budget() {
-        Some(budget) => exchange.charge_response(budget, &reply).map(|()| reply),
-        None => Ok(reply),
-    });
-    match charged {
+    let budget = shared.api.budget();
+    match handled.and_then(|reply| exchange.charge_response(budget, &reply).map(|()| reply)) {
         Ok(reply) => reply,
         Err(error) => {
             shared.api.metrics.count_rejection(error.code);
@@ -440,17 +417,18 @@ async fn handle_request(
         .route(head.method.as_str(), head.uri.path());
     let credential = request_reader::check(&shared.api, head, route)?;
     let manner = request_reader::classify(&shared.api, head, route);
-    let share = shared.api.share_of(credential);
-    let budget = shared.api.leader.budget().map(|budget| (budget, &share));
-    let share = share.as_ref();
+    let caller = shared.api.share_of(credential);
+    let share = caller.as_ref();
+    let budget = shared.api.budget();
     let bytes = match manner.lists {
         true => LIST_BYTES,
         false => request_reader::length(&body),
     };
-    let _buffer = shared
-        .buffer(share.filter(|_| budget.is_none() || manner.lists), bytes)
-        .await?;
-    let body = request_reader::body(exchange, &mut body, shared.config.body, budget).await?;
+    // With a memory limit, the part `bodies` already gives each tenant a share.
+    let buffered = share.filter(|_| !budget.is_limited() || manner.lists);
+    let _buffer = shared.buffer(buffered, bytes).await?;
+    let body =
+        request_reader::body(exchange, &mut body, shared.config.body, budget, &caller).await?;
     let request = request_reader::request(head, credential, body, id, began)?;
     exchange.work(match manner.waits {
         true => RequestMode::LongPoll,
@@ -465,7 +443,7 @@ async fn handle_request(
         if let Some(index) = manner.min_index {
             shared.api.wait_for_index(index).await?;
         }
-        if budget.is_none() {
+        if !budget.is_limited() {
             exchange.reserve_buffer(LIST_BYTES).await?;
         }
     }

@@ -2,7 +2,6 @@
 //! limits.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -14,19 +13,18 @@ use tokio::time::Instant;
 
 use crate::connections::ActiveRequest;
 use punctual_api::access::Credential;
-use punctual_api::memory::MemoryBudget;
 use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, Request};
-use punctual_api::routes::Route;
+use punctual_api::routes::{Cost, Route};
 use punctual_api::{Api, ApiConfig};
 use punctual_base::time::Timestamp;
+use punctual_budget::thresholds::SMALL_BODY;
+use punctual_budget::{MemoryBudget, Share};
 use punctual_validate::problem::{Code, Error, ReachedLimit};
 use punctual_validate::query::parse_query;
 use punctual_wire::limits;
 
-/// Bodies up to this size never wait for buffer space, so that large uploads do not block claims and renewals.
-pub(super) const SMALL_BODY: usize = 64 * 1024;
 /// The body timeout restarts each time that this many bytes have arrived.
 const PACE: usize = 1 << 20;
 
@@ -73,8 +71,8 @@ pub(super) fn classify(api: &Api, head: &Parts, route: Option<&Route>) -> Reques
     RequestClass {
         waits: min_index.is_some() || route.may_wait(&query).unwrap_or(false),
         min_index: min_index.and_then(|(_, text)| text.parse().ok()),
-        is_vital: route.is_vital,
-        lists: route.lists,
+        is_vital: route.handler.cost == Cost::Vital,
+        lists: route.handler.cost == Cost::List,
     }
 }
 
@@ -225,7 +223,7 @@ pub(super) fn length(body: &Body) -> usize {
     declared.map_or(PACE, punctual_base::width::to_usize)
 }
 
-/// Reads the body. `patience` is the timeout for each megabyte. `budget` comes with the caller's share.
+/// Reads the body. `patience` is the timeout for each megabyte.
 ///
 /// # Errors
 /// `request_timeout`, `body_too_large`, `malformed_request`, `too_many_requests`.
@@ -233,14 +231,16 @@ pub(super) async fn body(
     exchange: &ActiveRequest,
     body: &mut Body,
     patience: Duration,
-    budget: Option<(&MemoryBudget, &Option<Arc<str>>)>,
+    budget: &MemoryBudget,
+    share: &Share,
 ) -> Result<Bytes, Error> {
     // Copy the frames into one buffer, because each small frame would keep a whole read buffer alive.
     let mut all = BytesMut::new();
     let declared = axum::body::HttpBody::size_hint(body).exact();
     let mut reserved = declared.map_or(SMALL_BODY, punctual_base::width::to_usize);
-    if let Some((budget, share)) = budget {
-        exchange.reserve_body(budget, share, reserved).await?;
+    exchange.reserve_body(budget, share, reserved).await?;
+    // Without a limit, nothing restricts how many clients declare a large body.
+    if budget.is_limited() {
         all.reserve(reserved);
     }
     let mut fresh = 0;
@@ -265,7 +265,7 @@ pub(super) async fn body(
         if length > limits::BODY_BYTES.longest() {
             return Err(too_large(limits::BODY_BYTES.max.saturating_add(1)));
         }
-        if let Some((budget, share)) = budget.filter(|_| length > reserved) {
+        if length > reserved {
             reserved = limits::BODY_BYTES.longest();
             exchange.reserve_body(budget, share, reserved).await?;
         }

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::budget::MemoryBudget;
 use crate::chain_backfill::ChainReader;
 use crate::row_weight;
 use crate::rule_cache::RuleCache;
@@ -16,6 +15,7 @@ use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
+use punctual_budget::MemoryBudget;
 use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::chain::BackfillOptions;
@@ -30,6 +30,7 @@ use punctual_model::execution::ExecutionState;
 use punctual_model::operation::{BackfillRange, Operation, OperationAction, OperationSpec};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::cost::rows::{of_move, of_runs};
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{self, JobSelector, ListPage, ListReader, PageLimits};
 use punctual_state::replica::Replica;
@@ -272,7 +273,7 @@ pub fn next_step(
     rules: &RuleCache,
     now: Timestamp,
     row: &Operation,
-    budget: Option<&MemoryBudget>,
+    budget: &MemoryBudget,
 ) -> Result<Option<StepOperation>, Fault> {
     let making = BulkStepBuilder::new(replica, rules, now, row)?;
     if row.deletion.is_some() {
@@ -296,14 +297,15 @@ pub fn next_step(
         if let (OperationAction::DeleteSchedules, MatchedObject::Schedule(found)) =
             (row.spec.action, thing)
         {
-            rows += row_weight::of_runs(replica.store().as_ref(), row.tenant, &found.1.buffered)?;
+            rows += of_runs(replica.store().as_ref(), row.tenant, &found.1.buffered)?;
         }
         let mut item = making.item(thing);
-        if let (Some(OperationItem::Update(update)), MatchedObject::Schedule(found), Some(budget)) =
-            (&mut item, thing, budget)
+        if let (Some(OperationItem::Update(update)), MatchedObject::Schedule(found)) =
+            (&mut item, thing)
+            && budget.is_limited()
             && let Some(queue) = row.spec.changes.as_ref().and_then(|it| it.queue.as_ref())
         {
-            let weight = row_weight::of_move(replica, (&found.0, &found.1), queue)?;
+            let weight = of_move(replica, (&found.0, &found.1), queue)?;
             rows += weight;
             if let Some(why) = row_weight::move_rejection(budget, weight) {
                 tracing::warn!(operation = %row.id, schedule = %update.id, "{why}");

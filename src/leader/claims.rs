@@ -59,7 +59,7 @@ pub struct PendingClaim {
     /// The worker's total number of slots, if each tenant gets only a share of them.
     pub shared_slots: Option<u64>,
     /// The memory reserved for the leases that are being granted.
-    pub memory: Option<crate::budget::MemoryPermit>,
+    pub memory: Option<punctual_budget::Permit>,
     filter_no: u32,
     waiting: bool,
 }

@@ -152,7 +152,7 @@ fn page(
         &shared.rules,
         Timestamp::MIN,
         tasks,
-        shared.budget.is_some(),
+        shared.budget.is_limited(),
     )?;
     let mut encoded_commands: Vec<EncodedCommand> =
         plotted.into_iter().filter_map(|one| one.command).collect();

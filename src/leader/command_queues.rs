@@ -41,7 +41,7 @@ const FURTHER_ENTRY_MIN: usize = 64;
 #[derive(Clone, Debug)]
 pub struct EncodedCommand {
     pub frame: Frame,
-    /// Estimated cost of applying the command, from [`punctual_state::apply::weight`] and [`crate::row_weight`].
+    /// Estimated cost of applying the command, from [`punctual_state::cost`] and [`crate::row_weight`].
     pub weight: usize,
     /// Set if the command is paced.
     pub(crate) pacing: Option<PacingKey>,
@@ -56,7 +56,7 @@ impl EncodedCommand {
         let frame = Frame::encode(envelope).map_err(|e| e.to_string())?;
         Ok(Self {
             frame,
-            weight: punctual_state::apply::weight(&envelope.command),
+            weight: punctual_state::cost::weight(&envelope.command),
             pacing: None,
         })
     }

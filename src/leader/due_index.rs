@@ -85,8 +85,8 @@ impl DueIndex {
     }
 
     /// Limits the timers in memory to about `bytes`.
-    pub(crate) fn within(mut self, bytes: Option<usize>) -> Self {
-        self.total_max = bytes.map_or(TOTAL_MAX, |bytes| (bytes / TIMER_BYTES).min(TOTAL_MAX));
+    pub(crate) fn within(mut self, bytes: usize) -> Self {
+        self.total_max = (bytes / TIMER_BYTES).min(TOTAL_MAX);
         self.tenant_max = self.tenant_max.min(self.total_max / 4);
         self
     }

@@ -13,7 +13,6 @@ use crate::command_queues::{API_WEIGHT, EncodedCommand, WEIGHT_MAX};
 use crate::fair_queue::FairQueue;
 use crate::inbox::Reply;
 use crate::replanning::replan;
-use crate::row_weight::{UNIT_BYTES, displaced, of_runs};
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -30,6 +29,7 @@ use punctual_model::command::{Command, Envelope, Expect};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::cost::rows::{UNIT_BYTES, displaced, of_runs};
 use punctual_state::replica::Replica;
 use punctual_store::{Family, Row, keys};
 

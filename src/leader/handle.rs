@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::budget::{MemoryBudget, MemoryLimit, Part};
 use crate::claims::NewClaim;
 use crate::clock::{ClockLimits, LogTimeClock, PeerClocks, TrustedTimeStore};
 use crate::command_queues::{BYTES_SOFT, EncodedCommand, WEIGHT_MAX};
@@ -34,6 +33,7 @@ use crate::inbox::{Inbox, Message, Reply};
 use crate::leadership;
 use crate::metrics::{LeaderMetric, MetricsRecorder};
 use crate::pacing::PacingKey;
+use crate::row_weight::HeavyLeases;
 use crate::rule_cache::RuleCache;
 use crate::workers::{WorkerKey, WorkerRegistry};
 use crate::{
@@ -43,9 +43,11 @@ use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo, WorkerId};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::command::Envelope;
+use punctual_budget::{MemoryBudget, MemoryLimit, Part};
 use punctual_model::command::leases::ReportItem;
+use punctual_model::command::{Command, Envelope};
 use punctual_raft::Consensus;
+use punctual_state::cost::{self, rows};
 use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 
@@ -65,8 +67,7 @@ pub struct LeaderSettings {
     pub claims_max: usize,
     /// Maximum number of log entries in flight.
     pub in_flight_max: usize,
-    /// The node's memory limit, if it has one.
-    pub memory: Option<MemoryLimit>,
+    pub memory: MemoryLimit,
     /// How long before their due time the rows of a burst are prefetched.
     pub burst_lead: Millis,
     /// The number of timers, due within a quarter of `burst_lead`, that make a burst. Fewer are read quickly enough
@@ -77,11 +78,6 @@ pub struct LeaderSettings {
 }
 
 impl LeaderSettings {
-    /// The size of a part of the memory budget, if there is one.
-    pub(crate) fn bytes_for(&self, part: Part) -> Option<usize> {
-        self.memory.map(|limit| limit.size(part))
-    }
-
     /// The defaults for a node.
     #[must_use]
     pub const fn new(node: u64) -> Self {
@@ -95,10 +91,10 @@ impl LeaderSettings {
             bytes_max: 64 * 1024 * 1024,
             claims_max: 20_000,
             in_flight_max: 4,
-            memory: None,
+            memory: MemoryLimit::UNLIMITED,
             burst_lead: Millis::secs(20),
             burst_timers_min: 1_000,
-            paced_weight: crate::row_weight::rewritten(32 * 1024),
+            paced_weight: rows::rewritten(32 * 1024),
         }
     }
 }
@@ -139,7 +135,8 @@ pub(super) struct SharedLeaderState {
     pub(super) is_leading: AtomicBool,
     /// When the latest known burst should be over.
     pub(super) burst_end: Mutex<Timestamp>,
-    pub(super) budget: Option<MemoryBudget>,
+    pub(super) budget: MemoryBudget,
+    pub(super) heavy_leases: HeavyLeases,
     /// Size of the commands that are not proposed yet, including those whose clients have disconnected.
     pub(super) queued_bytes: AtomicUsize,
     commands: AtomicUsize,
@@ -149,13 +146,6 @@ pub(super) struct SharedLeaderState {
 }
 
 impl SharedLeaderState {
-    /// Records the use of a part of the memory budget.
-    pub(super) fn note_memory(&self, part: Part, bytes: usize) {
-        if let Some(budget) = &self.budget {
-            budget.pool(part).set_measured(bytes);
-        }
-    }
-
     pub(super) fn not_leader(&self) -> Unavailable {
         Unavailable::NotLeader {
             leader: self.consensus.status().leader,
@@ -207,19 +197,19 @@ impl Leader {
             parts.time_store.zero(),
             parts.settings.clock,
         );
+        let mut settings = parts.settings;
+        let budget = MemoryBudget::new(settings.memory);
+        settings.paced_weight = budget.threshold(settings.paced_weight);
+        let rule_bytes = settings.memory.bound(Part::Timers).map(|bytes| bytes / 4);
         let shared = Arc::new(SharedLeaderState {
             consensus: parts.consensus,
             replica: parts.replica,
             runtime: parts.runtime,
-            rules: Arc::new(RuleCache::within(
-                parts
-                    .settings
-                    .bytes_for(Part::Timers)
-                    .map(|bytes| bytes / 4),
-            )),
-            budget: parts.settings.memory.map(MemoryBudget::new),
+            rules: Arc::new(RuleCache::within(rule_bytes)),
+            budget,
+            heavy_leases: HeavyLeases::all(),
             queued_bytes: AtomicUsize::new(0),
-            settings: parts.settings,
+            settings,
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
@@ -227,9 +217,7 @@ impl Leader {
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
             metrics: Arc::new(MetricsRecorder::new(parts.settings.node)),
-            workers: Mutex::new(WorkerRegistry::within(
-                parts.settings.bytes_for(Part::Workers),
-            )),
+            workers: Mutex::new(WorkerRegistry::within(settings.memory.bound(Part::Workers))),
             finals: CompletionWaiters::default(),
             is_leading: AtomicBool::new(false),
             commands: AtomicUsize::new(0),
@@ -252,10 +240,23 @@ impl Leader {
         })
     }
 
-    /// The node's memory budget, if it has a memory limit. It also applies while the node is a follower.
+    /// The node's memory budget. It also applies while the node is a follower.
     #[must_use]
-    pub fn budget(&self) -> Option<&MemoryBudget> {
-        self.shared.budget.as_ref()
+    pub fn budget(&self) -> &MemoryBudget {
+        &self.shared.budget
+    }
+
+    /// The weight of the large rows that a request's command names, or 0 without a memory limit. It lets other tasks run
+    /// after reading a large row.
+    pub async fn row_weight(&self, command: &Command) -> usize {
+        if !self.budget().is_limited() {
+            return 0;
+        }
+        let weight = cost::row_weight(&self.shared.replica, command);
+        if weight > 0 {
+            tokio::task::yield_now().await;
+        }
+        weight
     }
 
     /// Simulates the leader missing updates from the state machine.
@@ -283,22 +284,17 @@ impl Leader {
         let mut pacing = None;
         for envelope in commands {
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
-            if let Some(budget) = &self.shared.budget {
-                budget.heavy_leases.note_command(&envelope.command);
-                let rows =
-                    crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
-                encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
-                if pacing.is_none()
-                    && (rows >= self.shared.settings.paced_weight
-                        || encoded.frame.len() > BYTES_SOFT / 2)
-                {
-                    let state = self.shared.replica.memory();
-                    let tenant = punctual_state::apply::tenant_of(&envelope.command, &state);
-                    pacing = Some(PacingKey::Requests(tenant));
-                }
-                // A request's commands keep their order, so all that follow a paced one are paced too.
-                encoded.pacing = pacing;
+            self.shared.heavy_leases.note_command(&envelope.command);
+            let rows = self.row_weight(&envelope.command).await;
+            encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
+            let is_long = encoded.frame.len() > self.budget().threshold(BYTES_SOFT / 2);
+            if pacing.is_none() && (is_long || rows >= self.shared.settings.paced_weight) {
+                let state = self.shared.replica.memory();
+                let tenant = punctual_state::apply::tenant_of(&envelope.command, &state);
+                pacing = Some(PacingKey::Requests(tenant));
             }
+            // A request's commands keep their order, so all that follow a paced one are paced too.
+            encoded.pacing = pacing;
             encoded_commands.push(encoded);
         }
         if encoded_commands.is_empty() {

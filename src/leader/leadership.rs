@@ -36,7 +36,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Unavailable;
-use crate::budget::Part;
 use crate::handle::SharedLeaderState;
 use crate::inbox::Reply;
 use crate::leadership::bulk_operations::BulkOperations;
@@ -51,6 +50,7 @@ use crate::metrics::LeaderMetric;
 use crate::timing_wheel::tick_for;
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::Part;
 use punctual_model::command::outcome::Outcome;
 use punctual_raft::CommittedProposal;
 use punctual_state::replica::CommandBatchResult;
@@ -184,16 +184,12 @@ impl Leadership {
             leases = memory.leases.len(),
             "this node is now the leader"
         );
+        let limit = shared.settings.memory;
         Ok(Self {
             pipeline: ProposalPipeline::new(),
-            scheduler: Scheduler::new(
-                term.now,
-                &memory,
-                tick,
-                shared.settings.bytes_for(Part::Timers),
-            ),
+            scheduler: Scheduler::new(term.now, &memory, tick, limit.size(Part::Timers)),
             replanning: Replanner::default(),
-            claims: ClaimServer::new(&memory, shared.settings.bytes_for(Part::Ready)),
+            claims: ClaimServer::new(&memory, limit.bound(Part::Ready)),
             leases: LeaseExpiry::new(term.now, &memory, tick),
             maintenance: Maintenance::new(term.now),
             operations: BulkOperations::new(),
@@ -220,12 +216,10 @@ impl Leadership {
             self.pipeline.propose(&mut self.term);
             self.notify_caught_up();
             if let Some(ended) = self.term.ended.take() {
-                shared.note_memory(Part::Ready, 0);
-                shared.note_memory(Part::Queues, 0);
-                shared.note_memory(Part::Timers, 0);
-                if let Some(budget) = &shared.budget {
-                    budget.heavy_leases.include_all();
-                }
+                shared.budget.set_measured(Part::Ready, 0);
+                shared.budget.set_measured(Part::Queues, 0);
+                shared.budget.set_measured(Part::Timers, 0);
+                shared.heavy_leases.include_all();
                 return ended;
             }
             let wake = self.next_wake();

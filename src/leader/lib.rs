@@ -19,7 +19,6 @@
 
 pub mod admission;
 mod batch_delay;
-pub mod budget;
 pub mod bulk_steps;
 mod chain_backfill;
 pub mod claims;
@@ -140,7 +139,7 @@ pub struct ClaimOutcome {
     /// When each lease ends unless it is renewed, in the order of `leases`.
     pub deadlines: Vec<Timestamp>,
     /// The memory reserved for the response, if the node has a memory limit.
-    pub memory: Option<std::sync::Arc<budget::MemoryPermit>>,
+    pub memory: Option<std::sync::Arc<punctual_budget::Permit>>,
 }
 
 /// The response to a worker's reports.

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::command_queues::QueuedCommand;
 use crate::fair_queue::FairQueue;
-use crate::row_weight::rewritten;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::width::to_u64;
+use punctual_state::cost::rows::rewritten;
 
 const MIB_WEIGHT: usize = rewritten(1 << 20);
 

@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::budget::MemoryLimit;
 use crate::clock::{ClockAgreement, NoopTrustedTimeStore};
 use crate::{Claim, Leader, LeaderDependencies, LeaderSettings};
 pub use clocks::PausedClock;
@@ -33,6 +32,7 @@ pub use log_recorder::LogRecorder;
 use punctual_base::ids::{QueueId, WorkerId};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::{Clock, Millis, Timestamp};
+use punctual_budget::MemoryLimit;
 use punctual_raft::{
     CommittedProposal, Consensus, ConsensusStatus, MembershipError, NodeAddress, PeerClock,
     ProposeError, ReadBarrierError, RevisionCounter, Role,
@@ -335,23 +335,23 @@ pub struct FakeCluster {
 impl FakeCluster {
     /// Creates a cluster of `nodes` nodes without a leader.
     pub fn new(seed: u64, nodes: usize) -> Self {
-        Self::with(seed, nodes, PausedClock::new(), None)
+        Self::with(seed, nodes, PausedClock::new(), MemoryLimit::UNLIMITED)
     }
 
     /// Creates one unelected node with a memory limit of 256 MiB.
     pub fn with_memory_limit() -> Self {
         let limit = MemoryLimit::of_mebibytes(256);
-        Self::with(1, 1, PausedClock::new(), Some(limit))
+        Self::with(1, 1, PausedClock::new(), limit)
     }
 
     /// Creates one unelected node whose clock only moves on request, and whose work takes no simulated time.
     pub fn with_manual_clock(start: Timestamp) -> Self {
-        let cluster = Self::with(1, 1, PausedClock::manual(start), None);
+        let cluster = Self::with(1, 1, PausedClock::manual(start), MemoryLimit::UNLIMITED);
         cluster.commit_within(0);
         cluster
     }
 
-    fn with(seed: u64, nodes: usize, clock: PausedClock, memory: Option<MemoryLimit>) -> Self {
+    fn with(seed: u64, nodes: usize, clock: PausedClock, memory: MemoryLimit) -> Self {
         let clock = Arc::new(clock);
         let job_us = if clock.is_manual() { 0 } else { 2_000 };
         let own_clocks: Vec<_> = (0..nodes).map(|_| NodeClock::of(&clock)).collect();

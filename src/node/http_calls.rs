@@ -25,10 +25,10 @@ use tokio::sync::watch;
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::http_jobs::{HttpWorker, set_http_worker};
-use punctual_api::memory::{MemoryBudget, MemoryPool, Part};
 use punctual_api::{Api, request};
 use punctual_base::rt::TaskHandle;
 use punctual_base::time::Timestamp;
+use punctual_budget::{MemoryBudget, Part, Pool};
 use punctual_channels::{self as channels, NotificationSender};
 use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::{
@@ -124,11 +124,11 @@ impl HttpJobRunner {
     async fn call(self: Arc<Self>, work: Work, load: watch::Sender<Load>) -> Outcome {
         load.send_modify(|load| load.running += 1);
         let (_running, handler) = (RunningJob(load), self.handler());
-        let _borrowed = self.sender.api.upgrade().and_then(|api| {
+        let _borrowed = self.sender.api.upgrade().map(|api| {
             handler.set_several_tenants(api.replica.memory().tenants.len() > 1);
             // The leader grants only as many jobs as fit.
             let bytes = MemoryBudget::http_job_bytes(work.lease().payload.text().len());
-            Some(api.leader.budget()?.pool(Part::Store).charge(&None, bytes))
+            api.budget().pool(Part::Store).charge(&None, bytes)
         });
         match work.lease().kind == channel::KIND {
             true => Box::pin(self.sender.deliver(&handler, &work)).await,
@@ -264,11 +264,12 @@ fn handler_of(config: &ServeConfig, api: &Api) -> Result<Arc<HttpHandler>, Error
     if let Some(proxy) = &config.http_calls.proxy {
         handler = handler.with_proxy(proxy, config.http_calls.no_proxy.clone())?;
     }
-    if let Some(budget) = api.leader.budget() {
+    let budget = api.budget();
+    if budget.is_limited() {
         let (max, store) = (budget.http_jobs_max(), Arc::clone(budget.pool(Part::Store)));
         let per_host = punctual_base::width::to_usize(config.http_calls.per_host.into());
         let origins = max.div_ceil(per_host.max(1) * MemoryBudget::http_job_bytes(0));
-        let excess = MemoryPool::new(max / 2);
+        let excess = Pool::of_bytes(max / 2);
         handler = handler.within_memory(origins, move |tenant, bytes| {
             // The largest request must fit when it is alone, and leave room for another tenant's.
             let taken = bytes.min(excess.largest_leaving(max / 8));

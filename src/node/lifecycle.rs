@@ -26,9 +26,9 @@ use punctual_api::members::audit_members;
 use punctual_api::{Api, ApiComponents};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
+use punctual_budget::Part;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
-use punctual_leader::budget::Part;
 use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
@@ -252,7 +252,7 @@ struct RunningRaft {
 }
 
 fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
-    let bytes = memory::limit(config).map(|limit| limit.size(Part::Raft));
+    let bytes = memory::limit(config).bound(Part::Raft);
     RocksLog::open_sized(data.path(), disk::file_bytes(data.path()), bytes).map(Arc::new)
 }
 

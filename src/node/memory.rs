@@ -5,16 +5,17 @@ use std::sync::{Arc, Weak};
 use punctual_api::Api;
 use punctual_base::rt::{AbortOnDrop, blocking};
 use punctual_base::width::to_usize;
+use punctual_budget::{MEASURE_INTERVAL, MemoryLimit, Part};
 use punctual_config::ServeConfig;
-use punctual_leader::budget::{MEASURE_INTERVAL, MemoryLimit, Part};
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksResourceLimits, RocksStore};
 
 /// The replicated state is measured once in this many intervals, because the state machine waits meanwhile.
 const STATE_INTERVALS: u32 = 100;
 
-pub(super) fn limit(config: &ServeConfig) -> Option<MemoryLimit> {
-    config.memory_budget.map(|total| MemoryLimit {
+pub(super) fn limit(config: &ServeConfig) -> MemoryLimit {
+    let total = config.memory_budget;
+    total.map_or(MemoryLimit::UNLIMITED, |total| MemoryLimit {
         total: to_usize(total),
         minimum: to_usize(punctual_config::MEMORY_MIN),
         store_cache: to_usize(config.store.cache_bytes),
@@ -55,9 +56,10 @@ pub(super) fn watch(
 ) -> AbortOnDrop {
     let (node, cache_bytes) = (Arc::clone(api), block_cache_bytes(config));
     let task = async move {
-        let Some(budget) = node.leader.budget() else {
+        let budget = node.budget();
+        if !budget.is_limited() {
             return;
-        };
+        }
         let mut cache = store.cache().clone();
         for round in (0..STATE_INTERVALS).cycle() {
             if round == 0
@@ -75,9 +77,7 @@ pub(super) fn watch(
             }
             budget.set_resident(anonymous_bytes().unwrap_or(0));
             cache.set_capacity(budget.cache_capacity(cache_bytes, cache.get_usage()));
-            budget
-                .pool(Part::Store)
-                .set_measured(cache.get_usage() + store.memtable_usage());
+            budget.set_measured(Part::Store, cache.get_usage() + store.memtable_usage());
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     };
@@ -92,16 +92,9 @@ fn anonymous_bytes() -> Option<usize> {
 }
 
 fn measure(api: &Api, log: &RocksLog) {
-    if let Some(budget) = api.leader.budget() {
-        budget
-            .pool(Part::Raft)
-            .set_measured(to_usize(log.memory_bytes()));
-        let state = api.replica.memory();
-        budget
-            .pool(Part::Leases)
-            .set_measured(budget.state.lease_bytes(&state));
-        budget
-            .pool(Part::Definitions)
-            .set_measured(budget.state.definition_bytes(&state));
-    }
+    let budget = api.budget();
+    budget.set_measured(Part::Raft, to_usize(log.memory_bytes()));
+    let state = api.replica.memory();
+    budget.set_measured(Part::Leases, budget.state.lease_bytes(&state));
+    budget.set_measured(Part::Definitions, budget.state.definition_bytes(&state));
 }

@@ -119,11 +119,6 @@ impl From<Fault> for ApplyError {
 
 /// The state machine's interface to a command. Every command type implements it.
 pub(super) trait Apply {
-    /// Estimates the command's work as a number of items, each of which touches a few rows.
-    fn weight(&self) -> usize {
-        1
-    }
-
     /// Returns the tenant under which the command's idempotency record is stored, if that tenant exists. Returns `None`
     /// for commands without a tenant, and for commands on the tenant itself, which may create it.
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo>;
@@ -161,13 +156,6 @@ macro_rules! dispatch {
 }
 
 punctual_model::commands!(dispatch);
-
-/// Estimates a command's work as a number of items, each of which touches a few rows. The leader uses this to limit the
-/// work in one log entry.
-#[must_use]
-pub fn weight(command: &Command) -> usize {
-    body(command).weight()
-}
 
 /// The tenant that a command names, if it exists.
 #[must_use]

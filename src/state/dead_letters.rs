@@ -48,10 +48,6 @@ impl Apply for PutDeadLetterLimit {
 }
 
 impl Apply for MaintainDeadLetters {
-    fn weight(&self) -> usize {
-        1 + self.expired.len() + self.over_limit.len() + self.ungrouped.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

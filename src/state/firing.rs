@@ -32,10 +32,6 @@ use punctual_store::{Family, keys};
 
 /// Runs or skips each of a schedule's due occurrences, as the leader planned.
 impl Apply for FireOccurrences {
-    fn weight(&self) -> usize {
-        1 + self.steps.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         Some(self.tenant)
     }

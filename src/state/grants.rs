@@ -33,10 +33,6 @@ use punctual_store::{Family, Row, keys};
 
 /// Leases each requested execution that is still ready and not blocked.
 impl Apply for GrantLeases {
-    fn weight(&self) -> usize {
-        self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

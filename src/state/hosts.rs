@@ -76,10 +76,6 @@ pub(crate) fn page(
 }
 
 impl Apply for NoteHosts {
-    fn weight(&self) -> usize {
-        self.workers.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         self.tenant
     }

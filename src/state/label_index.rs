@@ -128,10 +128,6 @@ impl Apply for PutIndexedLabels {
 }
 
 impl Apply for AdvanceLabelIndex {
-    fn weight(&self) -> usize {
-        STEP_ROWS
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

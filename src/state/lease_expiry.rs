@@ -20,10 +20,6 @@ use punctual_model::lease::Lease;
 /// Ends each lease whose earliest deadline has passed; that deadline determines the attempt's outcome. Other leases are
 /// checked for a long-running job notification.
 impl Apply for ExpireLeases {
-    fn weight(&self) -> usize {
-        self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
@@ -54,10 +50,6 @@ impl Apply for ExpireLeases {
 
 /// Ends each lease that is still live. An operator's reason is kept with the attempt.
 impl Apply for RevokeLeases {
-    fn weight(&self) -> usize {
-        self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

@@ -21,6 +21,7 @@ pub mod backup;
 pub mod circuit_breakers;
 pub mod context;
 pub mod control;
+pub mod cost;
 pub mod desired_state;
 pub mod digest;
 pub mod dry_run;

@@ -158,10 +158,6 @@ pub(crate) fn discard_attempt(
 }
 
 impl Apply for DeleteLogs {
-    fn weight(&self) -> usize {
-        1 + self.logs.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

@@ -170,14 +170,6 @@ fn pause(context: &Context<'_>, by: String, reason: Option<String>) -> Operation
 
 /// Applies one step of a bulk operation.
 impl Apply for StepOperation {
-    fn weight(&self) -> usize {
-        let chains = self.items.iter().filter_map(|item| match item {
-            OperationItem::BackfillChain(chain) => Some(chain.weight()),
-            _ => None,
-        });
-        1 + self.items.len() + chains.sum::<usize>()
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.operations.get(&self.operation).map(|row| row.tenant)
     }

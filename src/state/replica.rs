@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard};
 
-use crate::apply::{apply_prefetched, weight};
+use crate::apply::apply_prefetched;
+use crate::cost::weight;
 use crate::digest::{Digest, Digests};
 use crate::dry_run::DryRunState;
 use crate::memory::{MemoryState, encode_membership};

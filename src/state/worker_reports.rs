@@ -27,10 +27,6 @@ use punctual_store::{Family, keys, value};
 
 /// Applies each report independently, and returns the results in order.
 impl Apply for ReportLeases {
-    fn weight(&self) -> usize {
-        self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

@@ -29,8 +29,8 @@ use parking_lot::Mutex;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::MemoryLimit;
 use punctual_calendar::{CompiledRule, ZoneData};
-use punctual_leader::budget::MemoryLimit;
 use punctual_leader::clock::NoopTrustedTimeStore;
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies, LeaderSettings};
@@ -55,12 +55,6 @@ use entry_checker::EntryChecker;
 
 /// Number of applied log entries after which the store is flushed to the simulated disk.
 const FLUSH_EVERY: u64 = 60;
-const MEMORY_LIMIT: MemoryLimit = MemoryLimit {
-    total: 256 << 20,
-    minimum: 256 << 20,
-    store_cache: 64 << 20,
-    write_buffer: 16 << 20,
-};
 
 /// The replica and leader loop of a running node.
 #[derive(Clone)]
@@ -162,7 +156,12 @@ impl Workload for SchedulerWorkload {
 
     fn node_task(&self, node: NodeContext) -> Option<BoxFuture<'static, ()>> {
         let shared = Arc::clone(&self.shared);
-        // These seeds treat every job as large, on nodes whose compaction is far behind.
+        // Half of the seeds have a memory limit. Counting bits keeps this independent of other choices by the seed.
+        let memory = match (self.seed % 16).count_ones() % 2 {
+            0 => MemoryLimit::of_mebibytes(256),
+            _ => MemoryLimit::UNLIMITED,
+        };
+        // Of those, these seeds treat every job as large, on nodes whose compaction is far behind.
         let is_paced = self.seed % 16 == 15;
         let has_groups = self.has_groups;
         Some(Box::pin(async move {
@@ -180,7 +179,7 @@ impl Workload for SchedulerWorkload {
             let settings = LeaderSettings {
                 burst_lead: Millis(400),
                 burst_timers_min: 1,
-                memory: is_paced.then_some(MEMORY_LIMIT),
+                memory,
                 paced_weight: if is_paced { 0 } else { defaults.paced_weight },
                 ..defaults
             };
@@ -199,18 +198,18 @@ impl Workload for SchedulerWorkload {
                 on_unfit: Box::new(|| {}),
                 settings,
             });
-            if let Some(budget) = leader.budget() {
-                budget.set_compaction_backlog(45);
+            if is_paced {
+                leader.budget().set_compaction_backlog(45);
             }
             if let Some(member) = shared.members.lock().get_mut(&node.scope.node) {
                 member.leader = Some(Arc::clone(&leader));
             }
             // Batches and chains take too many steps to drain at the slowest pace. They must still drain while paced.
-            if let Some(budget) = leader.budget().filter(|_| has_groups) {
+            if is_paced && has_groups {
                 while !node.world.is_chaos_over() {
                     tokio::time::sleep(Millis(100).to_duration()).await;
                 }
-                budget.set_compaction_backlog(15);
+                leader.budget().set_compaction_backlog(15);
             }
             std::future::pending::<()>().await;
         }))

@@ -23,14 +23,16 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::Permission;
 use crate::idempotency::IdempotencyGuard;
-use crate::memory::{MemoryPermit, Part, briefly};
+use crate::memory::briefly;
 use crate::request::Call;
-use punctual_leader::{CommittedOutcome, feature_level, row_weight};
+use punctual_budget::{Part, Permit};
+use punctual_leader::{CommittedOutcome, feature_level};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Idempotency};
+use punctual_state::cost::rows::UNIT_BYTES;
 use punctual_state::reader::StateReader;
 use punctual_state::replica::CommandBatchResult;
 use punctual_validate::problem::{Code, Error};
@@ -186,14 +188,10 @@ impl Api {
                     .map(|frame| frame.level());
                 feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
                 let mut weight = 0;
-                if self.leader.budget().is_some() {
-                    for envelope in &commands {
-                        weight += row_weight::of_request(&self.replica, &envelope.command).await;
-                    }
+                for envelope in &commands {
+                    weight += self.leader.row_weight(&envelope.command).await;
                 }
-                let _rows = self
-                    .memory_for_dry_run(call, weight * row_weight::UNIT_BYTES)
-                    .await?;
+                let _rows = self.memory_for_dry_run(call, weight * UNIT_BYTES).await?;
                 let (copy, now) = (Arc::clone(copy), self.leader.now());
                 let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
                 let CommandBatchResult {
@@ -212,19 +210,11 @@ impl Api {
     }
 
     /// Takes memory for the `bytes` of stored rows that a dry run changes, because it keeps all of them until it ends.
-    async fn memory_for_dry_run(
-        &self,
-        call: &Call,
-        bytes: usize,
-    ) -> Result<Option<MemoryPermit>, Error> {
-        let Some(budget) = self
-            .leader
-            .budget()
-            .filter(|_| bytes > 0 && call.dry_run.is_some())
-        else {
+    async fn memory_for_dry_run(&self, call: &Call, bytes: usize) -> Result<Option<Permit>, Error> {
+        if bytes == 0 || call.dry_run.is_none() {
             return Ok(None);
-        };
-        let pool = budget.pool(Part::Requests);
+        }
+        let pool = self.budget().pool(Part::Requests);
         if bytes > pool.size() / 2 {
             let detail = "the stored jobs or schedules that this dry run changes are too large for this node's memory; \
                           send the request without dry_run, change fewer jobs at a time, or raise memory_limit";

@@ -11,7 +11,7 @@ use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner::{self, CatchUp, FiringDecision};
-use punctual_leader::{command_queues::WEIGHT_MAX, row_weight};
+use punctual_leader::command_queues::WEIGHT_MAX;
 use punctual_model::command::executions::CancelExecution;
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::schedules::{
@@ -19,6 +19,7 @@ use punctual_model::command::schedules::{
 };
 use punctual_model::command::{Command, Expect};
 use punctual_model::schedule::ScheduleState;
+use punctual_state::cost::rows;
 use punctual_state::overlap;
 use punctual_validate::convert::payload;
 use punctual_validate::convert::policy::overlap_kind;
@@ -99,7 +100,7 @@ async fn stop_schedule(
     }
     if let Command::Schedule(ScheduleCommand::Delete(delete)) = &command
         && call.dry_run.is_none()
-        && api.leader.budget().is_some()
+        && api.budget().is_limited()
     {
         Box::pin(cancel_large_runs(api, call, purpose, delete)).await?;
     }
@@ -120,7 +121,7 @@ async fn cancel_large_runs(
     };
     // Leave one run to the deletion, because ending the last would start a run that the overlap policy holds back.
     let runs: Vec<_> = overlap::running(&status).skip(1).cloned().collect();
-    if row_weight::of_runs(api.replica.store().as_ref(), no, &runs)? <= WEIGHT_MAX {
+    if rows::of_runs(api.replica.store().as_ref(), no, &runs)? <= WEIGHT_MAX {
         return Ok(());
     }
     // Cancel nothing if the deletion would be rejected.

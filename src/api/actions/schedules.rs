@@ -27,6 +27,7 @@ use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
+use punctual_state::cost::rows;
 use punctual_validate::convert::command_job::default_queue;
 use punctual_validate::convert::legacy_values::LegacyValues;
 use punctual_validate::convert::rule::RuleContext;
@@ -201,11 +202,9 @@ fn check_move(
     definition: &ValidatedSchedule,
 ) -> Result<(), Error> {
     let mut issues = ValidationErrors::default();
-    if let Some(budget) = api.leader.budget() {
-        let weight = row_weight::of_move(&api.replica, stored, &definition.queue)?;
-        if let Some(why) = row_weight::move_rejection(budget, weight) {
-            issues.add(&FieldPath::Root.key("queue"), "invalid", why);
-        }
+    let weight = rows::of_move(&api.replica, stored, &definition.queue)?;
+    if let Some(why) = row_weight::move_rejection(api.budget(), weight) {
+        issues.add(&FieldPath::Root.key("queue"), "invalid", why);
     }
     issues.finish()
 }

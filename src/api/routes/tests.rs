@@ -7,7 +7,7 @@ async fn nothing(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 fn routes() -> Routes {
-    let row = |method, pattern| Route::new(method, pattern, pattern, handler!(nothing));
+    let row = |method, pattern| Route::new(method, pattern, pattern, handler!(nothing, Small));
     Routes::new(vec![
         row("GET", "/v1/q/{queue}"),
         row("POST", "/v1/q/{queue}:pause"),

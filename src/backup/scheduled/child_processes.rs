@@ -56,7 +56,7 @@ impl Drop for ChildProcess {
 }
 
 /// Runs `punctual backup verify`. In a process of its own, a crash on damaged files cannot stop the leader.
-pub(super) async fn verify(backup: &Path, cache_bytes: Option<usize>) -> Result<(), String> {
+pub(super) async fn verify(backup: &Path, cache_bytes: usize) -> Result<(), String> {
     let cannot_start = |error: io::Error| format!("verification cannot start: {error}");
     // This link still works after an upgrade has replaced the program's file.
     let program = match Path::new("/proc/self/exe") {
@@ -65,7 +65,7 @@ pub(super) async fn verify(backup: &Path, cache_bytes: Option<usize>) -> Result<
     };
     let mut command = Command::new(program);
     command.args(["backup", "verify"]);
-    command.args(cache_bytes.map(|bytes| format!("--cache-bytes={bytes}")));
+    command.arg(format!("--cache-bytes={cache_bytes}"));
     command.arg("--").arg(backup);
     let running = ChildProcess::start(&mut command, Stdio::null()).map_err(cannot_start)?;
     running

@@ -48,32 +48,30 @@ pub(crate) fn routes() -> Vec<Route> {
                 "The plan is empty or this is a dry run, so it was not stored.",
             )
     };
-    let read = |pattern, id, handler: Handler, summary| {
+    let read = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
             .summary("plans", summary)
             .reads()
     };
     let mut rows = vec![
-        plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
+        plans(write("/v1/plans", "createPlan", handler!(create, NewPlan), "Plans the changes that make a collection match its manifests, and checks them against policies."))
             .request::<wire::CreatePlan>()
             .errors(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
-        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback, NewPlan), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
             .request::<wire::CreateRollback>()
             .errors(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
-        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept, StateCopy), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
             .errors(&[Code::ResourceNotFound, Code::ResourceBusy]),
-        plans(write("/v1/drift:fix", "fixDrift", handler!(fix), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
+        plans(write("/v1/drift:fix", "fixDrift", handler!(fix, NewPlan), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
             .request::<wire::FixDrift>()
             .errors(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
-        read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
-            .lists()
+        read("/v1/plans", "listPlans", handler!(list, List), "Lists plans, newest first.")
             .param("collection", "string", "Only items of this collection.")
             .page_response::<v1::Plan>("A page."),
-        read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
+        read("/v1/plans/{plan}", "getPlan", handler!(get, LargeRead), "Reads a plan by its id or hash.")
             .response::<v1::Plan>(200, "The plan, without its changes.")
             .errors(&[Code::PlanNotFound]),
-        read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes), "Lists the changes of a plan, in the order in which they are applied.")
-            .lists()
+        read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes, List), "Lists the changes of a plan, in the order in which they are applied.")
             .page_response::<wire::PlanChange>("A page.")
             .errors(&[Code::PlanNotFound]),
     ];
@@ -86,7 +84,7 @@ fn reopening() -> Route {
     write(
         "/v1/plans/{plan}:reopen",
         "reopenPlan",
-        handler!(reopen),
+        handler!(reopen, Cpu),
         summary,
     )
     .needs(Permission::Operate)
@@ -102,7 +100,7 @@ fn decisions() -> [Route; 4] {
         write(
             "/v1/plans/{plan}:approve",
             "approvePlan",
-            handler!(approve),
+            handler!(approve, PlanCheck),
             "Adds the caller's approval of the plan's hash.",
         )
         .needs(Permission::Operate)
@@ -117,7 +115,7 @@ fn decisions() -> [Route; 4] {
         write(
             "/v1/plans/{plan}:reject",
             "rejectPlan",
-            handler!(reject),
+            handler!(reject, Cpu),
             "Rejects a plan. New plans with the same changes are rejected too, until somebody reopens this one. Changes already applied are not undone.",
         )
         .needs(Permission::Operate)
@@ -126,7 +124,7 @@ fn decisions() -> [Route; 4] {
         write(
             "/v1/plans/{plan}:apply",
             "applyPlan",
-            handler!(apply),
+            handler!(apply, PlanCheck),
             "Applies changes for up to five seconds. Repeat the request while the status is `applying`.",
         )
         .adds_work()

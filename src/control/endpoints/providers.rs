@@ -15,7 +15,7 @@ use punctual_api::access::{Permission, principal_name};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_base::time::Millis;
 use punctual_model::command::provider::SteerResource;
 use punctual_state::control::ResourceRegistry;
@@ -24,7 +24,7 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Json, ResourceAction, SyncState, v1};
 
 pub(crate) fn routes() -> Vec<Route> {
-    let report = |pattern, id, handler: Handler, summary| {
+    let report = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
             .summary("plans", summary)
             .asks_leader()
@@ -35,7 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
         report(
             "/v1/queues/{queue}/steps:report",
             "reportStep",
-            handler!(step),
+            handler!(step, Cpu),
             "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
         )
         .request::<v1::StepReport>()
@@ -43,7 +43,7 @@ pub(crate) fn routes() -> Vec<Route> {
         report(
             "/v1/queues/{queue}/scans:report",
             "reportScan",
-            handler!(scan),
+            handler!(scan, Cpu),
             "Used by a provider's worker to report all of the provider's jobs.",
         )
         .request::<v1::ScanReport>()
@@ -51,7 +51,7 @@ pub(crate) fn routes() -> Vec<Route> {
         report(
             "/v1/queues/{queue}/scans:request",
             "requestScan",
-            handler!(request_scan),
+            handler!(request_scan, Cpu),
             "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
         )
         .raw_response(204, "A scan is queued, and starts when a worker claims it.", "")
@@ -60,7 +60,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "POST",
             "/v1/resources/{resource}:steer",
             "steerResource",
-            handler!(steer),
+            handler!(steer, Cpu),
         )
         .summary(
             "plans",
@@ -81,7 +81,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 fn reads() -> [Route; 5] {
-    let read = |pattern, id, handler: Handler, summary| {
+    let read = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
             .summary("plans", summary)
             .reads()
@@ -90,27 +90,24 @@ fn reads() -> [Route; 5] {
         read(
             "/v1/providers",
             "listProviders",
-            handler!(list),
+            handler!(list, List),
             "Lists providers.",
         )
-        .lists()
         .page_response::<wire::ProviderInstance>("A page."),
         read(
             "/v1/providers/{provider}/unmanaged",
             "listUnmanagedJobs",
-            handler!(unmanaged),
+            handler!(unmanaged, List),
             "Lists the jobs without a manifest that the last complete scan found.",
         )
-        .lists()
         .page_response::<v1::ProviderJob>("A page.")
         .errors(&[Code::ResourceNotFound]),
         read(
             "/v1/drift",
             "listDrift",
-            handler!(drift),
+            handler!(drift, List),
             "Lists the health of resources.",
         )
-        .lists()
         .param("collection", "string", "Only items of this collection.")
         .param("provider", "string", "Only resources at this provider.")
         .param(
@@ -122,14 +119,14 @@ fn reads() -> [Route; 5] {
         read(
             "/v1/drift:summary",
             "getControlSummary",
-            handler!(summary),
+            handler!(summary, Cpu),
             "Shows counts of drifted resources, pending operations and plans that are waiting for approval.",
         )
         .response::<v1::ControlSummary>(200, "The counts."),
         read(
             "/v1/resources/{resource}/health",
             "getResourceHealth",
-            handler!(health),
+            handler!(health, Cpu),
             "Shows whether a resource matches its manifest.",
         )
         .response::<v1::ResourceHealth>(200, "Its health.")

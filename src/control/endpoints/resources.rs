@@ -11,7 +11,7 @@ use punctual_api::access::Permission;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Route, handler};
 use punctual_manifest::policy;
 use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id};
 use punctual_model::provider::{PastOperation, StepStatus};
@@ -26,7 +26,7 @@ const TESTED_PLANS: u32 = 20;
 const ARCHIVED_SHOWN: usize = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
-    let read = |pattern, id, handler: Handler, summary| {
+    let read = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
             .summary("plans", summary)
             .reads()
@@ -35,16 +35,15 @@ pub(crate) fn routes() -> Vec<Route> {
         read(
             "/v1/resources",
             "listResources",
-            handler!(list),
+            handler!(list, List),
             "Lists the resources that manifests manage, by kind and name.",
         )
-        .lists()
         .param("collection", "string", "Only items of this collection.")
         .page_response::<wire::ResourceSpec>("A page."),
         read(
             "/v1/resources/{resource}",
             "getResource",
-            handler!(get),
+            handler!(get, Cpu),
             "Reads a managed resource, such as `Queue%2Fmail`.",
         )
         .response::<wire::ResourceSpec>(200, "The resource's newest version.")
@@ -52,31 +51,34 @@ pub(crate) fn routes() -> Vec<Route> {
         read(
             "/v1/resources/{resource}/history",
             "listResourceVersions",
-            handler!(history),
+            handler!(history, List),
             "Lists the kept versions of a resource, newest first, also after it was deleted.",
         )
-        .lists()
         .page_response::<wire::ResourceSpec>("A page.")
         .errors(&[Code::ResourceNotFound]),
         operations_route(),
         read(
             "/v1/policies",
             "listPolicies",
-            handler!(policies),
+            handler!(policies, List),
             "Lists policies, including versions that take effect later.",
         )
-        .lists()
         .page_response::<v1::PolicyVersion>("A page."),
         // Only admins may test policies, because command patterns would let other users guess payloads.
-        Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
-            .summary(
-                "plans",
-                "Tests a policy against the latest plans, without storing anything.",
-            )
-            .reads()
-            .needs(Permission::Administer)
-            .request::<v1::TestPolicy>()
-            .response::<wire::TestedPlans>(200, "The policy's findings for each plan."),
+        Route::new(
+            "POST",
+            "/v1/policies:test",
+            "testPolicy",
+            handler!(test, PlanScan),
+        )
+        .summary(
+            "plans",
+            "Tests a policy against the latest plans, without storing anything.",
+        )
+        .reads()
+        .needs(Permission::Administer)
+        .request::<v1::TestPolicy>()
+        .response::<wire::TestedPlans>(200, "The policy's findings for each plan."),
     ]
 }
 
@@ -85,14 +87,13 @@ fn operations_route() -> Route {
         "GET",
         "/v1/resources/{resource}/operations",
         "listResourceOperations",
-        handler!(operations),
+        handler!(operations, List),
     )
     .summary(
         "plans",
         "Lists the latest operations of a schedule at a provider, newest first.",
     )
     .reads()
-    .lists()
     .page_response::<wire::OperationRecord>("A page.")
     .errors(&[Code::ResourceNotFound])
 }

@@ -30,13 +30,12 @@ const FULL_PAGE_MAX: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", COLLECTION, "listBatches", handler!(list))
+        Route::new("GET", COLLECTION, "listBatches", handler!(list, List))
             .summary(
                 "batches",
                 "Lists batches, newest first. A batch is kept for 14 days after it ends.",
             )
             .reads()
-            .lists()
             .param(
                 "state",
                 "string",
@@ -59,7 +58,7 @@ pub(super) fn routes() -> Vec<Route> {
             "GET",
             "/v1/tenants/{tenant}/batches/{batch}",
             "getBatch",
-            handler!(get),
+            handler!(get, Small),
         )
         .summary("batches", "Reads a batch with its counts.")
         .reads()
@@ -69,14 +68,13 @@ pub(super) fn routes() -> Vec<Route> {
             "GET",
             "/v1/tenants/{tenant}/batches/{batch}/members",
             "listBatchMembers",
-            handler!(members),
+            handler!(members, List),
         )
         .summary(
             "batches",
             "Lists the members of a batch in the order in which they were added, or by host.",
         )
         .reads()
-        .lists()
         .param(
             "state",
             "string",

@@ -13,12 +13,13 @@ use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
 use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::idempotency::keys_of_items;
-use punctual_api::memory::{MemoryPermit, PAGE_MEMORY, Part};
+use punctual_api::memory::PAGE_MEMORY;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::{Reply, outcome_name};
 use punctual_api::request::{Call, trace_context};
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::TenantId;
+use punctual_budget::{Part, Permit};
 use punctual_model::command::outcome::{Refusal, Written};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
@@ -45,7 +46,7 @@ pub(super) fn route() -> Route {
         "POST",
         "/v1/tenants/{tenant}/executions:batch",
         "submitExecutions",
-        handler!(submit),
+        handler!(submit, Small),
     )
     .summary(
         "executions",
@@ -231,26 +232,22 @@ fn response(
 struct ResponseSize {
     bytes: usize,
     /// Memory for a response that is much larger than its request.
-    extra: Option<MemoryPermit>,
+    extra: Option<Permit>,
     is_shortened: bool,
 }
 
 impl ResponseSize {
     fn add(&mut self, api: &Api, execution: &v1::Execution) {
-        if api.leader.budget().is_some() {
+        if api.budget().is_limited() {
             self.bytes += serde_json::to_vec(execution).map_or(0, |text| text.len());
         }
     }
 
     fn has_space(&mut self, api: &Api, call: &Call, items: usize) -> bool {
-        let Some(budget) = api.leader.budget() else {
-            return true;
-        };
         let expected = call.request.body.len() + 2_048 * items;
         if self.bytes > expected && self.extra.is_none() && !self.is_shortened {
-            self.extra = budget
-                .pool(Part::Requests)
-                .try_take(&call.rights.share, PAGE_MEMORY);
+            let pool = api.budget().pool(Part::Requests);
+            self.extra = pool.try_take(&call.rights.share, PAGE_MEMORY);
             self.is_shortened = self.extra.is_none();
         }
         self.is_shortened |= self.bytes > limits::PAGE_BYTES.longest();

@@ -18,7 +18,7 @@ pub(super) fn route() -> Route {
         "GET",
         "/v1/tenants/{tenant}/dead-letters/groups",
         "groupDeadLetters",
-        handler!(groups),
+        handler!(groups, Small),
     )
     .summary(
         "executions",

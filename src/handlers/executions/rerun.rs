@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/executions/{execution}:replay",
             "replayExecution",
-            handler!(replay),
+            handler!(replay, Small),
             "Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any finished execution again.",
         )
         .adds_work()
@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/executions/{execution}:retry_now",
             "retryExecutionNow",
-            handler!(retry_now),
+            handler!(retry_now, Small),
             "Ends a backoff or delay early. An execution that is already ready or running is unchanged.",
         )
         .conditional()
@@ -66,7 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/executions/{execution}:reschedule",
             "rescheduleExecution",
-            handler!(reschedule),
+            handler!(reschedule, Small),
             "Moves the due time of an execution, or its next attempt.",
         )
         .conditional()

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
-use punctual_api::tenant_shares::PoolPermit;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
+use punctual_budget::Permit;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_state::feed::{self, FeedUnavailable};
@@ -93,7 +93,7 @@ pub(super) struct FeedConsumer {
     position: FeedPosition,
     /// The last page reached the end of the feed.
     is_at_end: bool,
-    _place: PoolPermit,
+    _place: Permit,
 }
 
 impl FeedConsumer {
@@ -112,10 +112,8 @@ impl FeedConsumer {
             })?,
         };
         let mut size = PageLimits::of(width::to_usize(page_size));
-        if api.leader.budget().is_some() {
-            size.bytes = LIMITED_PAGE_BYTES;
-        }
-        let place = api.shares.consumers.take(call.rights.share.as_ref())?;
+        size.bytes = size.bytes.min(api.budget().threshold(LIMITED_PAGE_BYTES));
+        let place = api.shares.consumers.try_take(call.rights.share.as_ref())?;
         Ok(Self {
             filter: Arc::new(EventFilter::of(&call)?),
             size,

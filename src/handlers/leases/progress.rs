@@ -1,23 +1,16 @@
 //! Keeps the progress of running jobs, which every node holds in memory, within the memory budget.
 
 use punctual_api::Api;
-use punctual_api::memory::{MemoryPermit, Part};
+use punctual_budget::thresholds::SMALL_PROGRESS;
+use punctual_budget::{Part, Permit};
 use punctual_model::command::leases::{ReportAction, ReportItem};
 use punctual_wire::Warning;
 
-/// Progress up to this size is always stored.
-const SMALL_PROGRESS: usize = 256;
-
 /// Removes the progress that does not fit from renewals, and returns a warning about it. Rejecting the renewals instead
 /// would end their leases. Hold the permits until the renewals are applied.
-pub(super) fn drop_excess(
-    api: &Api,
-    items: &mut [ReportItem],
-) -> (Option<Warning>, Vec<MemoryPermit>) {
-    let Some(budget) = api.leader.budget() else {
-        return (None, Vec::new());
-    };
-    let pool = budget.pool(Part::Leases);
+pub(super) fn drop_excess(api: &Api, items: &mut [ReportItem]) -> (Option<Warning>, Vec<Permit>) {
+    let usage = &api.budget().state;
+    let pool = api.budget().pool(Part::Leases);
     let (pending, mut permits) = (pool.lent(), Vec::new());
     let mut dropped = 0_usize;
     for ReportItem { lease, action } in items {
@@ -33,10 +26,7 @@ pub(super) fn drop_excess(
                 .find(|live| live.fencing_token == lease.fencing_token);
             if let Some(live) = live.filter(|live| length > live.progress.len()) {
                 let growth = length - live.progress.len();
-                if budget
-                    .state
-                    .admit_progress(&state, live.tenant, growth, pending)
-                {
+                if usage.admit_progress(&state, live.tenant, growth, pending) {
                     permits.push(pool.charge(&None, growth));
                     continue;
                 }

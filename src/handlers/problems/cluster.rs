@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use super::{Finder, FoundProblem, LASTING, NAMED_MAX, NO_TENANT, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
-use punctual_api::memory::{Part, remedy};
+use punctual_api::memory::remedy;
 use punctual_api::problems::node_warnings::own_warnings;
 use punctual_api::problems::{CLUSTER_PAUSE, FORGOTTEN_AFTER};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
+use punctual_budget::Part;
 use punctual_model::policy::PauseInfo;
 use punctual_model::problem::ProblemCause;
 use punctual_state::quotas::check_queue_memory;
@@ -69,8 +70,7 @@ impl Finder<'_> {
                 format!("The scheduled backup failed {error}"),
             );
         }
-        let budget = self.api.leader.budget();
-        if budget.is_some_and(|it| it.compaction_backlog() >= COMPACTION_BEHIND) {
+        if self.api.budget().compaction_backlog() >= COMPACTION_BEHIND {
             let detail = "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit";
             self.add_of_cluster(None, ProblemCause::Compaction, detail.to_owned());
         }
@@ -184,9 +184,7 @@ impl Finder<'_> {
     }
 
     pub(super) fn memory_shortages(&mut self) {
-        let Some(budget) = self.api.leader.budget() else {
-            return;
-        };
+        let budget = self.api.budget();
         let definitions =
             "the tenant's share of the memory for definitions is used up, so new ones are rejected";
         if self.rights.is_unscoped() && budget.state.is_short(Part::Definitions, None) {

@@ -20,7 +20,7 @@ const DEFAULT_LIMIT: u64 = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/v1/problems", "listProblems", handler!(list))
+        Route::new("GET", "/v1/problems", "listProblems", handler!(list, Small))
             .summary(
                 "cluster",
                 "Lists the problems that need attention, each with its cause and the next step.",
@@ -50,7 +50,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "POST",
             "/v1/problems/{problem}:acknowledge",
             "acknowledgeProblem",
-            handler!(acknowledge),
+            handler!(acknowledge, Small),
         )
         .summary(
             "cluster",

@@ -24,7 +24,7 @@ use punctual_wire::{self as wire, limits};
 const OPEN_SEARCHED: usize = 100;
 
 pub(super) fn route() -> Route {
-    Route::new("GET", "/v1/tenants/{tenant}/schedules/{schedule}/chain", "getChain", handler!(get))
+    Route::new("GET", "/v1/tenants/{tenant}/schedules/{schedule}/chain", "getChain", handler!(get, LargeRead))
         .summary(
             "schedules",
             "Shows this schedule with all schedules that run before or after it, and the state of each for one scheduled time (by default the latest).",

@@ -1,34 +1,31 @@
 //! Counts connections and bodies against the node's memory budget, and disconnects clients that hold memory which others
 //! need.
 
-use std::sync::Arc;
-
 use super::{ActiveRequest, Connection, Connections, SCAN_INTERVAL, SLOW_AFTER};
-use crate::request_reader::SMALL_BODY;
-use punctual_api::memory::{MemoryBudget, MemoryPermit, Part, briefly, exhausted};
+use punctual_api::memory::{briefly, exhausted};
 use punctual_api::reply::Reply;
+use punctual_budget::thresholds::{SMALL_BODY, SMALL_MESSAGE};
+use punctual_budget::{MemoryBudget, Part, Permit, Share};
 use punctual_validate::problem::Error;
 
 /// Memory of a connection whose requests are small. TLS doubles it.
 const CONNECTION_BYTES: usize = 16 * 1024;
-/// A request or response up to this size is covered by [`CONNECTION_BYTES`].
-const COVERED_BYTES: usize = 4 * 1024;
 /// Average memory of a streamed response. Most streams are idle, and hold no page.
 const STREAM_BYTES: usize = 128 * 1024;
 
 /// What one connection holds of the budget.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionMemory {
-    base: Option<MemoryPermit>,
+    base: Option<Permit>,
     /// Hyper's read buffer grows with the largest request.
-    read_buffer: Option<MemoryPermit>,
+    read_buffer: Option<Permit>,
     /// The current request's body, and later its response.
-    pub(super) body: Option<MemoryPermit>,
-    share: Option<Arc<str>>,
+    pub(super) body: Option<Permit>,
+    share: Share,
 }
 
-fn bytes_of(permit: &Option<MemoryPermit>) -> usize {
-    permit.as_ref().map_or(0, MemoryPermit::bytes)
+fn bytes_of(permit: &Option<Permit>) -> usize {
+    permit.as_ref().map_or(0, Permit::amount)
 }
 
 impl Connection {
@@ -42,7 +39,7 @@ impl Connections {
     /// Keeps closing idle connections and slow transfers while their parts are full.
     pub(crate) async fn enforce(&self, budget: &MemoryBudget) {
         let (open, bodies) = (budget.pool(Part::Connections), budget.pool(Part::Bodies));
-        loop {
+        while budget.is_limited() {
             tokio::time::sleep(SCAN_INTERVAL).await;
             let excess = open.used().saturating_sub(open.size());
             self.reclaim(excess, |held| match held.body {
@@ -85,14 +82,14 @@ impl ActiveRequest {
     pub(crate) async fn reserve_body(
         &self,
         budget: &MemoryBudget,
-        share: &Option<Arc<str>>,
+        share: &Share,
         length: usize,
     ) -> Result<(), Error> {
         {
             let mut held = self.connection.memory.lock();
             held.share.clone_from(share);
             let buffer = 2 * length.min(SMALL_BODY);
-            if length > COVERED_BYTES && buffer > bytes_of(&held.read_buffer) {
+            if length > SMALL_MESSAGE && buffer > bytes_of(&held.read_buffer) {
                 held.read_buffer = Some(budget.pool(Part::Connections).charge(&None, buffer));
             }
         }
@@ -127,7 +124,7 @@ impl ActiveRequest {
                     .try_take(&held.share, STREAM_BYTES)
                     .ok_or_else(|| exhausted(Part::Waiting))?,
             ),
-            None => (length > COVERED_BYTES)
+            None => (length > SMALL_MESSAGE)
                 .then(|| budget.pool(Part::Bodies).charge(&held.share, length)),
         };
         Ok(())

@@ -84,7 +84,7 @@ async fn the_longest_idle_connection_is_closed_unless_it_awaits_a_response() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_upload_loses_its_memory_to_another_tenant() {
     let node = punctual_handlers::testing::TestNode::with_memory_limit();
-    let budget = node.api.leader.budget().unwrap();
+    let budget = node.api.budget();
     let all = Arc::new(Connections::default());
     let (stalled, (_next, upload)) = (exchange(&all), exchange(&all));
     let (a, b, began) = (Some("a".into()), Some("b".into()), Instant::now());

@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::net::TcpSocket;
 
 use super::*;
-use punctual_api::tenant_shares::{CapacityPool, PerCallerLimit};
+use punctual_api::tenant_shares::RequestLimit;
 use punctual_wire::limits;
 
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
@@ -224,11 +224,11 @@ async fn health_checks_and_renewals_are_served_when_all_slots_are_taken() {
         tls: None,
         config: ServerConfig::default(),
         connections: std::sync::Arc::default(),
-        in_flight: CapacityPool::new("requests", 0),
-        waiting: CapacityPool::new("requests", 0),
-        reserved: CapacityPool::new("requests", 1),
-        busy: CapacityPool::new("connections", 1),
-        buffers: PerCallerLimit::new("bodies", &limits::TENANT_BUFFER_BYTES),
+        in_flight: RequestLimit::shared("requests", 0),
+        waiting: RequestLimit::shared("requests", 0),
+        reserved: RequestLimit::shared("requests", 1),
+        busy: RequestLimit::shared("connections", 1),
+        buffers: RequestLimit::per_caller("bodies", &limits::TENANT_BUFFER_BYTES),
     };
     for (method, path, is_answered) in [
         ("GET", "/healthz", true),

@@ -2,34 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::budget::{MemoryBudget, Part};
 use crate::claims::PendingClaim;
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::limits::tenant_share;
 use punctual_base::width::{to_u64, to_usize};
+use punctual_budget::MemoryBudget;
+use punctual_budget::thresholds::GUARANTEED_BYTES;
 use punctual_model::channel;
 use punctual_model::execution::Execution;
 use punctual_state::context::payload_len;
 use punctual_state::memory::{LeaseKey, MemoryState};
 use punctual_store::{Family, View, keys};
-
-/// A tenant without a running job may start one with a payload up to this size, however many others run. It may
-/// start one of any size until the pool is overdrawn by half.
-const SMALL_PAYLOAD: usize = 16 * 1024;
-
-impl MemoryBudget {
-    /// The memory for the HTTP jobs that one node runs. The node borrows it from the store's cache.
-    #[must_use]
-    pub fn http_jobs_max(&self) -> usize {
-        self.pool(Part::Leases).size()
-    }
-
-    /// The memory of a running HTTP job: its connection and response, and its payload as text, parsed and as a request.
-    #[must_use]
-    pub const fn http_job_bytes(payload: usize) -> usize {
-        128 * 1024 + 3 * payload
-    }
-}
 
 /// The HTTP jobs of each built-in worker.
 #[derive(Debug, Default)]
@@ -99,7 +82,8 @@ impl HttpJobs {
             }
         }
         let wanted = own + MemoryBudget::http_job_bytes(payload);
-        (own == 0 && (payload <= SMALL_PAYLOAD || others <= max + max / 2))
+        // A tenant without a running job may start one of any size until the pool is overdrawn by half.
+        (own == 0 && (payload <= GUARANTEED_BYTES || others <= max + max / 2))
             || to_u64(wanted) <= tenant_share(to_u64(max), to_u64(others))
     }
 

@@ -5,17 +5,16 @@ use std::sync::Arc;
 
 use crate::admission::http_jobs::HttpJobs;
 use crate::admission::{Admission, TenantQueueState};
-use crate::budget::{MemoryBudget, MemoryPermit, Part};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::width;
+use punctual_budget::thresholds::SMALL_ROW;
+use punctual_budget::{MemoryBudget, Part, Permit};
 use punctual_model::command::outcome::{Granted, LineValue};
 use punctual_state::memory::MemoryState;
 use punctual_store::{Family, StateStore, keys};
 
 /// A ready queue's cache of this size is not evicted, but unloaded with its queue.
 pub(super) const ALLOWANCE_MIN: usize = 8 * 1024;
-/// An execution's row is large above this size, which takes many labels or long errors.
-const LARGE_ROW: usize = 4 * 1024;
 /// After this many small rows in sequence, a tenant's rows are granted without reading their size.
 const SMALL_ROWS_TRUSTED: u32 = 2_000;
 /// A granted job is in memory as stored bytes, as a decoded value and as JSON.
@@ -107,9 +106,6 @@ pub(crate) struct SmallRowCounts(BTreeMap<TenantNo, u32>);
 impl SmallRowCounts {
     pub(crate) fn note(&mut self, budget: &MemoryBudget, granted: &Granted) {
         let (row, job) = (&granted.execution, &granted.execution.template);
-        budget
-            .heavy_leases
-            .note_grant(granted.lease.fencing_token, row);
         let preferred = job.prefers.iter().flat_map(|it| &it.labels);
         let labels = job.labels.iter().chain(&job.requires).chain(preferred);
         let labels = labels.map(|(name, value)| name.len() + value.len());
@@ -117,7 +113,7 @@ impl SmallRowCounts {
         let bytes = labels.chain(errors).sum::<usize>() + row.progress.len();
         let count = self.0.entry(row.tenant).or_default();
         *count = count.saturating_add(1);
-        if bytes > LARGE_ROW {
+        if bytes > SMALL_ROW {
             *count = 0;
             budget.state.note_large_row(&granted.lease, bytes);
         }
@@ -183,7 +179,7 @@ impl<'a> GrantMemory<'a> {
         };
         let large_row = row
             .map(|row| row.len())
-            .filter(|bytes| *bytes > LARGE_ROW)
+            .filter(|bytes| *bytes > SMALL_ROW)
             .unwrap_or(0);
         let bytes = large_row + width::to_usize(job.payload_len.into());
         let used = self.used + COPIES * (1_024 + bytes);
@@ -212,7 +208,7 @@ impl<'a> GrantMemory<'a> {
         fits
     }
 
-    pub(crate) fn into_permit(self) -> MemoryPermit {
+    pub(crate) fn into_permit(self) -> Permit {
         self.budget
             .pool(Part::Claims)
             .charge(&self.share, self.used)

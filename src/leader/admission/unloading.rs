@@ -60,7 +60,7 @@ impl TenantQueueState {
 }
 
 impl Admission {
-    /// Loaded queues get two thirds of [`crate::budget::Part::Queues`], less their growth between two measurements.
+    /// Loaded queues get two thirds of [`punctual_budget::Part::Queues`], less their growth between two measurements.
     pub(super) fn loaded_bytes_max(&self) -> usize {
         self.bytes_max.map_or(usize::MAX, |max| max / 4 * 7)
     }

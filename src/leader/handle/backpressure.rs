@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::Unavailable;
-use crate::budget::Part;
 use crate::command_queues::{BYTES_SOFT, EncodedCommand};
 use crate::handle::SharedLeaderState;
 use punctual_base::time::Millis;
+use punctual_budget::Part;
 
 /// Capacity reserved for one request's commands. Dropping the permit releases it.
 pub(super) struct CommandPermit {
@@ -36,10 +36,9 @@ impl CommandPermit {
         let is_alone = commands == reservation.commands;
         let settings = &shared.settings;
         // A request's memory covers its commands, but these stay queued if its client disconnects.
+        let queued_max = shared.budget.pool(Part::Requests).size() / 2;
         let is_over_budget = reservation.bytes > BYTES_SOFT / 8
-            && settings
-                .bytes_for(Part::Requests)
-                .is_some_and(|size| shared.queued_bytes.load(Ordering::Relaxed) > size / 2);
+            && shared.queued_bytes.load(Ordering::Relaxed) > queued_max;
         if is_over_budget
             || (!is_alone && (commands > settings.commands_max || bytes > settings.bytes_max))
         {

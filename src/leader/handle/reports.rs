@@ -24,7 +24,7 @@ impl Leader {
             return Ok(PackedReports::default());
         }
         let received_at = Some(self.timestamp());
-        let split = |items| split_endings(&self.shared.replica, self.budget(), items, ended_lease);
+        let split = |items| split_endings(&self.shared, items, ended_lease);
         let parts: Vec<_> = chunked(items).into_iter().flat_map(split).collect();
         let pacing = self.pacing_of(&parts);
         let paced = parts.iter().filter(|_| pacing.is_some());

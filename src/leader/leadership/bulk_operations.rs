@@ -102,13 +102,8 @@ impl BulkOperations {
         let shared = Arc::clone(&term.shared);
         let timestamp = term.now;
         term.spawn_job(move || {
-            let step = bulk_steps::next_step(
-                &replica,
-                &shared.rules,
-                timestamp,
-                &row,
-                shared.budget.as_ref(),
-            )?;
+            let step =
+                bulk_steps::next_step(&replica, &shared.rules, timestamp, &row, &shared.budget)?;
             Ok(Message::Step(row.id, step))
         });
     }

@@ -92,17 +92,15 @@ impl LeaseExpiry {
             // The timer of an overdue job fires while its lease is valid. If that command were applied late, it could
             // end the lease ahead of a report that came in time.
             let (deadline, _) = lease.earliest_deadline(memory.cluster.took_office_at);
-            let may_pace = term.shared.budget.is_some() && deadline <= term.now;
+            let may_pace = term.shared.budget.is_limited() && deadline <= term.now;
             let pacing = may_pace.then_some(PacingKey::Expiries(lease.tenant));
             over.entry(pacing).or_default().push((key, item));
         }
         drop(memory);
         for (pacing, leases) in over {
             for chunk in leases.chunks(ITEMS_MAX) {
-                let budget = term.shared.budget.as_ref();
-                for (part, weight) in
-                    split_endings(&replica, budget, chunk.to_vec(), |it| Some(&it.1.lease))
-                {
+                let parts = split_endings(&term.shared, chunk.to_vec(), |it| Some(&it.1.lease));
+                for (part, weight) in parts {
                     let (keys, items) = part.into_iter().unzip();
                     let command = Command::Lease(LeaseCommand::Expire(ExpireLeases { items }));
                     let pacing = pacing.filter(|_| weight >= term.shared.settings.paced_weight);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::budget::StateUsage;
 use crate::cleanup::{self, CleanupResult, RetentionCursor};
 use crate::command_queues::QueuedCommand;
 use crate::inbox::Message;
@@ -16,6 +15,7 @@ use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::StateUsage;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, PutStateLimits};
 
@@ -86,11 +86,7 @@ impl Maintenance {
             return;
         }
         self.next_limits_check = now + LEVEL_EVERY;
-        let limits = term
-            .shared
-            .settings
-            .memory
-            .map(|it| StateUsage::limits(&it));
+        let limits = StateUsage::limits(&term.shared.settings.memory);
         if feature::STATE_LIMITS.is_in(term.shared.level())
             && term.shared.replica.memory().cluster.state_limits != limits
         {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::Unavailable;
-use crate::budget::Part;
 use crate::command_queues::QueuedCommand;
 use crate::due_index::{DueIndex, DuePage, DueScan};
 use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
@@ -15,6 +14,7 @@ use crate::pacing::PacingKey;
 use crate::row_weight::{self, TimerGroup};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::Part;
 use punctual_model::command::executions::ProcessDue;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::due::{DueEntry, Level};
@@ -36,12 +36,7 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(super) fn new(
-        now: Timestamp,
-        memory: &MemoryState,
-        tick: Millis,
-        bytes: Option<usize>,
-    ) -> Self {
+    pub(super) fn new(now: Timestamp, memory: &MemoryState, tick: Millis, bytes: usize) -> Self {
         Self {
             due: DueIndex::new(now, memory.cluster.due_from, tick).within(bytes),
             scans: Vec::new(),
@@ -73,7 +68,7 @@ impl Scheduler {
         }
         let is_paced = |tenant| term.commands.paced().contains(PacingKey::Timers(tenant));
         let lists: Vec<_> = std::iter::from_fn(|| self.firing.next_items(is_paced)).collect();
-        if lists.is_empty() || term.shared.budget.is_none() {
+        if lists.is_empty() || !term.shared.budget.is_limited() {
             let groups = lists
                 .into_iter()
                 .map(|items| TimerGroup { items, weight: 0 });
@@ -120,7 +115,7 @@ impl Scheduler {
             self.plan_jobs += 1;
             let replica = Arc::clone(&term.shared.replica);
             let rules = Arc::clone(&term.shared.rules);
-            let (now, is_limited) = (term.now, term.shared.budget.is_some());
+            let (now, is_limited) = (term.now, term.shared.budget.is_limited());
             term.spawn_job(move || {
                 firing::plan_tasks(&replica, &rules, now, tasks, is_limited).map(Message::Planned)
             });
@@ -142,8 +137,7 @@ impl Scheduler {
         } = plotted;
         match encoded {
             Some(mut encoded) => {
-                let is_large = term.shared.budget.is_some()
-                    && encoded.weight >= term.shared.settings.paced_weight;
+                let is_large = encoded.weight >= term.shared.settings.paced_weight;
                 encoded.pacing = is_large.then_some(PacingKey::Firings(task.owner.0));
                 term.commands.push_urgent(QueuedCommand {
                     command: encoded,
@@ -279,7 +273,8 @@ impl Scheduler {
     pub(super) fn set_timer_gauges(&self, term: &TermContext) {
         let board = &term.shared.metrics;
         *board.oldest_due.lock() = self.due.oldest_occurrence();
-        term.shared.note_memory(Part::Timers, self.due.bytes());
+        let budget = &term.shared.budget;
+        budget.set_measured(Part::Timers, self.due.bytes());
         board.set(LeaderMetric::DueHeld, self.due.len());
         board.set(LeaderMetric::DueSpilled, self.due.spill_count());
         board.set(LeaderMetric::DueBacklog, self.firing.backlog());

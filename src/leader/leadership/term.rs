@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::budget::MemoryBudget;
 use crate::cleanup::RemovedCounts;
 use crate::clock::has_begun;
 use crate::command_queues::{CommandQueues, EncodedCommand, QueuedCommand};
@@ -167,8 +166,7 @@ impl TermContext {
     }
 
     pub(super) fn large_write_delay(&self) -> Millis {
-        let budget = self.shared.budget.as_ref();
-        budget.map_or(Millis(0), MemoryBudget::large_write_delay)
+        self.shared.budget.large_write_delay()
     }
 
     /// The leases whose final report is paced. Ending one in another way would overtake the report and repeat the job.

@@ -1,9 +1,9 @@
 //! Tests that a leader with a memory limit spreads large stored rows over several log entries.
 
 use super::*;
-use crate::budget::Part;
 use crate::testing::START;
 use punctual_base::rule::When;
+use punctual_budget::Part;
 use punctual_model::command::admin::PutKey;
 use punctual_model::command::executions::{OnConflict, UniqueKey};
 use punctual_model::dependency::{After, Otherwise, RunIf};
@@ -105,7 +105,7 @@ async fn distinct_jobs_of_a_limited_key_stay_within_the_cache_and_are_found() {
     leader.submit(jobs.collect()).await.unwrap();
     for (job, granted) in [(399, 1), (0, 1), (200, 1), (300, 0)] {
         cluster.pass(600).await;
-        let pool = leader.budget().unwrap().pool(Part::Ready);
+        let pool = leader.budget().pool(Part::Ready);
         assert!(pool.used() <= pool.size(), "{}", pool.used());
         let claim = Claim {
             labels: labels(job).collect(),

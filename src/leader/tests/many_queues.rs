@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::large_rows::limited;
 use super::*;
-use crate::budget::Part;
 use crate::testing::START;
+use punctual_budget::Part;
 
 const QUEUES: usize = 6_000;
 
@@ -27,7 +27,7 @@ fn on_all_queues() -> Claim {
 async fn assert_within_budget(cluster: &FakeCluster, leader: &Leader) {
     cluster.pass(1_100).await;
     for part in [Part::Ready, Part::Queues] {
-        let pool = leader.budget().expect("a limit").pool(part);
+        let pool = leader.budget().pool(part);
         assert!(pool.used() <= pool.size(), "{part:?}: {}", pool.used());
     }
 }
@@ -122,7 +122,6 @@ async fn a_busy_queue_does_not_overtake_an_unloaded_preferred_one() {
     let is_short = || {
         leader
             .budget()
-            .unwrap()
             .state
             .is_short(Part::Queues, Some(TenantNo::DEFAULT))
     };

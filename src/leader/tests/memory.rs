@@ -1,8 +1,8 @@
 //! Tests that the leader stays within its memory budget, and still grants every job.
 
 use super::*;
-use crate::budget::Part;
 use crate::testing::{START, a_claim};
+use punctual_budget::Part;
 use punctual_model::command::admin::PutQueue;
 use punctual_model::queue::QueueSpec;
 
@@ -20,7 +20,7 @@ fn claim_on(name: &str) -> Claim {
 }
 
 fn assert_within(leader: &Leader, part: Part) {
-    let pool = leader.budget().unwrap().pool(part);
+    let pool = leader.budget().pool(part);
     assert!((1..=pool.size()).contains(&pool.used()), "{}", pool.used());
 }
 
@@ -84,7 +84,7 @@ async fn timers_beyond_the_budget_fire_and_leases_stop_at_their_share() {
     let (cluster, leader) = limited().await;
     submit(&leader, "q", START.plus(Millis::secs(20)), 13_000).await;
     cluster.pass(600).await;
-    let budget = leader.budget().unwrap();
+    let budget = leader.budget();
     assert!(budget.pool(Part::Timers).used() <= budget.pool(Part::Timers).size() / 4);
     cluster.pass(25_000).await;
     while !leader.claim(claim_on("q")).await.unwrap().leases.is_empty() {}

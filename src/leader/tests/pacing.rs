@@ -26,10 +26,7 @@ fn medium() -> JobTemplate {
 }
 
 fn fall_behind(leader: &Leader) {
-    leader
-        .budget()
-        .expect("a limit")
-        .set_compaction_backlog(BACKLOG);
+    leader.budget().set_compaction_backlog(BACKLOG);
 }
 
 fn put_tenant(tenant: TenantId) -> Envelope {

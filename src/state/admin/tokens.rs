@@ -151,10 +151,6 @@ impl Apply for RevokeToken {
 
 /// Records used tokens, denied requests and drained workers. Items past the limit are ignored.
 impl Apply for NoteAccess {
-    fn weight(&self) -> usize {
-        1 + self.used.len() + self.denied.len() + self.drained.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

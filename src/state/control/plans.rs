@@ -135,10 +135,6 @@ fn reopen(context: &mut Context<'_>, hash: &str, by: &str) -> ApplyResult {
 }
 
 impl Apply for PutPlan {
-    fn weight(&self) -> usize {
-        100
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
@@ -209,10 +205,6 @@ impl Apply for PutPlan {
 }
 
 impl Apply for PutPlanPart {
-    fn weight(&self) -> usize {
-        10
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

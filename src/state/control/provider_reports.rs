@@ -113,10 +113,6 @@ fn back_off_queue(context: &mut Context<'_>, provider: &str, span: Millis) -> Re
 }
 
 impl Apply for ReportStep {
-    fn weight(&self) -> usize {
-        4
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
@@ -282,10 +278,6 @@ fn apply_native_step(
 }
 
 impl Apply for RecordScan {
-    fn weight(&self) -> usize {
-        2 + 2 * self.suspects.len() + self.unmanaged.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

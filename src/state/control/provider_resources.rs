@@ -308,10 +308,6 @@ impl ResourceRegistry<'_> {
 }
 
 impl Apply for SteerResource {
-    fn weight(&self) -> usize {
-        3
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

@@ -32,10 +32,6 @@ use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
 impl Apply for StepPlan {
-    fn weight(&self) -> usize {
-        1 + 2 * self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
@@ -341,10 +337,6 @@ fn deletion(name: &ResourceName) -> Option<Command> {
 }
 
 impl Apply for EndHolds {
-    fn weight(&self) -> usize {
-        1 + 2 * self.names.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

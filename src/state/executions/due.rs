@@ -14,7 +14,6 @@ use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::batch::STEP_MEMBERS;
 use punctual_model::command::executions::ProcessDue;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::due::{DueEntry, DueKind};
@@ -24,14 +23,6 @@ use punctual_store::{Family, keys};
 /// Handles each timer in the command that is due. A timer that its object no longer refers to is ignored; it was
 /// already deleted when the object changed.
 impl Apply for ProcessDue {
-    fn weight(&self) -> usize {
-        let weight = |entry: &DueEntry| match entry.kind {
-            DueKind::Batch => STEP_MEMBERS,
-            _ => 1,
-        };
-        self.items.iter().map(weight).sum()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

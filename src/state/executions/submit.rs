@@ -19,13 +19,6 @@ use punctual_store::{Family, keys};
 /// Creates an execution, or returns the existing one with the same client-chosen id (open or still in the history) or
 /// unique key. An existing execution is returned even if a quota is full.
 impl Apply for SubmitExecution {
-    fn weight(&self) -> usize {
-        1 + self
-            .after
-            .as_ref()
-            .map_or(0, |after| after.executions.len())
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

@@ -122,10 +122,6 @@ impl Apply for BackfillOccurrence {
 /// Backfills a chain of schedules: makes each chained schedule wait for its parents, then starts the schedules that
 /// have no parents.
 impl Apply for BackfillChain {
-    fn weight(&self) -> usize {
-        self.runs.len()
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

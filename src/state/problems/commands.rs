@@ -51,10 +51,6 @@ impl Apply for AcknowledgeProblem {
 }
 
 impl Apply for ReviewProblems {
-    fn weight(&self) -> usize {
-        1 + self.changes.len() + self.ended.len() + self.alerts.len() + self.evidence.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

@@ -19,10 +19,6 @@ use punctual_store::{Family, View as _, keys};
 const LOOKED_UP_AT_ONCE: usize = 16;
 
 impl Apply for CreateSchedules {
-    fn weight(&self) -> usize {
-        self.items().count()
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

@@ -109,10 +109,6 @@ pub(crate) fn pause_itself(
 
 /// Resumes a schedule. The leader can only end a timed pause whose `until` has passed.
 impl Apply for ResumeSchedule {
-    fn weight(&self) -> usize {
-        1 + self.steps.len()
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

@@ -26,10 +26,6 @@ use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Estimated work of a deletion that also cancels open executions. There may be 1,000 of them, but the estimate must
-/// fit in the part of a log entry that is reserved for API requests. Otherwise the command could wait forever on a busy
-/// leader.
-const OPEN_WEIGHT: usize = 250;
 /// How often to check whether a completed schedule is still managed by a manifest, which prevents its automatic
 /// removal.
 const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
@@ -39,10 +35,6 @@ const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 /// with `Superseded`, because a recreated schedule could not be told apart from it: both would have that entry's index
 /// as their `incarnation`.
 impl Apply for DeleteSchedule {
-    fn weight(&self) -> usize {
-        self.cancel_open.map_or(1, |_| OPEN_WEIGHT)
-    }
-
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

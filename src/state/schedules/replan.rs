@@ -14,10 +14,6 @@ use punctual_model::command::schedules::{Replan, ReplanSchedules, Step};
 use punctual_model::schedule::ScheduleState;
 
 impl Apply for ReplanSchedules {
-    fn weight(&self) -> usize {
-        1 + self.items.len()
-    }
-
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }

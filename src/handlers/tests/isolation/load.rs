@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use super::{post, tenant_token};
 use crate::testing::TestNode;
 use crate::tests::access::{ask, guarded};
-use punctual_api::tenant_shares::PerCallerLimit;
+use punctual_api::tenant_shares::RequestLimit;
 
 /// The statuses of one request from tenant `a-1`, which has used up `limit`, and of the same request from `b-1`.
 async fn at_limit(
-    limit: fn(&TestNode) -> &PerCallerLimit,
+    limit: fn(&TestNode) -> &RequestLimit,
     method: &str,
     path: &str,
     body: Value,
@@ -104,7 +104,7 @@ async fn deriving_a_token_does_not_give_a_tenant_more_waiting_claims() {
     .await;
     let other = tenant_token(&node, &root, "b-1").await;
     let share = Arc::from("a-*");
-    let take = || node.api.shares.waiting.take(Some(&share)).ok();
+    let take = || node.api.shares.waiting.try_take(Some(&share)).ok();
     let _used_up: Vec<_> = std::iter::from_fn(take).collect();
     let claim = json!({"worker_id": "w", "queues": ["q"], "wait_ms": 0});
     for (token, status) in [(child.body["secret"].as_str().unwrap(), 429), (&other, 200)] {

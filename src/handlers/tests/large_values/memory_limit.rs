@@ -6,7 +6,7 @@ use crate::testing::{TestNode, TestResponse, request};
 use crate::tests::access::{ask, created};
 use punctual_api::access::AuthMode;
 use punctual_api::dispatch::RequestOrigin;
-use punctual_api::memory::{MemoryBudget, MemoryPermit, Part};
+use punctual_budget::{MemoryBudget, Part, Permit};
 use punctual_leader::testing::FakeCluster;
 use punctual_model::channel;
 
@@ -49,8 +49,8 @@ async fn report(node: &TestNode, action: &str, leases: Vec<Value>) -> Value {
         .body
 }
 
-fn fill(node: &TestNode, part: Part) -> Vec<MemoryPermit> {
-    let pool = node.api.leader.budget().unwrap().pool(part);
+fn fill(node: &TestNode, part: Part) -> Vec<Permit> {
+    let pool = node.api.budget().pool(part);
     std::iter::from_fn(|| pool.try_take(&None, 8_192)).collect()
 }
 
@@ -185,8 +185,8 @@ async fn an_alert_gets_out(node: &TestNode) {
 async fn large_http_jobs_stay_ready_while_other_tenants_and_alerts_are_served() {
     let node = TestNode::with_memory_limit();
     let job = json!({"http": {"url": "https://a.example/", "body": "x".repeat(260_000)}});
-    let fitting = node.api.leader.budget().unwrap().http_jobs_max() / 10 * 9
-        / MemoryBudget::http_job_bytes(260_100);
+    let fitting =
+        node.api.budget().http_jobs_max() / 10 * 9 / MemoryBudget::http_job_bytes(260_100);
     for _ in 0..fitting + 2 {
         send(&node, "POST", SUBMIT, job.clone()).await.must(201);
     }
@@ -245,10 +245,7 @@ async fn full_lease_memory_is_the_cause_of_waiting_jobs_and_does_not_stop_alerts
     assert_eq!(causes().await, ["no_worker"]);
     // A tenant that uses nothing is admitted any amount. It counts until the next measurement, 100 ms later.
     {
-        let (usage, state) = (
-            &node.api.leader.budget().unwrap().state,
-            node.api.replica.memory(),
-        );
+        let (usage, state) = (&node.api.budget().state, node.api.replica.memory());
         let tenant = *state.tenant_numbers.get("default").unwrap();
         usage.lease_bytes(&state);
         assert!(usage.admit_progress(&state, tenant, 1 << 30, 0));
@@ -267,7 +264,7 @@ async fn full_lease_memory_is_the_cause_of_waiting_jobs_and_does_not_stop_alerts
 #[tokio::test(start_paused = true)]
 async fn only_large_requests_wait_for_a_busy_process_at_its_limit() {
     let node = TestNode::with_memory_limit();
-    let budget = node.api.leader.budget().unwrap();
+    let budget = node.api.budget();
     let large = json!({"items": vec![json!({"kind": "k", "payload": "x".repeat(200_000)}); 2]});
     let busy = fill(&node, Part::Waiting);
     budget.set_resident(250 << 20);
@@ -288,7 +285,7 @@ async fn only_large_requests_wait_for_a_busy_process_at_its_limit() {
 #[tokio::test(start_paused = true)]
 async fn only_large_writes_beyond_their_tenants_share_wait_for_compaction() {
     let node = TestNode::with_memory_limit();
-    let budget = node.api.leader.budget().unwrap();
+    let budget = node.api.budget();
     let large = json!({"kind": "k", "payload": "x".repeat(200_000)});
     budget.set_compaction_backlog(1);
     budget
@@ -396,7 +393,7 @@ async fn a_tenant_without_memory_for_definitions_can_change_keys_but_not_add_any
     };
     assert!(status("PUT", "old", r#"{"max_leased": 1}"#).await < 300);
     {
-        let (budget, state) = (node.api.leader.budget().unwrap(), node.api.replica.memory());
+        let (budget, state) = (node.api.budget(), node.api.replica.memory());
         budget.state.definition_bytes(&state);
         let tenant = state.tenant_numbers.get("default").copied();
         assert!(budget.state.admit_definition(&state, tenant, 1 << 30, 0));
@@ -439,9 +436,7 @@ async fn operators_have_a_limited_reserve_for_definitions_and_see_when_they_are_
             .must(200);
     }
     node.api
-        .leader
         .budget()
-        .unwrap()
         .state
         .definition_bytes(&node.api.replica.memory());
     assert!(!is_listed().await);

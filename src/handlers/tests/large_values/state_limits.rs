@@ -313,9 +313,7 @@ async fn a_tenant_with_full_definitions_cannot_take_the_memory_of_others() {
     );
     // A running node measures regularly.
     node.api
-        .leader
         .budget()
-        .unwrap()
         .state
         .definition_bytes(&node.api.replica.memory());
     let derived = send(&noisy, "/v1/tokens:mint", json!({"roles": ["producer"]})).await;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::testing::{TestNode, request, schema_check::send_checked};
-use punctual_api::memory::Part;
+use punctual_budget::Part;
 
 async fn post(node: &TestNode, target: &str, body: Value, status: u16) -> Value {
     node.cluster.leader().await;
@@ -57,7 +57,7 @@ async fn a_collection_that_is_too_large_to_prune_can_be_made_smaller_first() {
         let hash = json!({"plan_hash": plan["plan_hash"]});
         if bytes > 1 {
             // Applying a plan needs memory for its stored changes.
-            let pool = node.api.leader.budget().unwrap().pool(Part::Requests);
+            let pool = node.api.budget().pool(Part::Requests);
             let _busy = pool.charge(&None, pool.size() - (6 << 20));
             post(&node, &target, hash.clone(), 429).await;
         }
@@ -312,7 +312,7 @@ async fn only_large_triggers_wait_for_compaction() {
         TestNode::with_memory_limit(),
         "/v1/tenants/default/schedules",
     );
-    let budget = node.api.leader.budget().unwrap();
+    let budget = node.api.budget();
     budget.set_compaction_backlog(1);
     budget.admit_large_write(&None, 8 << 20).await;
     budget.set_compaction_backlog(0);

@@ -55,11 +55,11 @@ impl ClaimServer {
             max,
             bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
-            memory: term.shared.budget.as_ref().map(|budget| {
+            memory: term.shared.budget.is_limited().then(|| {
                 let share = waiter.claim.owner.as_ref().and_then(|it| it.share.clone());
                 let store = term.shared.replica.store().as_ref();
                 let http = self.http_workers.of(memory, store, waiter, &self.granting);
-                GrantMemory::new(budget, store, &self.small_rows, http, share)
+                GrantMemory::new(&term.shared.budget, store, &self.small_rows, http, share)
             }),
             shares: waiter
                 .shared_slots
@@ -217,8 +217,10 @@ impl ClaimServer {
             match results.next() {
                 Some(GrantResult::Granted(one)) => {
                     self.dirty.extend(self.admission.granted(queue, tenant));
-                    if let Some(budget) = &term.shared.budget {
-                        self.small_rows.note(budget, &one);
+                    if term.shared.budget.is_limited() {
+                        let token = one.lease.fencing_token;
+                        term.shared.heavy_leases.note_grant(token, &one.execution);
+                        self.small_rows.note(&term.shared.budget, &one);
                     }
                     granted.push(*one);
                 }

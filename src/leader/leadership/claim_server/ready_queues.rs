@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use crate::Claim;
 use crate::admission::Admission;
-use crate::budget::{Part, StateUsage};
 use crate::inbox::{Message, TenantQueuePage};
 use crate::leadership::claim_server::ClaimServer;
 use crate::leadership::term::TermContext;
@@ -16,6 +15,7 @@ use crate::ready_queue::{ClaimFilter, page};
 use punctual_base::fault::Fault;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::Timestamp;
+use punctual_budget::{Part, StateUsage};
 use punctual_model::command::outcome::Effect;
 use punctual_state::memory::MemoryState;
 
@@ -170,13 +170,11 @@ impl ClaimServer {
     }
 
     pub(super) fn load_in_turn(&mut self, term: &TermContext) {
-        if let Some(budget) = &term.shared.budget
-            && self.next_load().is_some_and(|at| at <= Instant::now())
-        {
+        if self.next_load().is_some_and(|at| at <= Instant::now()) {
             let loaded = self.admission.load_in_turn(&term.shared.replica.memory());
             for (queue, tenant) in loaded {
                 self.dirty.insert(queue);
-                budget.state.note_shortage(Part::Queues, tenant);
+                term.shared.budget.state.note_shortage(Part::Queues, tenant);
             }
         }
     }
@@ -209,13 +207,12 @@ impl ClaimServer {
         board.set(LeaderMetric::LineItems, items);
         board.set(LeaderMetric::Lines, lines);
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
-        if term.shared.budget.is_some() {
-            term.shared.note_memory(Part::Ready, self.admission.bytes());
+        let budget = &term.shared.budget;
+        if budget.is_limited() {
+            budget.set_measured(Part::Ready, self.admission.bytes());
             let counters = StateUsage::counter_bytes(&term.shared.replica.memory());
-            term.shared
-                .note_memory(Part::Queues, counters + self.admission.loaded_bytes());
-            term.shared
-                .note_memory(Part::Workers, term.shared.workers.lock().bytes());
+            budget.set_measured(Part::Queues, counters + self.admission.loaded_bytes());
+            budget.set_measured(Part::Workers, term.shared.workers.lock().bytes());
         }
     }
 

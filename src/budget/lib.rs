@@ -1,6 +1,6 @@
-//! Divides a node's memory limit into parts, and tracks the use of each. A node without a limit has no budget.
+//! Divides a node's memory limit into parts, and tracks the use of each. Without a limit, the parts never fill.
 //!
-//! A request holds a [`MemoryPermit`] of a [`MemoryPool`] while it runs. Replicated state is measured ([`StateUsage`]),
+//! A request holds a [`Permit`] of a [`Pool`] while it runs. Replicated state is measured ([`StateUsage`]),
 //! and the leader proposes no more of it when its part is full. Caches evict, and report their size.
 //! All of these sizes are estimates, so large requests and the store's cache also follow the process's measured memory.
 //!
@@ -11,6 +11,7 @@
 
 mod pool;
 mod state_usage;
+pub mod thresholds;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::row_weight::HeavyLeases;
-pub use pool::{MemoryPermit, MemoryPool};
+pub use pool::{Permit, Pool, Share, Sharing};
 use punctual_base::time::Millis;
 use punctual_base::width::to_u64;
 pub use state_usage::StateUsage;
@@ -34,7 +34,7 @@ const BACKLOG_WRITE_RATE: usize = 512;
 /// How often a node measures its memory.
 pub const MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A part of the budget. `docs/concepts/scaling.md` describes each one.
+/// A part of the budget. `docs/reference/memory.md` describes each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Store,
@@ -100,8 +100,10 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
+    /// No limit: more memory than any machine has, but little enough that sums cannot overflow.
+    pub const UNLIMITED: Self = Self::of_mebibytes(usize::MAX / 128 / MIB);
+
     /// A limit with the default settings of the store.
-    #[cfg(any(test, feature = "testing"))]
     #[must_use]
     pub const fn of_mebibytes(total: usize) -> Self {
         Self {
@@ -132,6 +134,12 @@ impl MemoryLimit {
         }
     }
 
+    /// The size of a part, for a cache that uses its own defaults on a node without a limit.
+    #[must_use]
+    pub fn bound(&self, part: Part) -> Option<usize> {
+        (*self != Self::UNLIMITED).then(|| self.size(part))
+    }
+
     /// Memory in no part: the program's own data, thread stacks, compactions, and pages that the allocator keeps.
     const fn overhead(&self) -> usize {
         32 * MIB + self.total / 8
@@ -151,15 +159,14 @@ impl MemoryLimit {
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: MemoryLimit,
-    pools: [Arc<MemoryPool>; Part::ALL.len()],
+    pools: [Arc<Pool>; Part::ALL.len()],
     pub state: StateUsage,
-    pub(crate) heavy_leases: HeavyLeases,
     /// The anonymous memory of this process, or 0 where the system does not report it.
     resident: AtomicUsize,
     /// The number of files by which compaction is behind.
     compaction_backlog: AtomicU64,
     /// When each tenant may add its next large job, if compaction is still behind.
-    next_large_write: Mutex<BTreeMap<Option<Arc<str>>, Instant>>,
+    next_large_write: Mutex<BTreeMap<Share, Instant>>,
 }
 
 impl MemoryBudget {
@@ -167,17 +174,33 @@ impl MemoryBudget {
     pub fn new(limit: MemoryLimit) -> Self {
         Self {
             limit,
-            pools: Part::ALL.map(|(part, _)| MemoryPool::new(limit.size(part))),
+            pools: Part::ALL.map(|(part, _)| Pool::of_bytes(limit.size(part))),
             state: StateUsage::new(&limit),
-            heavy_leases: HeavyLeases::all(),
             resident: AtomicUsize::new(0),
             compaction_backlog: AtomicU64::new(0),
             next_large_write: Mutex::default(),
         }
     }
 
+    /// Whether the node has a memory limit. Without one, it skips measurements and keeps its batches large.
     #[must_use]
-    pub const fn pool(&self, part: Part) -> &Arc<MemoryPool> {
+    pub fn is_limited(&self) -> bool {
+        self.limit != MemoryLimit::UNLIMITED
+    }
+
+    /// Returns `size`, or without a memory limit a size that nothing reaches.
+    #[must_use]
+    pub fn threshold(&self, size: usize) -> usize {
+        if self.is_limited() { size } else { usize::MAX }
+    }
+
+    /// Records the use of a part that is measured instead of lent.
+    pub fn set_measured(&self, part: Part, bytes: usize) {
+        self.pool(part).measured.store(bytes, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub const fn pool(&self, part: Part) -> &Arc<Pool> {
         &self.pools[part as usize]
     }
 
@@ -185,6 +208,18 @@ impl MemoryBudget {
     #[must_use]
     pub fn state_bytes(&self) -> usize {
         self.pool(Part::Leases).used() + self.pool(Part::Definitions).used()
+    }
+
+    /// The memory for the HTTP jobs that one node runs. The node borrows it from the store's cache.
+    #[must_use]
+    pub fn http_jobs_max(&self) -> usize {
+        self.pool(Part::Leases).size()
+    }
+
+    /// The memory of a running HTTP job: its connection and response, and its payload as text, parsed and as a request.
+    #[must_use]
+    pub const fn http_job_bytes(payload: usize) -> usize {
+        128 * 1024 + 3 * payload
     }
 
     pub fn set_compaction_backlog(&self, files: u64) {
@@ -198,19 +233,19 @@ impl MemoryBudget {
 
     /// The delay after each MiB of large rows that the leader writes. RocksDB stalls all writes at a backlog of 45 files,
     /// so the delay grows steeply before that.
-    pub(crate) fn large_write_delay(&self) -> Millis {
+    pub fn large_write_delay(&self) -> Millis {
         Millis(self.compaction_backlog().min(45).pow(2) / 4)
     }
 
     /// Waits until compaction has caught up or it is this tenant's turn, without a timeout. Small write buffers make many
     /// small files, and RocksDB stalls all writes when too many of them wait for compaction.
-    pub async fn admit_large_write(&self, share: &Option<Arc<str>>, bytes: usize) {
+    pub async fn admit_large_write(&self, share: &Share, bytes: usize) {
         while self.compaction_backlog() > 0 && !self.take_write_turn(share, bytes) {
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }
 
-    fn take_write_turn(&self, share: &Option<Arc<str>>, bytes: usize) -> bool {
+    fn take_write_turn(&self, share: &Share, bytes: usize) -> bool {
         let (mut next, now) = (self.next_large_write.lock(), Instant::now());
         next.retain(|_, at| *at > now);
         if next.contains_key(share) {
@@ -250,17 +285,9 @@ impl MemoryBudget {
     /// always has: its allocator may keep freed memory, and no amount of waiting would return that.
     #[must_use]
     pub fn has_room(&self, bytes: usize, held: usize) -> bool {
-        let busy = [
-            Part::Store,
-            Part::Requests,
-            Part::Waiting,
-            Part::Connections,
-        ];
-        let lent = || {
-            busy.iter()
-                .map(|part| self.pool(*part).lent())
-                .sum::<usize>()
-        };
+        use Part::{Connections, Requests, Store, Waiting};
+        let busy = [Store, Requests, Waiting, Connections].map(|part| self.pool(part));
+        let lent = || busy.iter().map(|pool| pool.lent()).sum::<usize>();
         self.excess(bytes, bytes <= 16 * MIB) == 0 || lent() <= held + self.limit.total / 64
     }
 
@@ -313,6 +340,36 @@ mod tests {
     }
 
     #[test]
+    fn an_unlimited_budget_admits_any_amount() {
+        let budget = MemoryBudget::new(MemoryLimit::UNLIMITED);
+        let tebibyte = MIB * MIB;
+        budget.set_resident(tebibyte);
+        // These two are caches with a fixed maximum.
+        let parts = Part::ALL
+            .iter()
+            .filter(|(part, _)| ![Part::Raft, Part::Pages].contains(part));
+        let held =
+            Vec::from_iter(parts.map(|(part, _)| budget.pool(*part).try_take(&None, tebibyte)));
+        assert!(held.iter().all(Option::is_some));
+        assert!(budget.has_room(tebibyte, 0));
+        assert_eq!(budget.threshold(1), usize::MAX);
+        assert_eq!(budget.pool(Part::Pages).size(), 16 * MIB);
+        assert_eq!(StateUsage::limits(&MemoryLimit::UNLIMITED), None);
+    }
+
+    #[test]
+    fn the_manual_lists_every_part_with_its_size() {
+        let page = include_str!("../../docs/reference/memory.md");
+        for (part, name) in Part::ALL {
+            let [small, large] =
+                [256, 1_024].map(|it| (MemoryLimit::of_mebibytes(it).size(part) + MIB / 2) / MIB);
+            let row = format!("\n| `{name}` | {small} | {large} | ");
+            assert!(page.contains(&row), "memory.md needs the row{row}");
+        }
+        assert_eq!(page.matches("\n| `").count(), Part::ALL.len());
+    }
+
+    #[test]
     fn full_parts_fit_into_every_supported_limit() {
         for mebibytes in [256, 300, 512, 1_024, 65_536] {
             let limit = MemoryLimit::of_mebibytes(mebibytes);
@@ -321,7 +378,7 @@ mod tests {
             let mut used = limit.overhead();
             for (part, name) in Part::ALL {
                 assert_eq!(part.name(), name);
-                budget.pool(part).set_measured(limit.size(part));
+                budget.set_measured(part, limit.size(part));
                 used += limit.size(part);
             }
             assert!(used - budget.borrowed() <= limit.total, "{mebibytes}");

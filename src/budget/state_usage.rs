@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::pool::share_of;
 use super::{MemoryLimit, Part};
+use crate::thresholds::GUARANTEED_BYTES;
 use punctual_base::ids::TenantNo;
 use punctual_base::width;
 use punctual_model::cluster::StateLimits;
@@ -24,8 +25,6 @@ use punctual_store::value::{self, StoredRow};
 const LEASE_BYTES: usize = 1_024;
 /// Memory of a definition, besides its text.
 const ROW_BYTES: usize = 256;
-/// A tenant that uses less than this is admitted even if others have filled the part.
-const GUARANTEED_BYTES: usize = 16 * 1024;
 /// A shortage is reported for this long after something did not fit.
 const SHORT_FOR: Duration = Duration::from_secs(60);
 /// The pause between two measurements is this many times their duration.
@@ -103,12 +102,7 @@ impl StateUsage {
     }
 
     /// Counts a new lease, if it fits.
-    pub(crate) fn admit_lease(
-        &self,
-        state: &MemoryState,
-        tenant: TenantNo,
-        large_row: usize,
-    ) -> bool {
+    pub fn admit_lease(&self, state: &MemoryState, tenant: TenantNo, large_row: usize) -> bool {
         let measure = || self.lease_sizes(state);
         self.leases.lock().admit(
             self.leases_max,
@@ -145,7 +139,7 @@ impl StateUsage {
         })
     }
 
-    pub(crate) fn note_shortage(&self, part: Part, tenant: TenantNo) {
+    pub fn note_shortage(&self, part: Part, tenant: TenantNo) {
         if let Some(estimate) = self.estimate(part) {
             estimate
                 .lock()
@@ -154,7 +148,7 @@ impl StateUsage {
         }
     }
 
-    pub(crate) fn note_large_row(&self, lease: &Lease, bytes: usize) {
+    pub fn note_large_row(&self, lease: &Lease, bytes: usize) {
         self.large_rows
             .lock()
             .insert((lease.execution.clone(), lease.tenant), bytes);
@@ -240,14 +234,14 @@ impl StateUsage {
     }
 
     /// The limits that the state machine enforces.
-    pub(crate) fn limits(limit: &MemoryLimit) -> StateLimits {
-        StateLimits {
-            queues_in_use: width::to_u64(limit.size(Part::Queues) / 3 / ROW_BYTES),
-            channel_bytes: width::to_u64(limit.size(Part::Definitions) / 2),
-        }
+    pub fn limits(limit: &MemoryLimit) -> Option<StateLimits> {
+        Some(StateLimits {
+            queues_in_use: width::to_u64(limit.bound(Part::Queues)? / 3 / ROW_BYTES),
+            channel_bytes: width::to_u64(limit.bound(Part::Definitions)? / 2),
+        })
     }
 
-    pub(crate) fn counter_bytes(state: &MemoryState) -> usize {
+    pub fn counter_bytes(state: &MemoryState) -> usize {
         (state.counts.len() + state.queues.len()) * ROW_BYTES
     }
 
