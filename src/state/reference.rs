@@ -12,6 +12,7 @@ mod attempts;
 mod batches;
 mod calendars;
 mod cancellation;
+mod chain_edits;
 mod chains;
 mod channels;
 mod circuit_breakers;
@@ -27,6 +28,7 @@ mod finishing;
 mod firing;
 mod generate;
 mod golden;
+mod host_deadlines;
 mod hosts;
 mod label_index;
 mod leases;
@@ -95,6 +97,8 @@ struct ModelSchedule {
     row: Schedule,
     status: ScheduleStatus,
     former: BTreeMap<u64, Schedule>,
+    /// The hosts that missed a run, and have not run the job since.
+    missed_hosts: std::collections::BTreeSet<String>,
 }
 
 /// An open execution with its lease and large payload.

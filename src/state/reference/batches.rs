@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::executions::{NewExecution, TenantAndId};
 use super::{Caller, CommandResult, Model, timer};
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::{
@@ -13,8 +14,9 @@ use punctual_model::batch::{
 use punctual_model::command::Actor;
 use punctual_model::command::executions::{CancelMode, ReplayExecution};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
+use punctual_model::dependency::RunIf;
 use punctual_model::due::{DueEntry, DueKey, DueKind};
-use punctual_model::execution::{Cause, Execution, ExecutionState};
+use punctual_model::execution::{Cause, Execution, ExecutionState, FinalReason};
 
 /// Number of batch members processed in one step.
 const PAGE: usize = 200;
@@ -97,6 +99,8 @@ impl Model {
                 *group.row.counts.of(member) += 1;
             }
         }
+        let is_blocked = group.row.blocked.is_some() && self.cluster.has(feature::BLOCKED_BATCHES);
+        group.row.blocked_since = is_blocked.then(|| group.row.blocked_since.unwrap_or(self.now));
         group.row.due_key = self.step_key(group.row.due_key, group.row.next_step());
         self.batches.insert(name.clone(), group);
     }
@@ -156,7 +160,17 @@ impl Model {
                 }
                 false
             }
-            BatchAction::Retry if row.cancel.is_none() => row.counts.failed() > 0,
+            BatchAction::Retry if row.cancel.is_none() => {
+                let mut retried = group
+                    .members
+                    .values()
+                    .filter_map(|member| self.retried_run(&name, member));
+                row.counts.failed() > 0
+                    || retried.any(|(_, run)| {
+                        run.awaited
+                            .is_none_or(|it| it.after.run_if != RunIf::Failed)
+                    })
+            }
             _ => return Err(closed),
         };
         let target = self.execution_name(tenant, &command.id);
@@ -220,6 +234,27 @@ impl Model {
         }))
     }
 
+    /// Rejects a submission to a batch that duplicates an execution outside of it.
+    pub(super) fn check_duplicate(
+        &self,
+        tenant: u32,
+        add: Option<&AddToBatch>,
+        holder: &ExecutionId,
+    ) -> Result<(), Refusal> {
+        let Some(add) = add.filter(|_| self.cluster.has(feature::STRICT_MEMBERS)) else {
+            return Ok(());
+        };
+        let name = (tenant, holder.to_string());
+        let open = self.open.get(&name).map(|open| open.row.clone());
+        let row = open.or_else(|| Some(self.find_final(&name)?.1.execution));
+        match row.as_ref().and_then(Execution::membership) {
+            Some(member) if member.batch == add.batch => Ok(()),
+            _ => Err(Refusal::NotAMember {
+                holder: holder.clone(),
+            }),
+        }
+    }
+
     /// In a run on every host, rejects replaying one host's execution after the whole run has ended or been cancelled.
     pub(super) fn may_replay_member(&self, dead: &Execution) -> Result<(), Refusal> {
         let Some(member) = dead.membership().filter(|member| member.is_host) else {
@@ -228,6 +263,9 @@ impl Model {
         let group = self.batch(&(dead.tenant.0, member.batch.to_string()))?;
         match group.row.ended_at.is_some() || group.row.cancel.is_some() {
             true => Err(group.closed(self.now)),
+            false if self.has_host_guarantees() && group.row.is_full() => Err(Refusal::Overlap {
+                blocker: member.batch.clone(),
+            }),
             false => Ok(()),
         }
     }
@@ -243,7 +281,7 @@ impl Model {
         };
         let has_place = group.members.get(&member.name).is_none_or(|old| {
             let has_failed = old.end.is_some_and(|end| end != ExecutionState::Succeeded);
-            old.execution.is_none() || (has_failed && old.execution == new.replay_of)
+            old.execution == new.replay_of && (has_failed || old.execution.is_none())
         });
         if has_place && group.row.cancel.is_none() {
             let entered = Member {
@@ -270,9 +308,20 @@ impl Model {
         let own = self.batch(&name).ok();
         let own = own.and_then(|group| group.members.get(&member.name));
         if own.is_some_and(|own| own.end.is_none() && own.execution.as_ref() == Some(&ended.id)) {
-            self.change(&name, |group| {
-                group.members.get_mut(&member.name).expect("there").end = Some(ended.state);
-                group.row.blocked = None;
+            let repeats = ended.state != ExecutionState::Succeeded
+                && self.cluster.has(feature::BATCH_REPEATS);
+            let was_stopped = self.batches[&name].row.is_stopped();
+            let may_stop = !was_stopped && self.has_host_guarantees();
+            self.change(&name, |ModelBatch { row, members, .. }| {
+                members.get_mut(&member.name).expect("there").end = Some(ended.state);
+                row.blocked = None;
+                for (_, submitted) in &mut row.follow_ups {
+                    submitted.take_if(|_| repeats);
+                }
+                row.counts.dead_lettered += u64::from(ended.state == ExecutionState::DeadLettered);
+                if may_stop && row.is_stopped() && row.cancel.is_none() {
+                    row.task = Some((BatchTask::StartHosts, None));
+                }
             });
         }
     }
@@ -323,11 +372,18 @@ impl Model {
 
     fn step_batch(&mut self, name: &TenantAndId) {
         let now = self.now;
+        let is_replayable = self.has_host_guarantees() && self.find_final(name).is_some();
         let row = &mut self.batches.get_mut(name).expect("there").row;
         row.due_key = None;
         let is_old = row
             .ended_at
             .is_some_and(|at| at.plus(Millis::days(14)) <= now);
+        let has_failed_hosts = row.hosts.is_some() && row.outcome() != BatchState::Succeeded;
+        if is_old && is_replayable && has_failed_hosts && !row.has_task(BatchTask::Remove) {
+            return self.change(name, |group| {
+                group.row.kept_until = Some(now.plus(Millis::days(14)))
+            });
+        }
         if is_old || row.has_task(BatchTask::Remove) {
             return self.remove_members(name, PAGE);
         }
@@ -335,8 +391,11 @@ impl Model {
         if self.batches[name].row.has_task(BatchTask::ListHosts) {
             self.list_hosts(name);
         }
+        let before = self.batches[name].members.clone();
         let result = self.advance_task(name).and_then(|()| self.end_batch(name));
-        self.change(name, |ModelBatch { row, .. }| {
+        self.change(name, |ModelBatch { row, members, .. }| {
+            // A batch that made progress was not blocked meanwhile.
+            row.blocked_since.take_if(|_| *members != before);
             row.blocked = result.err().map(|why| (why, now.plus(Millis(10_000))));
             row.due_key = None;
         });
@@ -383,28 +442,34 @@ impl Model {
         }
     }
 
+    /// The history key and row of a member that failed, or was cancelled because of an unmet dependency.
+    fn retried_run(&self, name: &TenantAndId, member: &Member) -> Option<(Vec<u8>, Execution)> {
+        let (key, done) = self.find_final(&(name.0, member.execution.as_ref()?.to_string()))?;
+        let has_failed = match member.end? {
+            ExecutionState::Cancelled => {
+                done.reason == FinalReason::DependencyUnmet
+                    && self.cluster.has(feature::BATCH_REPEATS)
+            }
+            end => end != ExecutionState::Succeeded,
+        };
+        let own = done.execution.membership()?;
+        (has_failed && own.batch.as_str() == name.1 && own.name == member.name)
+            .then_some((key, done.execution))
+    }
+
     /// Replays a failed batch member. Only a full quota is returned as an error; any other rejection leaves the member
     /// failed.
     fn retry_member(&mut self, name: &TenantAndId, member: &Member) -> Result<(), Refusal> {
-        let (Some(id), Some(ExecutionState::DeadLettered | ExecutionState::Expired)) =
-            (&member.execution, member.end)
-        else {
+        let Some((key, run)) = self.retried_run(name, member) else {
             return Ok(());
         };
-        let Some((key, done)) = self.find_final(&(name.0, id.to_string())) else {
-            return Ok(());
-        };
-        let own = done.execution.membership();
-        if own.is_none_or(|own| own.batch.as_str() != name.1 || own.name != member.name) {
-            return Ok(());
-        }
         let replay = ReplayExecution {
             tenant: self.tenants[&name.0].id.clone(),
-            id: id.clone(),
+            id: run.id.clone(),
             force: false,
             traceparent: None,
         };
-        match self.run_again(&replay, &key, &done.execution) {
+        match self.run_again(&replay, &key, &run) {
             Err(why @ Refusal::QuotaExceeded { .. }) => Err(why),
             _ => Ok(()),
         }

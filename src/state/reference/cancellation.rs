@@ -32,6 +32,10 @@ impl Model {
 
     pub(super) fn cancel_open(&mut self, name: &TenantAndId, mode: CancelMode) -> CancelDid {
         if self.open[name].lease.is_none() {
+            self.request_cancel(name);
+            if self.cancel_hosts(name, mode) {
+                return CancelDid::Requested;
+            }
             self.cancel_waiting(name);
             return CancelDid::Cancelled;
         }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use super::executions::{NewExecution, TenantAndId};
 use super::firing::occurrence_key;
 use super::{DAYS_30, HistoryRow, Model, ModelSchedule, class_bucket};
+use crate::notifications::EventDetails;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::Links;
@@ -13,6 +15,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::dependency::RunIf;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::history::LedgerRow;
+use punctual_model::notification::NoticeEvent;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, SkipReason, SkipRecord};
 
 /// How long a run waits for its parents, and how long a skipped one waits for a replay.
@@ -25,6 +28,35 @@ enum JoinCreation {
     /// Only schedules that list the reporting parent first.
     First,
     All,
+}
+
+/// Whether a parent that has not reported may still run.
+#[derive(Clone, Copy, PartialEq)]
+enum Prospect {
+    Never,
+    /// The child does not wait for it, but runs if it does.
+    Perhaps,
+    Expected,
+}
+
+fn has_first_reported(join: &Join) -> bool {
+    join.parents
+        .first()
+        .is_some_and(|(_, state)| *state != ParentState::Awaited)
+}
+
+/// The times that a join stands for: its own, or the range that its first parent skipped. A count of 0 is unknown.
+fn skip_record(join: &Join) -> Option<SkipRecord> {
+    let single = SkipRecord::single(join.run.nominal_at()?, SkipReason::Superseded, None);
+    Some(match join.parents.first() {
+        Some(&(_, ParentState::Skipped(to, count))) => SkipRecord {
+            to,
+            count: count.max(1),
+            at_least: count == 0,
+            ..single
+        },
+        _ => single,
+    })
 }
 
 pub(super) fn parents(spec: &ScheduleSpec) -> &[ScheduleId] {
@@ -71,6 +103,10 @@ fn skip_cause(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
 }
 
 impl Model {
+    pub(super) fn has_lookups(&self) -> bool {
+        self.cluster.has(feature::CHAIN_LOOKUPS)
+    }
+
     /// The schedules that run after `parent`, by name.
     pub(super) fn children(&self, tenant: u32, parent: &ScheduleId) -> Vec<Schedule> {
         let rows = self.schedules.values().map(|planned| &planned.row);
@@ -110,22 +146,41 @@ impl Model {
         opens: JoinCreation,
     ) {
         for child in self.children(tenant, parent) {
+            let is_first = parents(&child.spec)[0] == *parent;
+            let defines_times = is_first && self.has_lookups();
+            let may_open = opens == JoinCreation::All || (opens == JoinCreation::First && is_first);
+            let cursor = self.follows_after(&self.schedules[&(tenant, child.id.to_string())]);
+            let (run, news) = &match (run, news) {
+                (ChainRun::At(from), ParentState::Skipped(to, _))
+                    if defines_times && *from <= cursor && cursor < *to =>
+                {
+                    (
+                        ChainRun::At(cursor.plus(Millis(1))),
+                        ParentState::Skipped(*to, 0),
+                    )
+                }
+                _ => (run.clone(), news.clone()),
+            };
             let name = (tenant, run.join_name(&child.id));
-            let all = parents(&child.spec);
-            let may_open =
-                opens == JoinCreation::All || (opens == JoinCreation::First && all[0] == *parent);
-            let cursor = self.schedules[&(tenant, child.id.to_string())]
-                .status
-                .cursor;
             let is_its_time = run.nominal_at().is_none_or(|at| at > cursor);
             let new = (may_open && is_its_time).then(|| Join::new(&child, run.clone(), self.now));
             let Some(mut join) = self.joins.get(&name).cloned().or(new) else {
                 continue;
             };
+            let inherits = defines_times && may_open && is_its_time;
+            join.is_inherited |= inherits;
+            join.is_dormant = false;
+            let is_awaited = join
+                .parents
+                .contains(&(parent.clone(), ParentState::Awaited));
+            if defines_times && is_awaited && !join.is_inherited {
+                continue;
+            }
             match join.parents.iter().position(|(id, _)| id == parent) {
                 Some(at) if replaces(news, &join.parents[at].1) => {
                     join.parents[at].1 = news.clone()
                 }
+                Some(_) if inherits => {}
                 Some(_) => continue,
                 None => join.parents.push((parent.clone(), news.clone())),
             }
@@ -154,12 +209,18 @@ impl Model {
         self.report_run(row, &news, JoinCreation::Nobody);
     }
 
-    /// As at feature level 3. From level 5, a time that a clock change drops is reported too.
+    /// Reports a skip, unless a run can have the same scheduled time.
     pub(super) fn report_skip(&mut self, row: &Schedule, record: &SkipRecord) {
         if !matches!(record.reason, SkipReason::DstGap | SkipReason::Superseded) {
-            let news = ParentState::Skipped(record.to, record.count);
-            self.report_no_run(row, &ChainRun::At(record.from), &news, record.count);
+            self.report_times(row, record);
         }
+    }
+
+    pub(super) fn report_times(&mut self, row: &Schedule, record: &SkipRecord) {
+        let is_unknown = self.has_lookups() && record.at_least && record.count == 1;
+        let count = if is_unknown { 0 } else { record.count };
+        let news = ParentState::Skipped(record.to, count);
+        self.report_no_run(row, &ChainRun::At(record.from), &news, count);
     }
 
     fn report_no_run(&mut self, row: &Schedule, run: &ChainRun, news: &ParentState, count: u64) {
@@ -175,17 +236,128 @@ impl Model {
 
     /// Whether the schedule `parent`, which has not reported yet, may still run for the scheduled time or manual
     /// trigger `run`.
-    fn may_come(&self, tenant: u32, parent: &ScheduleId, run: &ChainRun) -> bool {
+    fn prospect(&self, tenant: u32, parent: &ScheduleId, run: &ChainRun) -> Prospect {
         let Some(planned) = self.schedules.get(&(tenant, parent.to_string())) else {
-            return false;
+            return Prospect::Never;
         };
         if let Some(above) = parents(&planned.row.spec).first() {
-            let join = self.joins.get(&(tenant, run.join_name(parent)));
-            return join.is_some_and(|join| join.skipped_at.is_none())
-                || self.may_come(tenant, above, run);
+            return match self.joins.get(&(tenant, run.join_name(parent))) {
+                Some(join) if join.skipped_at.is_none() => Prospect::Expected,
+                _ => self.prospect(tenant, above, run),
+            };
         }
-        let next = planned.status.next;
-        next.is_some_and(|next| Some(next.nominal_at) <= run.nominal_at())
+        let status = &planned.status;
+        let is_paused = matches!(status.state, ScheduleState::Paused(_));
+        match run.nominal_at() {
+            Some(at) if status.next.is_some_and(|next| next.nominal_at <= at) => Prospect::Expected,
+            Some(at) if is_paused && status.cursor < at => Prospect::Perhaps,
+            _ => Prospect::Never,
+        }
+    }
+
+    /// A schedule's open and recorded runs for the time `at`, each with the time at which it last changed.
+    pub(super) fn runs_at(
+        &self,
+        tenant: u32,
+        id: &ScheduleId,
+        at: Timestamp,
+    ) -> Vec<(ParentState, Timestamp)> {
+        let since = self.cluster.corrections.logged(at);
+        let mut runs = Vec::new();
+        if let Some(planned) = self.schedules.get(&(tenant, id.to_string())) {
+            for id in planned.status.open.iter().rev() {
+                let row = &self.open[&(tenant, id.to_string())].row;
+                if row.created_at >= since && ChainRun::of(row) == ChainRun::At(at) {
+                    runs.push((ParentState::Running(id.clone()), row.created_at));
+                }
+            }
+            for run in planned
+                .status
+                .recent
+                .iter()
+                .filter(|run| run.nominal_at == Some(at))
+            {
+                runs.push((
+                    ParentState::Ended(run.execution.clone(), run.state),
+                    run.finished_at,
+                ));
+            }
+        }
+        let own = [
+            &tenant.to_be_bytes()[..],
+            b"O",
+            id.as_str().as_bytes(),
+            &[0],
+        ]
+        .concat();
+        let mut rows = Vec::from_iter(
+            self.history
+                .iter()
+                .rev()
+                .filter(|(key, _)| key[5..].starts_with(&own)),
+        );
+        rows.sort_by_key(|(key, _)| key[0]);
+        for (key, row) in rows {
+            let bucket = u32::from_be_bytes(key[1..5].try_into().expect("a bucket"));
+            let oldest =
+                class_bucket(key[0], since).max(class_bucket(key[0], self.now).saturating_sub(31));
+            if let HistoryRow::Occurrence(LedgerRow::Ran {
+                nominal_at,
+                execution,
+                cause,
+                state,
+                finished_at,
+                ..
+            }) = row
+                && *nominal_at == at
+                && *cause != Cause::Triggered
+                && bucket >= oldest
+                && self.is_kept(key[0], bucket)
+            {
+                runs.push((ParentState::Ended(execution.clone(), *state), *finished_at));
+            }
+        }
+        runs
+    }
+
+    /// The state of a parent that has not reported: a success, else an open run, else the latest outcome.
+    fn look_up(&self, tenant: u32, parent: &ScheduleId, run: &ChainRun) -> Option<ParentState> {
+        let mut runs = self.runs_at(tenant, parent, run.nominal_at()?);
+        let join = self.joins.get(&(tenant, run.join_name(parent)));
+        runs.extend(join.and_then(|join| Some((ParentState::Blocked, join.skipped_at?))));
+        let best = runs.into_iter().max_by_key(|(state, at)| {
+            let has_succeeded = matches!(state, ParentState::Ended(_, ExecutionState::Succeeded));
+            (has_succeeded, matches!(state, ParentState::Running(_)), *at)
+        });
+        best.map(|(state, _)| state)
+    }
+
+    /// Updates the parents' states, and returns each parent's prospect.
+    fn refresh_parents(&self, join: &mut Join) -> Vec<Prospect> {
+        let tenant = join.tenant.0;
+        let mut prospects = Vec::new();
+        for (place, (parent, state)) in join.parents.iter_mut().enumerate() {
+            if matches!(state, ParentState::Running(id) if !self.open.contains_key(&(tenant, id.to_string())))
+            {
+                *state = ParentState::Awaited;
+            }
+            let prospect = match self.prospect(tenant, parent, &join.run) {
+                Prospect::Expected if self.now.since(join.created_at) < WAIT => Prospect::Expected,
+                Prospect::Expected | Prospect::Perhaps if self.has_lookups() => Prospect::Perhaps,
+                _ => Prospect::Never,
+            };
+            let may_look_up = self.has_lookups() && (place > 0 || join.is_inherited);
+            if *state == ParentState::Awaited && prospect != Prospect::Expected && may_look_up {
+                *state = self
+                    .look_up(tenant, parent, &join.run)
+                    .unwrap_or(ParentState::Awaited);
+            }
+            prospects.push(match state {
+                ParentState::Awaited => prospect,
+                _ => Prospect::Never,
+            });
+        }
+        prospects
     }
 
     pub(super) fn step_join(&mut self, name: &TenantAndId) {
@@ -195,39 +367,76 @@ impl Model {
         let Some(mut planned) = planned.filter(|p| p.row.incarnation == join.incarnation) else {
             return;
         };
+        let expiry = join.skipped_at.map(|at| at.plus(WAIT));
+        if self.has_lookups() && (join.is_dormant || expiry == join.due_key.map(|key| key.at)) {
+            return self.keep_skipped(name, join);
+        }
+        join.is_inherited |= self.has_lookups() && has_first_reported(&join);
         let spec = planned.row.spec.clone();
         let Some((all, run_if)) = spec.rule.parents() else {
+            if let Some(record) =
+                skip_record(&join).filter(|_| join.is_inherited && expiry.is_none())
+            {
+                self.skip_alone(&mut planned, &record);
+                self.report_times(&planned.row, &record);
+                self.schedules.insert(child, planned);
+            }
             return;
         };
         match_parents(&mut join, all);
-        for (_, state) in &mut join.parents {
-            if matches!(state, ParentState::Running(id) if !self.open.contains_key(&(name.0, id.to_string())))
-            {
-                *state = ParentState::Awaited;
-            }
+        let prospects = self.refresh_parents(&mut join);
+        let is_past = join
+            .run
+            .nominal_at()
+            .is_some_and(|at| at <= self.follows_after(&planned));
+        let is_coming = has_first_reported(&join) || prospects[0] == Prospect::Expected;
+        if !join.is_inherited && (!is_coming || (is_past && self.has_lookups())) {
+            return;
         }
-        let age = self.now.since(join.created_at);
-        let is_expected = |(id, state): &(ScheduleId, ParentState)| match state {
-            ParentState::Awaited => age < WAIT && self.may_come(name.0, id, &join.run),
-            state => matches!(state, ParentState::Running(_)),
-        };
-        match &join.parents[0].1 {
-            ParentState::Awaited if !is_expected(&join.parents[0]) => return,
-            ParentState::Skipped(..) => {}
-            _ if join.parents.iter().any(is_expected) => {
-                let mut expected = join.parents.iter().filter(|parent| is_expected(parent));
-                let is_awaited = expected.any(|(_, state)| *state == ParentState::Awaited);
-                let pause = if is_awaited { age.0 / 2 } else { u64::MAX };
-                let at = self.now.plus(Millis(pause.clamp(10_000, 3_600_000)));
-                return self.keep_join(name, join, at);
-            }
-            _ => {}
+        join.is_inherited |= self.has_lookups() && has_first_reported(&join);
+        let is_awaited = prospects.contains(&Prospect::Expected);
+        let is_running = join
+            .parents
+            .iter()
+            .any(|(_, state)| matches!(state, ParentState::Running(_)));
+        if (is_awaited || is_running) && !matches!(join.parents[0].1, ParentState::Skipped(..)) {
+            let age = self.now.since(join.created_at);
+            let pause = if is_awaited { age.0 / 2 } else { u64::MAX };
+            let at = self.now.plus(Millis(pause.clamp(10_000, 3_600_000)));
+            return self.keep_join(name, join, at);
         }
+        let may_come = prospects.contains(&Prospect::Perhaps);
         match skip_cause(&join, run_if) {
-            Some(why) => self.skip_for_parent(name, &mut planned, join, why),
+            Some(why) => self.skip_for_parent(name, &mut planned, join, why, may_come),
             None => self.run_after_parents(&mut planned, &join),
         }
         self.schedules.insert(child, planned);
+    }
+
+    /// Keeps a skipped run for as long as a parent's replay can revive it.
+    fn keep_skipped(&mut self, name: &TenantAndId, join: Join) {
+        let until = join.skipped_at.expect("skipped").plus(WAIT);
+        let is_undecided = |(id, state): &(ScheduleId, ParentState)| {
+            *state == ParentState::Blocked
+                && self.joins.contains_key(&(name.0, join.run.join_name(id)))
+        };
+        if self.now < until {
+            self.keep_join(name, join, until);
+        } else if self.has_lookups() && join.parents.iter().any(is_undecided) {
+            self.keep_join(name, join, self.now.plus(Millis::hours(1)));
+        }
+    }
+
+    pub(super) fn note_decided(&self, planned: &mut ModelSchedule, at: Option<Timestamp>) {
+        if self.has_lookups() {
+            planned.status.decided_until = planned.status.decided_until.max(at);
+        }
+    }
+
+    fn skip_alone(&mut self, planned: &mut ModelSchedule, record: &SkipRecord) {
+        planned.status.last_skip = None;
+        self.skip(planned, record);
+        planned.status.last_skip = None;
     }
 
     fn keep_join(&mut self, name: &TenantAndId, mut join: Join, at: Timestamp) {
@@ -248,45 +457,51 @@ impl Model {
         planned: &mut ModelSchedule,
         mut join: Join,
         why: ParentSkip,
+        may_come: bool,
     ) {
         let is_final = matches!(join.parents[0].1, ParentState::Skipped(..));
         let is_blocked = join.parents.iter().any(|p| p.1 == ParentState::Blocked);
-        let can_change = why.reason == ParentReason::Failed || is_blocked;
-        let until = join.skipped_at.unwrap_or(self.now).plus(WAIT);
-        let is_kept = can_change && !is_final && self.now < until;
-        let at = join.run.nominal_at();
-        let (to, count) = match join.parents[0].1 {
-            ParentState::Skipped(to, count) => (to, count),
-            _ => (at.unwrap_or(self.now), 1),
-        };
-        if let (Some(at), None) = (at, join.skipped_at) {
-            let record = SkipRecord {
-                to,
-                count,
-                parent: Some(Box::new(why)),
-                ..SkipRecord::single(at, SkipReason::Superseded, None)
-            };
-            let incarnation = planned.row.incarnation;
-            let row = HistoryRow::Occurrence(LedgerRow::Skipped {
-                incarnation,
-                record,
-            });
-            let key = Self::parent_skip_key(planned, self.now, at);
-            self.history.insert(key, row);
-            self.event("schedule.skipped", &(name.0, planned.row.id.to_string()));
-            planned.status.parent_skips += count;
+        let is_kept = !is_final && (why.reason == ParentReason::Failed || is_blocked || may_come);
+        let notifies = self.has_lookups() && (is_kept || why.reason == ParentReason::Missing);
+        let is_new = join.skipped_at.is_none();
+        let written_at = *join.skipped_at.get_or_insert(self.now);
+        if is_new && is_kept {
+            self.report_no_run(&planned.row, &join.run, &ParentState::Blocked, 1);
         }
-        let news = match is_kept {
-            _ if join.skipped_at.is_some() => None,
-            true => Some(ParentState::Blocked),
-            false => at.map(|_| ParentState::Skipped(to, count)),
-        };
-        if let Some(news) = news {
-            self.report_no_run(&planned.row, &join.run, &news, count);
+        if let Some(mut record) = skip_record(&join) {
+            record.parent = Some(Box::new(why));
+            if is_new {
+                if !is_kept {
+                    self.report_times(&planned.row, &record);
+                }
+                if notifies {
+                    self.notify_schedule_event(
+                        planned,
+                        NoticeEvent::Skipped,
+                        &EventDetails::Skipped(&record),
+                    );
+                }
+                self.event("schedule.skipped", &(name.0, planned.row.id.to_string()));
+                planned.status.parent_skips += record.count;
+                self.note_decided(planned, Some(record.to));
+            }
+            if (is_new || self.has_lookups())
+                && self.is_kept(DAYS_30, class_bucket(DAYS_30, written_at))
+            {
+                let key = Self::parent_skip_key(planned, written_at, record.from);
+                let incarnation = planned.row.incarnation;
+                self.history.insert(
+                    key,
+                    HistoryRow::Occurrence(LedgerRow::Skipped {
+                        incarnation,
+                        record,
+                    }),
+                );
+            }
         }
         if is_kept {
-            join.skipped_at.get_or_insert(self.now);
-            self.keep_join(name, join, until);
+            join.is_dormant = self.has_lookups();
+            self.keep_skipped(name, join);
         }
     }
 
@@ -298,10 +513,9 @@ impl Model {
             planned.status.parent_skips -= 1;
         }
         if let (Err((reason, blocker)), Some(at)) = (self.create_child_run(planned, join), at) {
-            planned.status.last_skip = None;
-            self.skip(planned, &SkipRecord::single(at, reason, blocker));
-            planned.status.last_skip = None;
+            self.skip_alone(planned, &SkipRecord::single(at, reason, blocker));
         }
+        self.note_decided(planned, at);
     }
 
     fn create_child_run(

@@ -59,7 +59,7 @@ impl Model {
         }
     }
 
-    fn breakers_for(&self, row: &Execution) -> Vec<Brake> {
+    pub(super) fn breakers_for(&self, row: &Execution) -> Vec<Brake> {
         let is_over = |brake: &&Brake| match &brake.scope {
             BrakeScope::Queue(id) => self.queue(id) == Some(row.queue.0),
             BrakeScope::Kind(kind) => *kind == row.template.kind,

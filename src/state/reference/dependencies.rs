@@ -3,10 +3,11 @@
 //! separately.
 
 use super::Model;
+use punctual_base::feature;
 use punctual_base::ids::ExecutionId;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::dependency::{After, Awaited, DependencyStatus};
-use punctual_model::execution::Execution;
+use punctual_model::execution::{Execution, ExecutionState};
 
 impl Model {
     pub(super) fn awaited(
@@ -35,6 +36,28 @@ impl Model {
         replay.map_or(id.clone(), |replay| self.latest_replay(tenant, &replay))
     }
 
+    /// Whether a dependency of `dead` has left the history, but a batch shows that it succeeded. That is the batch of
+    /// `dead`, or of the member that the dependency replayed.
+    fn is_forgotten_success(&self, dead: &Execution, id: &ExecutionId) -> bool {
+        let name = (dead.tenant.0, id.to_string());
+        let is_gone = !self.open.contains_key(&name) && self.find_final(&name).is_none();
+        let is_replay = dead
+            .awaited
+            .iter()
+            .all(|it| !it.after.executions.contains(id));
+        let own = dead.membership().map(|member| &member.batch);
+        let batches = self
+            .batches
+            .values()
+            .filter(|it| is_replay || Some(&it.row.id) == own);
+        let mut members = batches.flat_map(|it| it.members.values());
+        is_gone
+            && self.cluster.has(feature::BATCH_REPEATS)
+            && members.any(|it| {
+                it.execution.as_ref() == Some(id) && it.end == Some(ExecutionState::Succeeded)
+            })
+    }
+
     pub(super) fn awaited_again(&self, dead: &Execution) -> Result<Option<Box<Awaited>>, Refusal> {
         let after = dead.awaited.as_ref().and_then(|former| {
             let left = [former.blocker()?].into_iter().chain(&former.open);
@@ -46,7 +69,17 @@ impl Model {
                 ..former.after
             })
         });
-        match self.awaited(dead.tenant.0, after)? {
+        let unknown = after.clone().map(|mut after| {
+            after
+                .executions
+                .retain(|id| !self.is_forgotten_success(dead, id));
+            after
+        });
+        let mut awaited = self.awaited(dead.tenant.0, unknown)?;
+        if let Some((awaited, after)) = awaited.as_mut().zip(after) {
+            awaited.after = after;
+        }
+        match awaited {
             Some(awaited) if awaited.status() == DependencyStatus::Unmet => {
                 Err(Refusal::DependencyUnmet {
                     blocker: awaited.blocker().expect("one").clone(),

@@ -85,7 +85,7 @@ fn take_body(row: &mut Execution) -> Option<Vec<u8>> {
     })
 }
 
-fn total_deadline(row: &Execution) -> Option<Timestamp> {
+pub(super) fn total_deadline(row: &Execution) -> Option<Timestamp> {
     Some(row.started_at?.plus(row.template.timeouts.total?))
 }
 
@@ -247,6 +247,7 @@ impl Model {
                     .is_none_or(|(class, bucket)| self.is_kept(class, bucket))
             {
                 return if chosen.fingerprint == command.fingerprint {
+                    self.check_duplicate(tenant, command.batch.as_ref(), id)?;
                     answer(Written::Existing, id.clone())
                 } else {
                     Err(Refusal::IdConflict)
@@ -254,7 +255,10 @@ impl Model {
             }
         }
         let (leaving, after) = match self.held_by(tenant, command)? {
-            UniqueKeyDecision::Existing(id) => return answer(Written::Existing, id),
+            UniqueKeyDecision::Existing(id) => {
+                self.check_duplicate(tenant, command.batch.as_ref(), &id)?;
+                return answer(Written::Existing, id);
+            }
             UniqueKeyDecision::Create(old, behind) => (old, behind.or(command.after.clone())),
         };
         let admit = |add| self.admit_member(tenant, add);
@@ -368,6 +372,7 @@ impl Model {
         row.line_at = Some(line_at);
         row.parked = self.parks(row);
         let deadline = match row.started_at {
+            _ if self.is_watched_host(row) => Some(self.next_host_check(row)),
             None => row
                 .template
                 .timeouts
@@ -440,6 +445,29 @@ impl Model {
             || queue.spec.max_leased.is_some_and(|max| leased >= max)
     }
 
+    /// Handles the timer of a ready execution. `is_over` says that its total timeout has passed.
+    fn time_out(&mut self, name: &TenantAndId, is_over: bool) {
+        let mut row = self.open[name].row.clone();
+        if self.is_watched_host(&row) {
+            let at = self.next_host_check(&mut row);
+            row.due_key = Some(timer(self.now, at));
+            self.open.get_mut(name).expect("open").row = row.clone();
+            if at > self.now {
+                return;
+            }
+        }
+        let (state, reason) = match row.started_at {
+            Some(_) if is_over || row.host().is_none() => {
+                (ExecutionState::DeadLettered, FinalReason::TotalTimeout)
+            }
+            Some(_) if self.is_watched_host(&row) => {
+                (ExecutionState::DeadLettered, FinalReason::StartTimeout)
+            }
+            _ => (ExecutionState::Expired, FinalReason::StartTimeout),
+        };
+        self.finish(name, state, reason);
+    }
+
     pub(super) fn process_due(&mut self, command: &ProcessDue) -> Outcome {
         let mut done = 0;
         for entry in &command.items {
@@ -493,17 +521,7 @@ impl Model {
                         self.open.get_mut(&name).expect("there").row = row;
                     }
                 }
-                (ExecutionState::Ready, DueKind::StartDeadline) => {
-                    if open.row.started_at.is_none() || (open.row.host().is_some() && !is_over) {
-                        self.finish(&name, ExecutionState::Expired, FinalReason::StartTimeout);
-                    } else {
-                        self.finish(
-                            &name,
-                            ExecutionState::DeadLettered,
-                            FinalReason::TotalTimeout,
-                        );
-                    }
-                }
+                (ExecutionState::Ready, DueKind::StartDeadline) => self.time_out(&name, is_over),
                 _ => continue,
             }
             done += 1;

@@ -197,6 +197,9 @@ impl Model {
         planned.count(done, self.cluster.level());
         if row.state == ExecutionState::Succeeded {
             self.restart_alarm(&mut planned);
+            if !row.is_host_run() {
+                planned.missed_hosts.clear();
+            }
         }
         self.notify_end(done, Some(&mut planned.status));
         self.start_buffered(&mut planned, false);

@@ -110,6 +110,18 @@ impl Model {
             };
             skipped += record.count;
             self.skip(planned, &record);
+            let has_other_outcome = steps.iter().any(|step| match step {
+                Step::Create { planned, .. } => planned.nominal_at == record.from,
+                Step::Skip(other) => {
+                    *other != record && other.from <= record.from && record.from <= other.to
+                }
+            });
+            if record.reason == SkipReason::DstGap
+                && !has_other_outcome
+                && self.cluster.has(feature::CHAINED_DST_GAPS)
+            {
+                self.report_times(&planned.row, &record);
+            }
         }
         (created, skipped)
     }

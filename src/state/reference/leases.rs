@@ -155,7 +155,7 @@ impl Model {
         })
     }
 
-    fn leased(&self, counts: impl Fn(&Lease) -> bool) -> u64 {
+    pub(super) fn leased(&self, counts: impl Fn(&Lease) -> bool) -> u64 {
         let leases = self.open.values().filter_map(|open| open.lease.as_ref());
         leases.filter(|lease| counts(lease)).count() as u64
     }

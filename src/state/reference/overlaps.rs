@@ -3,6 +3,7 @@
 use super::hosts::is_on_hosts;
 use super::{Model, ModelSchedule};
 use punctual_base::ids::ExecutionId;
+use punctual_model::command::executions::CancelMode;
 use punctual_model::execution::{CancelRequest, Cause, ExecutionState, FinalReason};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{SkipReason, SkipRecord};
@@ -67,7 +68,12 @@ impl Model {
             let request = self.request();
             let open = self.open.get_mut(&name).expect("open");
             match &mut open.lease {
-                None => self.displace(planned, &id),
+                None => {
+                    open.row.cancel.get_or_insert(request);
+                    if !self.cancel_hosts(&name, CancelMode::Request) {
+                        self.displace(planned, &id);
+                    }
+                }
                 Some(lease) if !lease.cancel_requested => {
                     lease.cancel_requested = true;
                     open.row.cancel.get_or_insert(request);

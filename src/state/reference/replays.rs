@@ -59,6 +59,10 @@ impl Model {
         dead: &Execution,
     ) -> Result<ExecutionId, Refusal> {
         let tenant = dead.tenant.0;
+        if self.has_host_guarantees() && is_on_hosts(dead) && !command.force {
+            self.batch(&(tenant, dead.id.to_string()))
+                .map_err(|_| Refusal::HostOutcomesExpired)?;
+        }
         let queue = self.may_run_again(dead)?;
         self.may_put_into(&command.tenant, &queue)?;
         self.check_quota(tenant, self.queue(&queue), None)?;
@@ -71,6 +75,9 @@ impl Model {
             false => self.awaited_again(dead)?,
         };
         let mut links = dead.links.clone();
+        if let Some(links) = &mut links {
+            links.held_until = None;
+        }
         if dead.cause == Cause::Dependency && self.cluster.has(feature::GROUPS) {
             links.get_or_insert_default();
         }
@@ -110,7 +117,7 @@ impl Model {
     }
 
     /// Returns the schedule that created the execution, if it still exists.
-    fn schedule_of(&self, row: &Execution) -> Option<TenantAndId> {
+    pub(super) fn schedule_of(&self, row: &Execution) -> Option<TenantAndId> {
         let occurrence = row.run_of()?;
         let name = (row.tenant.0, occurrence.schedule.to_string());
         let planned = self.schedules.get(&name)?;

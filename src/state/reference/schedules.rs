@@ -13,7 +13,9 @@ use punctual_model::command::schedules::{
 };
 use punctual_model::execution::{Cause, ExecutionState, FinalReason};
 use punctual_model::policy::{Overlap, PauseInfo};
-use punctual_model::schedule::{Planned as Next, Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{
+    Planned as Next, Schedule, ScheduleState, ScheduleStatus, SkipReason,
+};
 
 impl ModelSchedule {
     fn wrote(&self, written: Written) -> CommandResult {
@@ -140,7 +142,7 @@ impl Model {
         }
         self.check_cycle(tenant, &command.id, &command.spec)?;
         let queue = QueueNo(self.queue_for(&command.queue, Some(tenant)));
-        let (mut planned, did) = match present {
+        let (mut planned, did) = match present.clone() {
             None => (self.created(command, tenant, queue), Written::Created),
             Some(former) => (self.replaced(command, former, queue), Written::Updated),
         };
@@ -155,6 +157,9 @@ impl Model {
         planned.status.basis = command.basis;
         let answer = planned.wrote(did);
         self.schedules.insert(name, planned);
+        if let Some(former) = &present {
+            self.follow_edit(former);
+        }
         answer
     }
 
@@ -174,6 +179,7 @@ impl Model {
             row,
             status: ScheduleStatus::new(command.plan.cursor),
             former: std::collections::BTreeMap::new(),
+            missed_hosts: [].into(),
         };
         planned.status.offset = self.cluster.corrections.offset();
         self.apply_plan(&mut planned, &command.plan);
@@ -189,10 +195,20 @@ impl Model {
     ) -> ModelSchedule {
         for record in &command.dropped {
             self.skip(&mut former, record);
+            if record.reason == SkipReason::Superseded && self.has_lookups() {
+                self.report_times(&former.row, record);
+                if former.is_chained() {
+                    self.note_decided(&mut former, Some(record.to));
+                }
+            }
         }
         let cause = Cause::Due;
         let kept = command.kept.map(|planned| Step::Create { planned, cause });
         self.decide(&mut former, kept.as_slice());
+        let plan = Plan {
+            cursor: self.cursor_after_edit(&former, command),
+            ..command.plan
+        };
         let mut planned = former.clone();
         planned.former.insert(former.row.generation, former.row);
         planned.row.generation += 1;
@@ -218,7 +234,7 @@ impl Model {
                 }
             }
         }
-        planned.status.cursor = command.plan.cursor;
+        planned.status.cursor = plan.cursor;
         if let ScheduleState::Completed { .. } = planned.status.state {
             if self.next_occurrence(&planned, &command.plan).is_none() && !planned.is_chained() {
                 self.set_timer(&mut planned);
@@ -227,7 +243,7 @@ impl Model {
             }
             planned.status.state = ScheduleState::Active;
         }
-        self.apply_plan(&mut planned, &command.plan);
+        self.apply_plan(&mut planned, &plan);
         self.set_alarm(&mut planned);
         planned
     }

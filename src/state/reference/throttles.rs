@@ -83,7 +83,7 @@ impl Model {
         Outcome::Done
     }
 
-    fn is_in(&self, scope: &PauseScope, row: &Execution) -> bool {
+    pub(super) fn is_in(&self, scope: &PauseScope, row: &Execution) -> bool {
         match scope {
             PauseScope::Cluster => true,
             PauseScope::Tenant(id) => self.tenant(id) == Ok(row.tenant.0),
@@ -96,22 +96,26 @@ impl Model {
         }
     }
 
+    pub(super) fn is_throttle_full(&self, throttle: &Throttle, row: &Execution) -> bool {
+        let (spec, scope) = (throttle.spec_at(self.now), &throttle.scope);
+        let leased = self
+            .open
+            .values()
+            .filter(|open| open.lease.is_some() && self.is_in(scope, &open.row));
+        spec.and_then(|spec| spec.max_leased)
+            .is_some_and(|max| match scope {
+                PauseScope::Kind(_) => false,
+                PauseScope::Key { .. } => self.is_key_full(row, Some(max as u32)),
+                _ => leased.count() as u64 >= max,
+            })
+    }
+
     /// Returns the execution's throttles as they would be after a grant, or `None` if one blocks it.
     pub(super) fn pass_throttles(&self, row: &Execution) -> Option<Vec<Throttle>> {
         let now = self.now;
         let pass = |mut throttle: Throttle| {
-            let (spec, scope) = (throttle.spec_at(now), &throttle.scope);
-            let leased = self
-                .open
-                .values()
-                .filter(|open| open.lease.is_some() && self.is_in(scope, &open.row));
-            let is_full = spec
-                .and_then(|spec| spec.max_leased)
-                .is_some_and(|max| match scope {
-                    PauseScope::Kind(_) => false,
-                    PauseScope::Key { .. } => self.is_key_full(row, Some(max as u32)),
-                    _ => leased.count() as u64 >= max,
-                });
+            let spec = throttle.spec_at(now);
+            let is_full = self.is_throttle_full(&throttle, row);
             if let Some(rate) = spec.and_then(|spec| spec.rate) {
                 throttle.rate_tat_ns = take(&rate, throttle.rate_tat_ns, now).ok()?;
             }

@@ -7,6 +7,7 @@ use super::{SystemUnderTest, step};
 use crate::reference::generate::{self, TestRng};
 use crate::reference::{HistoryRow, Model};
 use punctual_model::command::Envelope;
+use punctual_model::command::admin::RaiseLevel;
 use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
 use punctual_store::MemStore;
@@ -62,10 +63,11 @@ fn note_reached(model: &Model, reached: &mut BTreeSet<String>) {
     }
 }
 
-#[test]
-fn chains_batches_and_hosts_do_what_the_model_does() {
+/// Runs sequences that start at feature level 3, and reach the newest level in entry `upgrade_at`. Returns what they
+/// covered.
+fn compare(seeds: std::ops::Range<u64>, upgrade_at: Option<u64>) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
-    for seed in 0..30 {
+    for seed in seeds {
         let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=70 {
@@ -73,6 +75,13 @@ fn chains_batches_and_hosts_do_what_the_model_does() {
             if index == 50 && seed % 3 == 0 {
                 let delete = generate::tenants::delete(&model, &mut dice);
                 batch.commands.push(Envelope::leader(delete.into()));
+            }
+            if Some(index) == upgrade_at {
+                let raise = RaiseLevel {
+                    to: punctual_base::record::LEVEL,
+                    cluster_id: 1,
+                };
+                batch.commands.push(Envelope::leader(raise.into()));
             }
             let tally = step(&mut model, index, &batch, &real)
                 .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
@@ -82,6 +91,33 @@ fn chains_batches_and_hosts_do_what_the_model_does() {
             }
         }
     }
+    reached
+}
+
+fn assert_covered(reached: &BTreeSet<String>) {
     let missed: Vec<_> = REACHED.iter().filter(|w| !reached.contains(**w)).collect();
     assert!(missed.is_empty(), "never reached: {missed:?}");
+}
+
+#[test]
+fn chains_batches_and_hosts_do_what_the_model_does() {
+    let reached = compare(0..30, Some(1));
+    assert_covered(&reached);
+    assert!(
+        reached.contains("NotAMember"),
+        "no rule of a newer level took effect"
+    );
+}
+
+#[test]
+fn they_do_so_before_and_during_an_upgrade() {
+    let mut reached = compare(0..20, None);
+    reached.extend(compare(20..30, Some(35)));
+    assert_covered(&reached);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn they_do_so_for_many_seeds() {
+    assert_covered(&compare(30..500, Some(1)));
 }
