@@ -69,6 +69,20 @@ fn the_rust_library_passes_every_case_and_the_shared_suite() {
     if std::env::var("IS_LIBRARY_PROGRAM").is_ok() {
         return library::main();
     }
+    with_library_program(|program| {
+        assert_passes(&["--strict"], program);
+        assert_passes_shared("test_rules.py", program);
+    });
+}
+
+#[test]
+#[ignore = "waits for failovers; the extended run includes it"]
+fn the_rust_library_and_the_cli_fail_over() {
+    with_library_program(|program| assert_passes_shared("test_failover.py", program));
+    assert_passes_shared("test_failover.py", &[BINARY]);
+}
+
+fn with_library_program(run: impl FnOnce(&[&str])) {
     let this = std::env::current_exe().expect("a path");
     let name = "worker_conformance::the_rust_library_passes_every_case_and_the_shared_suite";
     let program = [
@@ -81,12 +95,16 @@ fn the_rust_library_passes_every_case_and_the_shared_suite() {
         name,
         "--nocapture",
     ];
-    assert_passes(&["--strict"], &program);
+    run(&program);
+}
+
+fn assert_passes_shared(suite: &str, program: &[&str]) {
     let suite = Command::new("python3")
-        .args([
-            concat!(env!("CARGO_MANIFEST_DIR"), "/clients/tests/test_rules.py"),
-            "--",
-        ])
+        .arg(format!(
+            "{}/clients/tests/{suite}",
+            env!("CARGO_MANIFEST_DIR")
+        ))
+        .arg("--")
         .args(program)
         .env("PUNCTUAL_BIN", BINARY)
         .output()

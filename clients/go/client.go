@@ -10,7 +10,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path"
@@ -77,6 +76,7 @@ type Client struct {
 	timeout             time.Duration
 	transport           http.RoundTripper
 	nodes               nodes
+	failover            failover
 	batcher             *batcher
 	tokens              *tokens
 	login               *jwtLogin
@@ -111,6 +111,7 @@ func NewClient(config Config) (*Client, error) {
 			return nil, err
 		}
 	}
+	c.failover = failover{servers: c.nodes.servers, transport: c.transport, isDefault: config.Transport == nil}
 	if c.nodes.at = c.nodes.servers[0]; !config.ListedServersOnly {
 		c.nodes.prober = c.transport
 	}
@@ -124,7 +125,7 @@ func NewClient(config Config) (*Client, error) {
 func (c *Client) Tenant() string { return c.tenant }
 
 // Close closes the idle connections. The client remains usable.
-func (c *Client) Close() { (&http.Client{Transport: c.transport}).CloseIdleConnections() }
+func (c *Client) Close() { c.failover.closeIdle() }
 
 // Call sends any request, with retries, and decodes the response into out unless out is nil.
 // Retries are safe because a POST carries an idempotency key and every other method is idempotent.
@@ -286,13 +287,8 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 	if token != "" {
 		sent.Header.Set("Authorization", "Bearer "+token)
 	}
-	// Not an http.Client: following a redirect would turn a POST into a GET, which succeeds and stores nothing.
-	response, err := c.transport.RoundTrip(sent)
-	var content []byte
-	if err == nil {
-		content, err = io.ReadAll(io.LimitReader(response.Body, responseBytesMax))
-		response.Body.Close()
-	}
+	got := c.failover.exchange(server, sent)
+	response, content, err := got.Response, got.content, got.err
 	if err != nil {
 		// A deadline counts against the node: with short deadlines, a node that hangs would otherwise be kept.
 		if !errors.Is(ctx.Err(), context.Canceled) {
@@ -352,7 +348,7 @@ func (c *Client) failure(server string, response *http.Response, content []byte)
 		return &RefusedError{problem}
 	}
 	// A leader election ends long before one second, the shortest time that Retry-After can express.
-	if problem.Code != "stopping" && problem.Code != "no_leader" && problem.Code != "outcome_unknown" {
+	if problem.Code != "stopping" && problem.Code != "no_leader" && problem.Code != "no_quorum" && problem.Code != "outcome_unknown" {
 		seconds, _ := strconv.Atoi(response.Header.Get("Retry-After"))
 		failure.retryAfter = time.Duration(least(seconds, 3600)) * time.Second
 	}

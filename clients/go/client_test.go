@@ -195,3 +195,21 @@ func TestOptions(t *testing.T) {
 	_, err := task.Handle(client, handle.ID).Result(ctx)
 	contains(t, err, "ended as cancelled")
 }
+
+func TestASilentNodeIsLeftAndGetsNoRequestForASecret(t *testing.T) {
+	var probes, writes atomic.Int64
+	through := transport(func(r *http.Request) (*http.Response, error) {
+		if r.URL.Host == "live" {
+			return respond(200, "{}", nil)
+		} else if r.URL.Path == "/readyz" {
+			probes.Add(1)
+		} else if r.Method == http.MethodPost {
+			writes.Add(1)
+		}
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	})
+	client := must(NewClient(Config{Servers: []string{"silent", "live"}, Transport: through}))
+	err := client.Call(ctx, api.Request{Method: http.MethodPost, Path: "/v1/tokens"}, nil)
+	equal(t, []any{err, probes.Load() > 0, writes.Load()}, "[<nil> true 0]")
+}

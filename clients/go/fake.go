@@ -39,6 +39,7 @@ func NewFake() *Fake {
 		tenant: "default", outboxTable: defaultOutboxTable, timeout: time.Minute, transport: fakeTransport{f}, tokens: &tokens{},
 	}
 	c.Caller, c.nodes.servers, c.nodes.at = c, []string{"http://fake.invalid"}, "http://fake.invalid"
+	c.failover.transport = c.transport
 	c.nodes.avoided, f.Client = map[string]avoidance{}, c
 	return f
 }

@@ -38,9 +38,13 @@ type avoidance struct {
 	length time.Duration
 }
 
+// current moves past the nodes that were just found silent.
 func (n *nodes) current() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	for left := len(n.servers); left > 0 && (endpoint{server: n.at}).isSilent(); left-- {
+		n.at = n.servers[(n.indexOf(n.at)+1)%len(n.servers)]
+	}
 	return n.at
 }
 

@@ -16,6 +16,8 @@ use punctual_wire::{
 const MEMBER_WAIT: Duration = Duration::from_secs(300);
 /// Timeout for the start of a backup, because the node first flushes its memory to disk.
 const BACKUP_WAIT: Duration = Duration::from_secs(60);
+/// One server may have several nodes behind it.
+const DOWNLOAD_TRIES_MIN: usize = 3;
 
 /// A backup download in progress. The content is a tar archive.
 pub struct Backup {
@@ -139,7 +141,7 @@ impl Client {
             .await
     }
 
-    /// Starts downloading a backup. Each configured server is tried at most once.
+    /// Starts downloading a backup. It tries each configured server, and at least three times in all.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -172,10 +174,10 @@ impl Client {
     }
 
     async fn download(&self, call: Call) -> Result<Backup, Error> {
-        let mut left = self.servers.len();
+        let mut left = self.servers.len().max(DOWNLOAD_TRIES_MIN);
         loop {
             left = left.saturating_sub(1);
-            let (at, server) = self.servers.current();
+            let (at, server) = self.servers.responsive();
             let request = self.request(&call, server, BACKUP_WAIT);
             let opened = self.transport.open(request).await;
             let (answer, body) = match opened {

@@ -6,7 +6,7 @@
 //!    A POST that creates or changes something has an idempotency key, generated once per request. The protocol makes
 //!    workers' requests safe to retry.
 //! 2. No request outlasts its deadline: [`Options::deadline`], plus any time that it asks the server to wait.
-//! 3. When a server is unreachable or has no leader, the next one in the list is tried. Any node accepts any request.
+//! 3. When a server is silent or has no leader, its next address or the next server is tried. Any node accepts any request.
 //! 4. Job requests go straight to the leader when it is reachable; see [`Client::without_leader_discovery`].
 //!
 //! ```no_run
@@ -59,6 +59,7 @@ mod drift;
 mod environment;
 mod error;
 mod executions;
+mod failover;
 mod feed;
 mod governance;
 mod leader;
@@ -188,7 +189,7 @@ impl Client {
     /// [`Error::Settings`] when a URL cannot be used.
     pub fn connect(servers: &str, options: Options) -> Result<Self, Error> {
         let servers: ServerList = servers.parse()?;
-        let transport = HttpTransport::new(options.authorities.as_ref(), servers.any_secured())?;
+        let transport = failover::FailoverTransport::new(&servers, &options)?;
         Ok(Self::with_transport(servers, Arc::new(transport), options).with_leader_discovery())
     }
 
@@ -378,7 +379,7 @@ impl Client {
             // Use an index past the end of the list, so that a failed request to the leader does not switch servers.
             Some(address) => (self.servers.len(), address),
             None => {
-                let (at, server) = self.servers.current();
+                let (at, server) = self.servers.responsive();
                 (at, server.to_owned())
             }
         };

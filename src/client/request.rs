@@ -206,7 +206,7 @@ impl Call {
         // Ignore `Retry-After` during a leader change, which takes much less than the header's minimum of one second.
         let is_brief = matches!(
             problem.code.as_str(),
-            "stopping" | "no_leader" | "outcome_unknown"
+            "stopping" | "no_leader" | "no_quorum" | "outcome_unknown"
         );
         let retry_after = response.retry_after().filter(|_| !is_brief);
         RequestOutcome::Retry {

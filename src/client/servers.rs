@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::error::Error;
+use super::failover::is_silent;
 
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
@@ -44,6 +45,17 @@ impl ServerList {
     pub fn current(&self) -> (usize, &str) {
         let at = self.current.load(Ordering::Relaxed) % self.urls.len().max(1);
         (at, self.urls.get(at).map_or("", String::as_str))
+    }
+
+    /// Like [`ServerList::current`], but first moves past servers that were just found silent.
+    pub(super) fn responsive(&self) -> (usize, &str) {
+        for _ in &self.urls {
+            match self.current() {
+                (at, server) if is_silent(server, None) => self.leave(at),
+                current => return current,
+            }
+        }
+        self.current()
     }
 
     /// Switches from the server at index `at` to the next one, unless another task has already switched.

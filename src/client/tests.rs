@@ -223,7 +223,7 @@ async fn too_many_requests_wait_as_asked_on_the_same_server() {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_leader_is_not_waited_out_for_a_whole_second() {
-    for code in ["stopping", "no_leader", "outcome_unknown"] {
+    for code in ["stopping", "no_leader", "no_quorum", "outcome_unknown"] {
         let (client, script) = client("a:1", [problem(503, code, Some("1")), answer(200, "{}")]);
         client.cluster().await.unwrap();
         assert!(

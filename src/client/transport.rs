@@ -134,14 +134,7 @@ impl HttpTransport {
     /// # Errors
     /// [`Error::Settings`] when the HTTP library cannot start.
     pub fn new(authorities: Option<&Authorities>, is_secured: bool) -> Result<Self, Error> {
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls::config(authorities, is_secured)?)
-            .no_proxy()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(Duration::from_secs(30))
-            .tcp_nodelay(true)
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")))
+        let http = builder(tls::config(authorities, is_secured)?)
             .build()
             .map_err(|e| {
                 Error::Settings(format!("the HTTP client cannot start: {}", root_cause(&e)))
@@ -151,35 +144,49 @@ impl HttpTransport {
 
     async fn exchange(&self, request: Request) -> Result<Response, reqwest::Error> {
         let timeout = request.timeout;
-        let answer = self.prepared(request).timeout(timeout).send().await?;
+        let answer = prepared(&self.http, &request)
+            .timeout(timeout)
+            .send()
+            .await?;
         read(answer).await
     }
+}
 
-    fn prepared(&self, request: Request) -> reqwest::RequestBuilder {
-        let method = match request.method {
-            Method::Get => reqwest::Method::GET,
-            Method::Put => reqwest::Method::PUT,
-            Method::Patch => reqwest::Method::PATCH,
-            Method::Post => reqwest::Method::POST,
-            Method::Delete => reqwest::Method::DELETE,
-        };
-        let mut builder = self.http.request(method, &request.url);
-        for (name, value) in &request.headers {
-            builder = builder.header(*name, value);
-        }
-        if let Some(token) = &request.token {
-            builder = builder.bearer_auth(token.as_str());
-        }
-        if let Some(body) = request.body {
-            builder = builder
-                .header("content-type", "application/json")
-                .body(body);
-        } else if matches!(request.method, Method::Post | Method::Put | Method::Patch) {
-            // Some load balancers respond with 411 if an empty body has no `Content-Length`.
-            builder = builder.header("content-length", "0");
-        }
-        builder
+pub(super) fn builder(tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(Duration::from_secs(30))
+        .tcp_nodelay(true)
+        .redirect(reqwest::redirect::Policy::none())
+        .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")))
+}
+
+pub(super) fn prepared(http: &reqwest::Client, request: &Request) -> reqwest::RequestBuilder {
+    let method = match request.method {
+        Method::Get => reqwest::Method::GET,
+        Method::Put => reqwest::Method::PUT,
+        Method::Patch => reqwest::Method::PATCH,
+        Method::Post => reqwest::Method::POST,
+        Method::Delete => reqwest::Method::DELETE,
+    };
+    let mut builder = http.request(method, &request.url);
+    for (name, value) in &request.headers {
+        builder = builder.header(*name, value);
     }
+    if let Some(token) = &request.token {
+        builder = builder.bearer_auth(token.as_str());
+    }
+    if let Some(body) = &request.body {
+        builder = builder
+            .header("content-type", "application/json")
+            .body(body.clone());
+    } else if matches!(request.method, Method::Post | Method::Put | Method::Patch) {
+        // Some load balancers respond with 411 if an empty body has no `Content-Length`.
+        builder = builder.header("content-length", "0");
+    }
+    builder
 }
 
 /// Copies the status and headers of a response, without its body.
@@ -196,7 +203,7 @@ pub(super) fn response_head(answer: &reqwest::Response) -> Response {
     }
 }
 
-async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error> {
+pub(super) async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error> {
     let mut response = response_head(&answer);
     while let Some(chunk) = answer.chunk().await? {
         if response.body.len() + chunk.len() > RESPONSE_MAX {
@@ -205,6 +212,14 @@ async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error>
         response.body.extend_from_slice(&chunk);
     }
     Ok(response)
+}
+
+/// Streams the body of a successful response, and reads that of an error.
+pub(super) async fn start_stream(answer: reqwest::Response) -> reqwest::Result<(Response, Body)> {
+    match answer.status().as_u16() < 400 {
+        true => Ok((response_head(&answer), stream_body(answer))),
+        false => Ok((read(answer).await?, stream::empty().boxed())),
+    }
 }
 
 /// Streams the body in chunks, waiting up to [`CHUNK_TIMEOUT`] for each.
@@ -240,12 +255,8 @@ impl Transport for HttpTransport {
             let broken = |e: reqwest::Error| TransportError::Broken(root_cause(&e));
             let timeout = request.timeout;
             let beginning = async {
-                let answer = self.prepared(request).send().await.map_err(broken)?;
-                if answer.status().as_u16() < 400 {
-                    return Ok((response_head(&answer), stream_body(answer)));
-                }
-                let refusal = read(answer).await.map_err(broken)?;
-                Ok((refusal, stream::empty().boxed()))
+                let answer = prepared(&self.http, &request).send().await;
+                start_stream(answer.map_err(broken)?).await.map_err(broken)
             };
             let in_time = tokio::time::timeout(timeout, beginning).await;
             in_time.unwrap_or(Err(TransportError::TimedOut(timeout)))

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::io::AsyncBufReadExt as _;
 
 use punctual::client::task::{Task, TaskError, Tasks};
 use punctual::client::{Client, Options};
@@ -66,6 +67,7 @@ pub(super) async fn main() {
                 });
             }
         }
+        Some("enqueue_lines") => enqueue_lines(&client).await,
         Some("result") => {
             let job = FIRST
                 .enqueue(&client, &Text { text: "x".into() })
@@ -94,6 +96,13 @@ pub(super) async fn main() {
                 .await
                 .expect("a clean end");
         }
+    }
+}
+
+async fn enqueue_lines(client: &Client) {
+    let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();
+    while let Some(text) = lines.next_line().await.expect("a line") {
+        say(&enqueue(client, &json!({"task": "first", "text": text})).await);
     }
 }
 

@@ -94,6 +94,17 @@ def enqueue():
                 say(error=str(error))
 
 
+def enqueue_lines():
+    async def on_event_loop():
+        for line in sys.stdin:
+            say(id=(await first.enqueue_async(line.strip())).id)
+
+    if "--asyncio" in sys.argv:
+        asyncio.run(on_event_loop())
+    for line in sys.stdin:
+        say(id=first.enqueue(line.strip()).id)
+
+
 def result():
     handle = first.enqueue("x")
     say(id=handle.id)
@@ -125,6 +136,7 @@ ENTRY_POINTS = {
 if __name__ == "__main__":
     {
         "enqueue": enqueue,
+        "enqueue_lines": enqueue_lines,
         "result": result,
         "serve": serve,
         "dependencies": dependencies,

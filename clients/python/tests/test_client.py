@@ -236,3 +236,9 @@ def test_one_async_client_works_on_consecutive_event_loops(node, queue):
 
     assert [asyncio.run(count()) for _ in range(3)] == [1, 2, 3]
     assert len(client._states) == 1
+
+
+def test_a_request_for_a_secret_goes_only_to_a_node_that_responds(mock):
+    dead, live = mock(lambda _: None), mock(lambda _: (201, {"secret": "s"}))
+    assert punctual.Client([dead.url, live.url]).call("POST", "/v1/tokens", {}) == {"secret": "s"}
+    assert "/v1/tokens" not in [request.path for request in dead.requests]

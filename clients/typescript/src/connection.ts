@@ -5,11 +5,13 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { Addresses, isSilent } from "./addresses.js";
 import type { Problem } from "./calls.js";
 import { Backoff, errorOf, isForeign, notPunctual, Refused, Unavailable } from "./errors.js";
+import { failoverFor, type Failover } from "./failover.js";
 import { decode, encode, isObject } from "./json.js";
 import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
-import { transportFor, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
+import type { HttpRequest, HttpResponse } from "./transport.js";
 
 const ATTEMPT_MS = 10_000;
 const PROBE_MS = 2_000;
@@ -31,6 +33,8 @@ export interface Timing {
 /** What another thread needs to send a request. */
 export interface Endpoint {
   origin: string;
+  /** The address of the origin's name that is in use. */
+  ip?: string | undefined;
   headers: Record<string, string>;
   ca: string | undefined;
 }
@@ -45,7 +49,7 @@ export function noteRepeat(body: unknown, status: number | undefined, isReplayed
 
 export class Connection {
   readonly servers: readonly string[];
-  readonly #transport: Transport;
+  readonly #failover: Failover;
   readonly #headers: Record<string, string> = { accept: "application/json", "user-agent": "punctual-typescript" };
   readonly #options: ClientOptions;
   readonly #authorities: string | undefined;
@@ -63,7 +67,7 @@ export class Connection {
     this.#followsLeader = options.followLeader ?? true;
     const usesTls = this.servers.some((server) => server.startsWith("https:"));
     this.#authorities = usesTls ? authoritiesOf(options) : undefined;
-    this.#transport = transportFor(options.fetch, this.#authorities);
+    this.#failover = failoverFor(this.servers, options.fetch, this.#authorities);
     this.#options = { ...options };
     this.#secret = tokensOf(options)[0];
   }
@@ -78,7 +82,7 @@ export class Connection {
     if (this.#options.fetch) return undefined;
     const authorization = this.secret && { authorization: `Bearer ${this.secret}` };
     const headers = { ...this.#headers, ...authorization, "content-type": "application/json" };
-    return { origin: this.#current, headers, ca: this.#authorities };
+    return { origin: this.#current, ip: this.#failover.addressOf(this.#current), headers, ca: this.#authorities };
   }
 
   protected get secret(): string | undefined {
@@ -96,12 +100,13 @@ export class Connection {
     let backoff: Backoff | undefined;
     for (let failedNodes = 0; ;) {
       request.signal?.throwIfAborted();
+      for (let left = this.servers.length; left > 0 && isSilent(this.#current); left--) this.#leave(this.#current);
       const [origin, secret] = [this.#current, this.#secret];
       const complete = { method, target, headers: this.#headersOf(request), body, signal };
       const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
       let response: HttpResponse | undefined;
       try {
-        response = await this.#transport(origin, complete, timeout);
+        response = await this.#failover.send(origin, complete, timeout);
         const value = valueOf(origin, request, response, this.#options.bigint === false ? JSON.parse : decode);
         noteRepeat(
           value,
@@ -109,6 +114,7 @@ export class Connection {
           request.headers["idempotency-key"] && response.header("idempotency-replayed"),
         );
         const leader = response.header("x-leader");
+        if (leader) this.#failover.hasSeveralNodes = true;
         if (leader && this.#followsLeader) this.#follow(leader, response.header("x-leader-id"), origin);
         return value;
       } catch (error) {
@@ -196,13 +202,8 @@ export class Connection {
 
   /** Behind a proxy or a tunnel, the leader's address may lead nowhere or to another cluster. So this sends no token. */
   async #probe(leader: string, id: string): Promise<void> {
-    const request = { method: "GET", target: "/readyz", headers: {}, body: undefined };
-    try {
-      if ((await this.#transport(leader, request, PROBE_MS)).header("x-leader-id") !== id) return;
-      this.#current = leader;
-    } catch {
-      // The configured servers keep forwarding.
-    }
+    const response = await this.#failover.probe(new Addresses(leader), PROBE_MS);
+    if (response?.header("x-leader-id") === id) this.#current = leader;
   }
 }
 

@@ -62,7 +62,7 @@ export function refusal(status: number, code: string, detail: string, title = de
 
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504, 507];
 /** A leader change is over long before one second, the shortest delay that `Retry-After` can express. */
-const BRIEF_CODES = ["stopping", "no_leader", "outcome_unknown"];
+const BRIEF_CODES = ["stopping", "no_leader", "no_quorum", "outcome_unknown"];
 
 /** `Unavailable` if repeating the request may help, otherwise `Refused`. */
 export function errorOf(source: string, status: number, problem: Problem, retryAfter?: string): Unavailable | Refused {

@@ -7,8 +7,9 @@
 import * as net from "node:net";
 import * as tls from "node:tls";
 
+import type { Addresses } from "./addresses.js";
 import { ResponseParser } from "./response.js";
-import type { HttpRequest, HttpResponse } from "./transport.js";
+import type { HttpRequest, HttpResponse, Sender, Watcher } from "./transport.js";
 
 /** Shorter than the idle timeout of the server (90 s) and of common load balancers (60 s). */
 const IDLE_MS = 30_000;
@@ -17,22 +18,15 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const FIELD_VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 
-/** Shared by all clients, so that creating many clients does not leak connections. By CA text, then by origin. */
-const pools = new Map<string | undefined, Map<string, Pool>>();
-
-export function poolFor(origin: string, authorities: string | undefined): Pool {
-  let byOrigin = pools.get(authorities);
-  if (!byOrigin) pools.set(authorities, (byOrigin = new Map()));
-  let pool = byOrigin.get(origin);
-  if (!pool) byOrigin.set(origin, (pool = new Pool(new URL(origin), authorities)));
-  return pool;
-}
+/** No connection could be opened, for the reason in `cause`. */
+export class NotSent extends Error {}
 
 interface Exchange {
   readonly parser: ResponseParser;
-  readonly deadline: number;
+  deadline: number;
   finish(error?: unknown): void;
-  abort(): void;
+  /** Ends the exchange, or sets a later deadline. */
+  onDeadline(): void;
 }
 
 /** All sockets read into this buffer, which bypasses Node's streams. A read is copied before the next one starts. */
@@ -52,7 +46,9 @@ class Link {
     // For runtimes that ignore `onread`.
     socket.on("data", (bytes: Buffer) => this.#parse(bytes));
     const closed = (): Error => new Error("the connection was closed before the response was complete");
-    socket.on("error", (error) => this.exchange?.finish(error));
+    let isOpen = false;
+    socket.on("connect", () => (isOpen = true));
+    socket.on("error", (cause) => this.exchange?.finish(isOpen ? cause : new NotSent(cause.message, { cause })));
     socket.on("end", () => {
       this.exchange?.finish(this.exchange.parser.endsAtClose ? undefined : closed());
       socket.destroy();
@@ -63,11 +59,11 @@ class Link {
     });
   }
 
-  /** Aborts the exchange at its deadline. One timer serves many requests, because each new timer is expensive. */
+  /** Calls the exchange at its deadline. One timer serves many requests, because each new timer is expensive. */
   watch(now: number): void {
     const deadline = this.exchange?.deadline;
     if (deadline === undefined || (now < this.#timerAt && this.#timerAt <= deadline)) return;
-    if (now >= deadline) return this.exchange?.abort();
+    if (now >= deadline) return this.exchange?.onDeadline();
     clearTimeout(this.#timer);
     this.#timerAt = deadline;
     const ring = (): void => {
@@ -97,23 +93,26 @@ class Link {
   }
 }
 
-class Pool {
+export class Pool implements Sender {
+  readonly #addresses: Addresses;
   readonly #url: URL;
   readonly #authorities: string | undefined;
   /** The most recently used one is last. */
   readonly #idle: Link[] = [];
+  #idleMax = IDLE_SOCKETS_MAX;
   /** Batches repeat their target and their headers object. */
   #latest: { method: string; target: string; headers: object; head: string } | undefined;
 
-  constructor(url: URL, authorities: string | undefined) {
-    this.#url = url;
+  constructor(addresses: Addresses, authorities: string | undefined) {
+    this.#addresses = addresses;
+    this.#url = new URL(addresses.origin);
     this.#authorities = authorities;
   }
 
   /** Throws `TypeError` at once for a request that cannot be written. The promise rejects if no complete response arrives. */
-  send(request: HttpRequest, timeout: number): Promise<HttpResponse> {
+  send(request: HttpRequest, timeout: number, watcher?: Watcher): Promise<HttpResponse> {
     const bytes = this.#encode(request);
-    return new Promise((resolve, reject) => {
+    const response = new Promise<HttpResponse>((resolve, reject) => {
       const now = performance.now();
       const link = this.#take(now);
       const parser = new ResponseParser(request.method);
@@ -128,10 +127,28 @@ class Pool {
       };
       const abort = (): void => finish(new Error(`no response within ${Math.round(timeout)} ms`));
       request.signal?.addEventListener("abort", abort);
-      link.exchange = { parser, deadline: now + timeout, finish, abort };
+      const onDeadline = (): void => {
+        if (!watcher || exchange.deadline === now + timeout) return abort();
+        exchange.deadline = now + timeout;
+        const end = (outcome: HttpResponse | Error): void => {
+          if (link.exchange !== exchange) return;
+          if (!(outcome instanceof Error)) resolve(outcome);
+          finish(outcome);
+        };
+        watcher.onQuiet({ request, sentAt: now, response, isReceiving: () => parser.status !== 0, end });
+        link.watch(performance.now());
+      };
+      const first = watcher && timeout > 0 ? watcher.quietFor(timeout) : timeout;
+      const exchange: Exchange = (link.exchange = { parser, deadline: now + first, finish, onDeadline });
       link.socket.write(bytes, "latin1");
       link.watch(now);
     });
+    return response;
+  }
+
+  retire(): void {
+    this.#idleMax = 0;
+    for (const link of this.#idle.splice(0)) link.socket.destroy();
   }
 
   #encode({ method, target, headers, body = "" }: HttpRequest): Buffer | string {
@@ -168,12 +185,17 @@ class Pool {
         return link;
       }
     }
-    const host = this.#url.hostname.replace(/^\[|\]$/g, "");
+    const { host } = this.#addresses;
+    const lookup: net.LookupFunction = (_, { all }, done) =>
+      void this.#addresses.lookUp().then(
+        ([address = ""]) => done(null, all ? [{ address, family: net.isIP(address) }] : address, net.isIP(address)),
+        (error: Error) => done(error, ""),
+      );
     const isSecure = this.#url.protocol === "https:";
     const address = { host, port: Number(this.#url.port || (isSecure ? 443 : 80)) };
     const servername = net.isIP(host) ? undefined : host;
     return new Link((onread) => {
-      const options = { ...address, onread };
+      const options = { ...address, lookup, onread };
       const socket = isSecure ? tls.connect({ ...options, servername, ca: this.#authorities }) : net.connect(options);
       return socket.setNoDelay();
     });
@@ -182,6 +204,6 @@ class Pool {
   #release(link: Link): void {
     link.socket.unref();
     link.idleSince = performance.now();
-    if (this.#idle.push(link) > IDLE_SOCKETS_MAX) this.#idle.shift()!.socket.destroy();
+    if (this.#idle.push(link) > this.#idleMax) this.#idle.shift()!.socket.destroy();
   }
 }

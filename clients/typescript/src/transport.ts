@@ -1,6 +1,5 @@
 /** One HTTP exchange: on pooled sockets in Node.js, and with `fetch` in other runtimes. */
 import { Unavailable } from "./errors.js";
-import { poolFor } from "./sockets.js";
 
 export interface HttpRequest {
   method: string;
@@ -17,36 +16,49 @@ export interface HttpResponse {
   header(name: string): string | undefined;
 }
 
-/** Follows no redirect. Throws `Unavailable` if no complete response arrives within `timeout` milliseconds. */
-export type Transport = (origin: string, request: HttpRequest, timeout: number) => Promise<HttpResponse>;
-
-export function transportFor(custom: typeof fetch | undefined, authorities: string | undefined): Transport {
-  if (usesSockets(custom, authorities)) return socketTransport(authorities);
-  return fetchTransport(custom ?? ((...request) => fetch(...request)));
+/** A request that has been waiting for a while. */
+export interface Pending {
+  readonly request: HttpRequest;
+  readonly sentAt: number;
+  readonly response: Promise<HttpResponse>;
+  isReceiving(): boolean;
+  /** Closes the connection, and gives the caller this outcome. */
+  end(outcome: HttpResponse | Error): void;
 }
 
-function usesSockets(custom: unknown, authorities: string | undefined): boolean {
+export interface Watcher {
+  /** Milliseconds without a response until `onQuiet` is called. */
+  quietFor(timeout: number): number;
+  onQuiet(pending: Pending): void;
+}
+
+/** Sends requests to one server. */
+export interface Sender {
+  /** Follows no redirect. Rejects if no complete response arrives within `timeout` milliseconds. */
+  send(request: HttpRequest, timeout: number, watcher?: Watcher): Promise<HttpResponse>;
+  /** Closes each connection once it is idle. */
+  retire(): void;
+}
+
+export function usesSockets(custom: unknown, authorities: string | undefined): boolean {
   const { node, bun, deno } = process.versions;
   const isNode = node && !bun && !deno && !("WebSocketPair" in globalThis); // Cloudflare Workers also report a Node.js version.
   // Standard `fetch` has no option for certificate authorities.
   return !custom && Boolean(isNode || authorities);
 }
 
-function socketTransport(authorities: string | undefined): Transport {
-  return (origin, request, timeout) =>
-    poolFor(origin, authorities)
-      .send(request, timeout)
-      .catch((error: unknown) => Promise.reject(unreachable(origin, error)));
-}
-
-function fetchTransport(send: typeof fetch): Transport {
-  return async (origin, { method, target, headers, body, signal }, timeout) => {
-    const controller = new AbortController();
+export function fetchSender(origin: string, custom: typeof fetch | undefined): Sender {
+  const exchange = async (
+    request: HttpRequest,
+    timeout: number,
+    controller: AbortController,
+  ): Promise<HttpResponse> => {
+    const { method, target, headers, body, signal } = request;
     const abort = (): void => controller.abort(new Error(`no response within ${Math.round(timeout)} ms`));
     const timer = setTimeout(abort, timeout);
     signal?.addEventListener("abort", abort);
     try {
-      const response = await send(origin + target, {
+      const response = await (custom ?? fetch)(origin + target, {
         method,
         // A custom function may modify them.
         headers: { ...headers },
@@ -60,15 +72,24 @@ function fetchTransport(send: typeof fetch): Transport {
         header: (name) => response.headers.get(name) ?? undefined,
       };
     } catch (error) {
-      throw unreachable(origin, error instanceof Error && error.cause instanceof Error ? error.cause : error);
+      throw error instanceof Error && error.cause instanceof Error ? error.cause : error;
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }
   };
+  const send: Sender["send"] = (request, timeout, watcher) => {
+    const [controller, sentAt] = [new AbortController(), performance.now()];
+    const response = exchange(request, timeout, controller);
+    const end = (reason: unknown): void => controller.abort(reason);
+    const pending = { request, sentAt, response, isReceiving: () => false, end };
+    const timer = watcher && setTimeout(() => watcher.onQuiet(pending), watcher.quietFor(timeout));
+    return response.finally(() => clearTimeout(timer));
+  };
+  return { send, retire: () => undefined };
 }
 
-function unreachable(origin: string, cause: unknown): Unavailable {
+export function unreachable(origin: string, cause: unknown): Unavailable {
   const code = (cause as NodeJS.ErrnoException).code;
   const reason = cause instanceof Error ? cause.message || code || cause.name : String(cause);
   const hint = /SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/.test(String(code))

@@ -25,10 +25,12 @@ setInterval(() => {
   if (latest !== version) return void ([version, stalledAt] = [latest, performance.now()]);
   const text = Buffer.from(shared, 8, state[1]).toString();
   if (!text || version % 2 !== 0 || Atomics.load(state, 0) !== version) return;
-  const { origin, headers, ca, limit, body } = JSON.parse(text);
+  const { origin, ip, headers, ca, limit, body } = JSON.parse(text);
   if (performance.now() - stalledAt > limit) return;
   const sentAt = process.hrtime.bigint();
   const options = { method: "POST", headers, ca, signal: AbortSignal.timeout(3 * interval) };
+  const family = ip?.includes(":") ? 6 : 4;
+  if (ip) options.lookup = (_, { all }, done) => setImmediate(done, null, all ? [{ address: ip, family }] : ip, family);
   require("node:" + origin.split(":")[0])
     .request(origin + "/v1/leases:renew", options, async (response) => {
       try {

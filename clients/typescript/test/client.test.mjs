@@ -181,3 +181,11 @@ test("an empty PUNCTUAL_SERVER counts as unset, as in the other libraries", (t) 
   setEnv(t, { PUNCTUAL_SERVER: "" });
   assert.deepEqual(new Client().servers, ["http://127.0.0.1:7070"]);
 });
+
+test("with fetch, a silent node is left, and gets no request for a secret", async () => {
+  const silent = await mockServer(() => new Promise(() => {}));
+  const live = await mockServer(() => ({ body: { secret: "s" } }));
+  const client = new Client({ server: [silent.url, live.url], fetch });
+  assert.deepEqual(await client.call("POST", "/v1/tokens", { body: {} }), { secret: "s" });
+  assert.deepEqual(new Set(silent.requests.map(({ path }) => path)), new Set(["/healthz", "/readyz"]));
+});

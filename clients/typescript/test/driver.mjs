@@ -1,5 +1,6 @@
 // The program that clients/tests/test_rules.py runs. Its command is in PUNCTUAL_COMMAND.
 import { once } from "node:events";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { App, NotRetryable, Worker } from "punctual";
@@ -35,6 +36,9 @@ const commands = {
       const job = tasks[task].enqueue({ text: text.repeat(repeat) }, { uniqueKey, onConflict, ...others });
       await job.then(({ id }) => print({ id, warning }), printError);
     }
+  },
+  async enqueue_lines() {
+    for await (const text of createInterface(process.stdin)) print({ id: (await tasks.first.enqueue({ text })).id });
   },
   async result() {
     const job = await tasks.first.enqueue({ text: "x" });

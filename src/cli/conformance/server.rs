@@ -52,6 +52,8 @@ pub(super) async fn serve(
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let app = Router::new()
+        // Workers may probe their node at any time, so probes are no part of a test case.
+        .route("/readyz", axum::routing::get(|| async { "{}" }))
         .fallback(pass_on)
         .with_state(FakeNode { number, requests });
     tasks.spawn(async move {

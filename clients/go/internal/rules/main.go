@@ -52,6 +52,12 @@ func main() {
 	switch c.Do {
 	case "enqueue":
 		enqueue(c)
+	case "enqueue_lines":
+		for client, lines := connect(0), bufio.NewScanner(os.Stdin); lines.Scan(); {
+			handle, err := task("first").Enqueue(context.Background(), client, text{lines.Text()})
+			check(err)
+			say("id", handle.ID)
+		}
 	case "result":
 		handle, err := task("first").Enqueue(context.Background(), connect(0), text{"x"})
 		check(err)

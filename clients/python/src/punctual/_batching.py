@@ -7,8 +7,8 @@ This module decides what to send and what a response means; `client` and `async_
 
 from __future__ import annotations
 
+import os
 import re
-import secrets
 from collections import deque
 from collections.abc import Mapping, Sequence
 from enum import Enum
@@ -100,7 +100,7 @@ def take(queue: deque[Item]) -> list[Item]:
 
 
 def single_request(client: Settings, path: str, item: Item) -> Request:
-    item.key = item.key or secrets.token_hex(16)
+    item.key = item.key or os.urandom(16).hex()
     headers = {"Idempotency-Key": item.key}
     if item.is_minimal:
         headers["Prefer"] = "return=minimal"
@@ -115,7 +115,7 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
 
 def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request:
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
-    prefix = secrets.token_hex(16)
+    prefix = os.urandom(16).hex()
     for number, item in enumerate(batch):
         item.key = item.key or f"{prefix}{number}"
     keys = json_text([item.key for item in batch])

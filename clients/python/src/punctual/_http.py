@@ -7,12 +7,19 @@ Every failure is an `OSError`.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
+import re
+import selectors
 import socket
 import ssl
 from collections.abc import Generator
 from time import monotonic
-from typing import NamedTuple
-from urllib.parse import urlsplit
+from typing import Any, Callable, NamedTuple, TypeVar
+
+from ._addresses import Addresses
+
+T = TypeVar("T")
 
 # Nodes and proxies close idle connections. A younger one is almost certainly still open.
 _IDLE_SECONDS_MAX = 10.0
@@ -20,26 +27,62 @@ _IDLE_CONNECTIONS_MAX = 128
 _CONNECT_SECONDS_MAX = 5.0
 _HEAD_BYTES_MAX = 65_536
 _BODY_BYTES_MAX = 256 << 20
+# The head of a response that has a body of a stated length, in lower case.
+_plain_head = re.compile(r"http/1\.1 (20[01]) .*\r\ncontent-length: ([0-9]{1,9})\r\n", re.DOTALL).match
+
+
+class Headers:
+    """Finds a header on demand, because the clients read few of them."""
+
+    __slots__ = ("_head", "lower")
+
+    def __init__(self, head: bytes) -> None:
+        self._head = head.decode("latin-1") + "\r\n"
+        self.lower = self._head.lower()
+
+    def get(self, name: str) -> str | None:
+        """`name` is in lower case."""
+        at = self.lower.rfind(f"\n{name}:")
+        return None if at < 0 else self._head[at + len(name) + 2 : self._head.index("\r\n", at)].strip()
 
 
 class Response(NamedTuple):
     status: int
-    #: Names are in lower case.
-    headers: dict[str, str]
+    headers: Headers
     body: bytes
     keep_alive: bool
 
 
-class Address:
-    """A server's base URL, split for connecting."""
+class NotSent(OSError):
+    """No connection could be opened."""
 
-    def __init__(self, url: str) -> None:
-        parts = urlsplit(url)
-        self.is_tls = parts.scheme == "https"
-        self.host = parts.hostname or ""
-        self.port = parts.port or (443 if self.is_tls else 80)
-        name = f"[{self.host}]" if ":" in self.host else self.host.encode("idna").decode()
-        self.host_header = (f"Host: {name}:{parts.port}\r\n" if parts.port else f"Host: {name}\r\n").encode()
+
+class Wait:
+    """Limits an exchange, which calls `tick` whenever it has been blocked for `interval` seconds."""
+
+    #: Whether a part of the response has arrived.
+    is_receiving = False
+
+    def __init__(self, timeout: float) -> None:
+        self.until = monotonic() + timeout
+        self.interval = max(timeout, 0.001)
+
+    def tick(self) -> None:
+        """Sets the next interval, or raises `OSError` to end the exchange."""
+        left = self.until - monotonic()
+        if left <= 0:
+            raise TimeoutError("timed out")
+        self.interval = left
+
+
+def _parse_whole(data: bytes) -> Response | None:
+    """A shortcut for the usual response, which arrives in one piece. `Parser` reads all others."""
+    head, end, body = data.partition(b"\r\n\r\n")
+    headers = Headers(head)
+    plain = _plain_head(headers.lower)
+    if not (plain and end) or int(plain[2]) != len(body) or "chunked" in headers.lower or "close" in headers.lower:
+        return None
+    return Response(int(plain[1]), headers, body, True)
 
 
 class Parser:
@@ -68,21 +111,19 @@ class Parser:
     def _response(self, has_body: bool) -> Generator[None, None, Response]:
         status = 100
         while status < 200:
-            first, *lines = (yield from self._through(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+            head = yield from self._through(b"\r\n\r\n")
+            first = head.partition(b"\r\n")[0].decode("latin-1")
             if not first.startswith("HTTP/1."):
                 raise ValueError(f"it begins with {first[:40]!r}")
             status = int(first[9:12])
-        headers = {}
-        for line in lines:
-            name, _, value = line.partition(":")
-            headers[name.lower()] = value.strip()
-        keep_alive = first.startswith("HTTP/1.1") and "close" not in headers.get("connection", "").lower()
+        headers = Headers(head)
+        keep_alive = first.startswith("HTTP/1.1") and "close" not in (headers.get("connection") or "").lower()
         if status in (204, 304) or not has_body:
             body = b""
-        elif "chunked" in headers.get("transfer-encoding", "").lower():
+        elif "chunked" in (headers.get("transfer-encoding") or "").lower():
             body = yield from self._chunks()
-        elif "content-length" in headers:
-            body = yield from self._exactly(int(headers["content-length"]))
+        elif (length := headers.get("content-length")) is not None:
+            body = yield from self._exactly(int(length))
         else:
             while not self._is_closed:
                 _check_size(len(self._buffer))
@@ -123,38 +164,65 @@ def _check_size(size: int) -> None:
         raise ValueError(f"its body has {size} bytes, and the limit is {_BODY_BYTES_MAX}")
 
 
-def _left(until: float) -> float:
-    return max(until - monotonic(), 0.001)
+def _patiently(connection: socket.socket, wait: Wait, step: Callable[..., T], *arguments: Any) -> T:
+    """Repeats a blocking step on the connection for as long as `wait` allows."""
+    while True:
+        if connection.gettimeout() != wait.interval:
+            connection.settimeout(wait.interval)
+        try:
+            return step(*arguments)
+        except socket.timeout as error:
+            if error.errno:  # the kernel has given the connection up
+                raise
+        wait.tick()
+
+
+def _round_trip(connection: socket.socket, request: bytes, wait: Wait) -> Response:
+    sent = _patiently(connection, wait, connection.send, request)
+    while sent < len(request):
+        if monotonic() + wait.interval > wait.until:
+            wait.tick()
+        sent += _patiently(connection, wait, connection.send, memoryview(request)[sent:])
+    data = _patiently(connection, wait, connection.recv, 65_536)
+    has_body = not request.startswith(b"HEAD ")
+    if has_body and (response := _parse_whole(data)):
+        return response
+    parser = Parser(has_body)
+    while (response := parser.feed(data)) is None:
+        wait.is_receiving = True
+        if monotonic() + wait.interval > wait.until:
+            wait.tick()
+        data = _patiently(connection, wait, connection.recv, 65_536)
+    return response
+
+
+def _not_sent(error: OSError) -> NotSent:
+    return NotSent(str(error) or type(error).__name__)
 
 
 class Pool:
-    """Blocking connections to one server. Threads may share it."""
+    """Blocking connections to one address. Threads may share it."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, addresses: Addresses, tls: ssl.SSLContext | None) -> None:
         self._idle: list[tuple[float, socket.socket]] = []
-        self._address = Address(url)
-        self._tls = tls if self._address.is_tls else None
+        self._addresses = addresses
+        self._tls = tls if addresses.is_tls else None
 
-    def exchange(self, line: bytes, rest: bytes, timeout: float) -> Response:
+    def exchange(self, line: bytes, rest: bytes, wait: Wait) -> Response:
         """Sends the request line, the Host header and `rest`, and waits for the response."""
-        request = line + self._address.host_header + rest
-        until = monotonic() + timeout
+        request = line + self._addresses.host_header + rest
         while True:
             reused = self._take_idle()
-            connection = reused or self._connect(_left(until))
             try:
-                timeout = timeout if reused else _left(until)
-                if connection.gettimeout() != timeout:
-                    connection.settimeout(timeout)
-                connection.sendall(request)
-                parser = Parser(not line.startswith(b"HEAD "))
-                while (response := parser.feed(connection.recv(65_536))) is None:
-                    connection.settimeout(_left(until))
+                connection = reused or self._connect(wait)
+            except OSError as error:
+                raise _not_sent(error) from error
+            try:
+                response = _round_trip(connection, request, wait)
             except BaseException as error:
                 connection.close()
                 # The node may have closed the idle connection at the same moment.
                 if reused and isinstance(error, (ConnectionError, ssl.SSLEOFError)):
-                    timeout = _left(until)
                     continue
                 raise
             if response.keep_alive and len(self._idle) < _IDLE_CONNECTIONS_MAX:
@@ -179,11 +247,35 @@ class Pool:
                 return connection
             connection.close()
 
-    def _connect(self, timeout: float) -> socket.socket:
-        address = self._address
-        connection = socket.create_connection((address.host, address.port), min(timeout, _CONNECT_SECONDS_MAX))
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return self._tls.wrap_socket(connection, server_hostname=address.host) if self._tls else connection
+    def _connect(self, wait: Wait) -> socket.socket:
+        to = self._addresses
+        family, kind, _, _, address = socket.getaddrinfo(to.look_up()[0], to.port, 0, socket.SOCK_STREAM)[0]
+        connection, until = socket.socket(family, kind), monotonic() + _CONNECT_SECONDS_MAX
+        try:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.setblocking(False)
+            with contextlib.suppress(BlockingIOError):
+                connection.connect(address)
+            with selectors.DefaultSelector() as selector:
+                selector.register(connection, selectors.EVENT_WRITE)
+                while not selector.select(wait.interval):
+                    _keep_connecting(wait, until)
+            if code := connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(code, os.strerror(code))
+            connection.settimeout(wait.interval)
+            if self._tls:
+                connection = self._tls.wrap_socket(connection, server_hostname=to.host, do_handshake_on_connect=False)
+                _patiently(connection, wait, connection.do_handshake)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+
+def _keep_connecting(wait: Wait, until: float) -> None:
+    if monotonic() >= until:
+        raise TimeoutError("timed out while connecting")
+    wait.tick()
 
 
 class _Connection(asyncio.Protocol):
@@ -191,18 +283,19 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.transport: asyncio.Transport
-        self._pending: tuple[Parser, asyncio.Future[Response]] | None = None
+        self._timer: asyncio.TimerHandle
+        self._pending: tuple[Parser, asyncio.Future[Response], Wait] | None = None
 
-    async def exchange(self, request: bytes, timeout: float) -> Response:
+    async def exchange(self, request: bytes, wait: Wait) -> Response:
         loop = asyncio.get_running_loop()
         response: asyncio.Future[Response] = loop.create_future()
-        self._pending = Parser(not request.startswith(b"HEAD ")), response
-        timer = loop.call_later(timeout, self._time_out)
+        self._pending = Parser(not request.startswith(b"HEAD ")), response, wait
+        self._timer = loop.call_later(wait.interval, self._tick, response, wait)
         try:
             self.transport.write(request)
             return await response
         finally:
-            timer.cancel()
+            self._timer.cancel()
             self._pending = None
 
     def data_received(self, data: bytes) -> None:
@@ -210,10 +303,11 @@ class _Connection(asyncio.Protocol):
             # Bytes that belong to no request would be taken for the next response.
             self.transport.abort()
             return
-        parser, future = self._pending
+        parser, future, wait = self._pending
         try:
             if response := parser.feed(data):
                 future.set_result(response)
+            wait.is_receiving = True
         except OSError as error:
             future.set_exception(error)
 
@@ -221,38 +315,48 @@ class _Connection(asyncio.Protocol):
         if self._pending and not self._pending[1].done():
             self.data_received(b"")
 
-    def _time_out(self) -> None:
-        if self._pending and not self._pending[1].done():
-            self._pending[1].set_exception(TimeoutError("timed out"))
+    def _tick(self, response: asyncio.Future[Response], wait: Wait) -> None:
+        if response.done():
+            return
+        try:
+            wait.tick()
+            self._timer = response.get_loop().call_later(wait.interval, self._tick, response, wait)
+        except OSError as error:
+            response.set_exception(error)
 
 
 class AsyncPool:
-    """Connections to one server, for one event loop."""
+    """Connections to one address, for one event loop."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
-        self._address = Address(url)
-        self._tls = tls if self._address.is_tls else None
+    def __init__(self, addresses: Addresses, tls: ssl.SSLContext | None) -> None:
+        self.addresses = addresses
+        self._tls = tls if addresses.is_tls else None
         self._idle: list[tuple[float, _Connection]] = []
+        self._idle_max = _IDLE_CONNECTIONS_MAX
 
-    async def exchange(self, line: bytes, rest: bytes, timeout: float) -> Response:
+    async def exchange(self, line: bytes, rest: bytes, wait: Wait) -> Response:
         """As `Pool.exchange`."""
-        request = line + self._address.host_header + rest
-        until = monotonic() + timeout
+        request = line + self.addresses.host_header + rest
         while True:
             reused = self._take_idle()
-            connection = reused or await self._connect(_left(until))
+            connection = reused or await self._connect(wait)
             try:
-                response = await connection.exchange(request, _left(until))
+                response = await connection.exchange(request, wait)
             except BaseException as error:
                 connection.transport.abort()
                 if reused and isinstance(error, ConnectionError):
                     continue
                 raise
-            if response.keep_alive and len(self._idle) < _IDLE_CONNECTIONS_MAX:
+            if response.keep_alive and len(self._idle) < self._idle_max:
                 self._idle.append((monotonic(), connection))
             else:
                 connection.transport.abort()
             return response
+
+    def retire(self) -> None:
+        """Closes each connection once it is idle."""
+        self._idle_max = 0
+        self.close()
 
     def close(self) -> None:
         while connection := self._take_idle():
@@ -266,12 +370,25 @@ class AsyncPool:
             connection.transport.abort()
         return None
 
-    async def _connect(self, timeout: float) -> _Connection:
-        address = self._address
-        opening = asyncio.get_running_loop().create_connection(_Connection, address.host, address.port, ssl=self._tls)
+    async def _connect(self, wait: Wait) -> _Connection:
+        opening, until = asyncio.ensure_future(self._open()), monotonic() + _CONNECT_SECONDS_MAX
         try:
-            transport, connection = await asyncio.wait_for(opening, min(timeout, _CONNECT_SECONDS_MAX))
-        except asyncio.TimeoutError as error:  # not an OSError before Python 3.11
-            raise TimeoutError("timed out while connecting") from error
+            while not (await asyncio.wait([opening], timeout=wait.interval))[0]:
+                _keep_connecting(wait, until)
+            return opening.result()
+        except BaseException as error:
+            if not (opening.cancel() or opening.cancelled() or opening.exception()):
+                opening.result().transport.abort()
+            if isinstance(error, OSError):
+                raise _not_sent(error) from error
+            raise
+
+    async def _open(self) -> _Connection:
+        to, loop = self.addresses, asyncio.get_running_loop()
+        ips = await loop.run_in_executor(None, to.look_up) if to.is_name else to.order
+        name = to.host if self._tls else None
+        transport, connection = await loop.create_connection(
+            _Connection, ips[0], to.port, ssl=self._tls, server_hostname=name
+        )
         connection.transport = transport
         return connection

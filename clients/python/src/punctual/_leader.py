@@ -11,7 +11,8 @@ import ssl
 import threading
 from typing import Callable
 
-from ._http import Pool
+from ._addresses import Addresses
+from ._http import Pool, Wait
 
 _PROBE_SECONDS = 2.0
 _origin = re.compile(r"(https?)://([\w.-]+|\[[0-9a-fA-F:]+\])(?::[0-9]{1,5})?", re.ASCII).fullmatch
@@ -30,8 +31,8 @@ def probe(leader: str, leader_id: str, tls: ssl.SSLContext | None, on_match: Cal
     """In the background and without a token, asks whether the node at `leader` has this X-Leader-Id."""
 
     def run() -> None:
-        with contextlib.suppress(OSError, ValueError), contextlib.closing(Pool(leader, tls)) as pool:
-            response = pool.exchange(b"GET /readyz HTTP/1.1\r\n", b"\r\n", _PROBE_SECONDS)
+        with contextlib.suppress(OSError, ValueError), contextlib.closing(Pool(Addresses(leader), tls)) as pool:
+            response = pool.exchange(b"GET /readyz HTTP/1.1\r\n", b"\r\n", Wait(_PROBE_SECONDS))
             if response.headers.get("x-leader-id") == leader_id:
                 on_match()
 

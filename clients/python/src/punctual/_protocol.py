@@ -6,17 +6,22 @@ Nothing here waits for I/O. Retries are safe because a POST carries an idempoten
 from __future__ import annotations
 
 import json
+import os
 import random
 import re
 import secrets
 import ssl
+import weakref
 from collections.abc import Collection, Mapping, Sequence
 from fnmatch import fnmatchcase
+from functools import lru_cache
 from time import monotonic
 from typing import Any, Optional, Union, cast
 from urllib.parse import urlencode
 
 from . import _leader, _payloads, _settings
+from ._addresses import is_silent, silent_until
+from ._failover import Failover, kind_of
 from ._http import Response
 from ._response_fields import RESPONSE_FIELDS
 from .calls import Problem
@@ -44,7 +49,7 @@ _EXPECTED_FIELD = {
 }
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 _is_target = re.compile(r"[!-~]+").fullmatch
-_breaks_header = re.compile(r"[\r\n\0]").search
+_clients: weakref.WeakValueDictionary[int, Settings] = weakref.WeakValueDictionary()
 
 
 def json_text(value: Any) -> bytes:
@@ -98,6 +103,14 @@ class Nodes:
         # For a leader that is not listed under its advertised URL: the servers that forwarded to it.
         self._search: tuple[str, set[str]] = ("", set())
 
+    def responsive(self) -> str:
+        """The current node, after moving past those that were just found silent."""
+        if silent_until:
+            for _ in self.servers:
+                if is_silent(server := self.current):
+                    self._leave(server)
+        return self.current
+
     def responded(self, server: str, leader: str | None, leader_id: str | None = None) -> None:
         """Takes the headers X-Leader and X-Leader-Id, which a node adds when it forwarded the request."""
         self.is_failing, self.has_responded = False, True
@@ -129,6 +142,9 @@ class Nodes:
     def failed(self, server: str) -> None:
         self.is_failing = True
         self._avoid(server)
+        self._leave(server)
+
+    def _leave(self, server: str) -> None:
         # Unless another thread has moved on already.
         if self.current == server:
             at = self.servers.index(server) if server in self.servers else -1
@@ -139,22 +155,24 @@ class Request:
     """One request, with the state of its retries."""
 
     def __init__(self, client: Settings, method: str, target: str, content: bytes | None, headers: Mapping[str, str]):
-        if not _is_target(target) or not method.isalpha():
-            raise ValueError(f"invalid request line {method!r} {target!r}; percent-encode the path")
-        self._nodes = client._nodes
-        self._method, self._path = method, target.partition("?")[0]
-        self.line = f"{method} {target} HTTP/1.1\r\n".encode()
-        fields = {"Accept": "application/json", "User-Agent": "punctual-python", **headers}
+        self._nodes, self._method = client._nodes, method
+        self.line, self._path, self._field = _endpoint(method, target)
+        self.kind = kind_of(method, target)
+        head = "" if "Accept" in headers else "Accept: application/json\r\n"
+        if "User-Agent" not in headers:
+            head += "User-Agent: punctual-python\r\n"
+        for name, value in headers.items():
+            line = f"{name}: {value}"
+            if "\r" in line or "\n" in line or "\0" in line:
+                raise ValueError("a request header contains a line break")
+            # Each try adds the token that is current then.
+            if name not in ("Content-Type", "Content-Length") and not (name == "Authorization" and client._token.text):
+                head += line + "\r\n"
         if content is not None:
-            fields["Content-Type"] = "application/json"
-        if content is not None or method in ("POST", "PUT", "PATCH"):
-            fields["Content-Length"] = str(len(content or b""))
-        if client._token.text:
-            fields.pop("Authorization", None)  # each try adds the token that is current then
-        lines = [f"{name}: {value}" for name, value in fields.items()]
-        if _breaks_header("".join(lines)):
-            raise ValueError("a request header contains a line break")
-        self.rest = "\r\n".join([*lines, "\r\n"]).encode("latin-1") + (content or b"")
+            head += f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
+        elif method in ("POST", "PUT", "PATCH"):
+            head += "Content-Length: 0\r\n"
+        self.rest = (head + "\r\n").encode("latin-1") + (content or b"")
         #: Seconds that the server was asked to wait.
         self.wait = 0.0
         self.until = monotonic() + client.timeout
@@ -178,7 +196,8 @@ class Request:
         except (ValueError, RecursionError):
             value = None
         if status < 300 and self._is_expected(status, value):
-            self._nodes.responded(server, response.headers.get("x-leader"), response.headers.get("x-leader-id"))
+            leader = response.headers.get("x-leader")
+            self._nodes.responded(server, leader, leader and response.headers.get("x-leader-id"))
             is_existing = status == 200 and self._method == "POST" and self._path.endswith("/executions")
             return Existing(value) if is_existing else value
         is_problem = status >= 400 and isinstance(value, dict) and "code" in value
@@ -192,7 +211,7 @@ class Request:
         if status not in _RETRIED and problem["code"] != "idempotency_in_progress":
             raise refused
         # A leader election ends long before one second, the shortest time that Retry-After can express.
-        is_brief = problem["code"] in ("stopping", "no_leader", "outcome_unknown")
+        is_brief = problem["code"] in ("stopping", "no_leader", "no_quorum", "outcome_unknown")
         after = None if is_brief else _seconds(response.headers.get("retry-after"))
         # 429 comes from the leader, so another node would not help.
         elsewhere = status in _RETRIED[1:]
@@ -213,14 +232,8 @@ class Request:
     def _is_expected(self, status: int, value: Any) -> bool:
         if self._method in ("GET", "HEAD") and not self._path.startswith("/v1/"):
             return True  # health checks and metrics are not JSON
-        parent, _, last = self._path.rpartition("/")
-        field = _EXPECTED_FIELD.get(last) if self._method == "POST" else None
-        if self._method == "PUT" and parent.endswith("/schedules"):
-            field = "rule"
-        elif parent.endswith("/batches"):
-            field = "batch_id"
-        if field:
-            return isinstance(value, dict) and field in value
+        if self._field:
+            return isinstance(value, dict) and self._field in value
         return status == 204 or (isinstance(value, (dict, list)) and _has_known_field(f"{self._method} {self._path}", value))
 
 
@@ -254,6 +267,8 @@ class Settings:
 
     def _reset(self) -> None:
         """Creates the connection state."""
+        self._failover = Failover(self.servers, self._ssl)
+        _clients[id(self)] = self
 
     def _for_server(self, body: Any) -> Any:
         return _payloads.in_old_format(body) if self._old_format_until and monotonic() < self._old_format_until else body
@@ -289,6 +304,21 @@ class Settings:
         return request
 
 
+@lru_cache(64)
+def _endpoint(method: str, target: str) -> tuple[bytes, str, str | None]:
+    """The request line, the path, and a field that Punctual's response always has."""
+    if not _is_target(target) or not method.isalpha():
+        raise ValueError(f"invalid request line {method!r} {target!r}; percent-encode the path")
+    path = target.partition("?")[0]
+    parent, _, last = path.rpartition("/")
+    field = _EXPECTED_FIELD.get(last) if method == "POST" else None
+    if method == "PUT" and parent.endswith("/schedules"):
+        field = "rule"
+    elif parent.endswith("/batches"):
+        field = "batch_id"
+    return f"{method} {target} HTTP/1.1\r\n".encode(), path, field
+
+
 def _has_known_field(route: str, value: Collection[object]) -> bool:
     """Whether a response can be Punctual's. Any can for a route that this library does not know."""
     depth = route.count("/")
@@ -307,9 +337,19 @@ def _seconds(text: str | None) -> float | None:
 
 def _not_punctual(server: str, response: Response) -> Problem:
     if 300 <= response.status < 400:
-        location = response.headers.get("location", "another address")
+        location = response.headers.get("location") or "another address"
         detail = f"{server} redirects to {location} ({response.status}). Redirects are not followed: configure the final URL"
     else:
         shown = response.body[:200].decode(errors="replace").strip()
         detail = f"the response of {server} ({response.status}) is not from Punctual; check the server URL: {shown}"
     return cast(Problem, {"code": "not_punctual", "detail": detail, "status": response.status, "errors": []})
+
+
+def _reset_after_fork() -> None:
+    # A child that shared its parent's connections could read the parent's responses.
+    for client in list(_clients.values()):
+        client._reset()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_reset_after_fork)

@@ -10,7 +10,6 @@ from time import monotonic
 from typing import NamedTuple, cast
 
 from . import _settings
-from ._http import Pool
 from ._protocol import Request, Settings, json_text
 from .calls import Problem
 from .errors import Error, Refused, Unavailable
@@ -82,10 +81,9 @@ class JwtLogin:
             problem = {"code": "unauthenticated", "detail": str(error), "status": 401, "errors": []}
             raise Refused(401, cast(Problem, problem)) from error
         request = Request(self._client, "POST", "/v1/sso:exchange", json_text({"jwt": jwt}), {})
-        server, sent = self._client._nodes.current, monotonic()
+        server, sent = self._client._nodes.responsive(), monotonic()
         try:
-            with contextlib.closing(Pool(server, self._client._ssl)) as pool:
-                response = pool.exchange(request.line, request.rest, timeout)
+            response = self._client._failover.exchange(server, request.kind, request.line, request.rest, timeout)
         except OSError as error:
             raise request.unreachable(server, error) from error
         new = request.result(server, response)

@@ -58,7 +58,9 @@ class AsyncClient(Settings, AsyncCalls):
     """`Client` for asyncio, with the same arguments and methods. Several event loops may share it."""
 
     def _reset(self) -> None:
-        self._states: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+        super()._reset()
+        # A forked child keeps these, because closing a connection would also remove it from the parent's event loop.
+        self._states: dict[asyncio.AbstractEventLoop, _LoopState] = getattr(self, "_states", {})
         self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
 
     async def call(
@@ -96,6 +98,7 @@ class AsyncClient(Settings, AsyncCalls):
 
     async def close(self) -> None:
         """Closes the idle connections of the running event loop. The client remains usable."""
+        self._failover.close()
         if state := self._states.get(asyncio.get_running_loop()):
             for pool in state.pools.values():
                 pool.close()
@@ -133,10 +136,11 @@ class AsyncClient(Settings, AsyncCalls):
     async def _exchange(self, state: _LoopState, request: Request, is_repeat: bool = False) -> Any:
         login = self._login
         header = await login.header_async(request.timeout()) if login else self._token.header()
-        server = self._nodes.current
-        pool = state.pools.get(server) or state.pools.setdefault(server, AsyncPool(server, self._ssl))
+        server = self._nodes.responsive()
         try:
-            response = await pool.exchange(request.line + header, request.rest, request.timeout())
+            response = await self._failover.exchange_async(
+                state.pools, server, request.kind, request.line + header, request.rest, request.timeout()
+            )
         except OSError as error:
             raise request.unreachable(server, error) from error
         if response.status == 401 and (login or self._token).replace(header) and not is_repeat:

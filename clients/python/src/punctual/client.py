@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import threading
 import time
 import weakref
@@ -12,7 +11,6 @@ from typing import Any, Callable, Optional
 
 from . import _batching, _payloads
 from ._batching import Item, Next
-from ._http import Pool
 from ._protocol import Backoff, Request, Settings, json_text
 from ._sso import JwtLogin
 from .calls import Calls, Problem
@@ -22,8 +20,6 @@ __all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavail
 
 # If a woken thread takes this long to run, other work holds the GIL or the CPU, and would delay each further thread as much.
 _SLOW_WAKE_SECONDS = 0.002
-
-_clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary()
 
 
 class _Queue:
@@ -115,11 +111,10 @@ class Client(Settings, Calls):
     """
 
     def _reset(self) -> None:
-        self._pools = {url: Pool(url, self._ssl) for url in self.servers}
+        super()._reset()
         # Weak, because each job batch has a path of its own.
         self._queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
         self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
-        _clients[id(self)] = self
 
     def call(
         self,
@@ -143,8 +138,7 @@ class Client(Settings, Calls):
 
     def close(self) -> None:
         """Closes the idle connections. The client remains usable."""
-        for pool in list(self._pools.values()):
-            pool.close()
+        self._failover.close()
 
     def __enter__(self) -> Client:
         return self
@@ -162,10 +156,9 @@ class Client(Settings, Calls):
     def _try(self, request: Request, is_repeat: bool = False) -> Any:
         login = self._login
         header = login.header(request.timeout()) if login else self._token.header()
-        server = self._nodes.current
-        pool = self._pools.get(server) or self._pools.setdefault(server, Pool(server, self._ssl))
+        server = self._nodes.responsive()
         try:
-            response = pool.exchange(request.line + header, request.rest, request.timeout())
+            response = self._failover.exchange(server, request.kind, request.line + header, request.rest, request.timeout())
         except OSError as error:
             raise request.unreachable(server, error) from error
         if response.status == 401 and (login or self._token).replace(header) and not is_repeat:
@@ -173,7 +166,8 @@ class Client(Settings, Calls):
         return request.result(server, response)
 
     def _submit(self, path: str, item: Item) -> Any:
-        queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
+        # The reference keeps the queue alive between consecutive submissions.
+        queue = self._latest_queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
         outcome: Any = Next.QUEUE_AGAIN
         while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
             batch = queue.enter(item)
@@ -236,13 +230,3 @@ def pages(list_call: Callable[..., Any], *args: Any, **filters: Any) -> Iterator
         cursor = page["next_cursor"]
         if cursor is None:
             return
-
-
-def _reset_after_fork() -> None:
-    # A child that shared its parent's connections could read the parent's responses.
-    for client in list(_clients.values()):
-        client._reset()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_reset_after_fork)

@@ -1,0 +1,139 @@
+package punctual
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	checkInterval      = time.Second
+	checkStep          = 300 * time.Millisecond
+	checkTimeMax       = 3 * time.Second
+	probedAddressesMax = 16
+)
+
+type nodeHealth int
+
+const (
+	nodeSilent nodeHealth = iota
+	nodeUnready
+	nodeReady
+)
+
+// nodeCheck probes a route's node, and all other addresses if that node is not ready at once.
+type nodeCheck struct {
+	failover *failover
+	route    *nodeRoute
+
+	mu     sync.Mutex
+	others map[endpoint]nodeHealth // the responses on new connections
+	best   nodeHealth
+}
+
+// checkIfDue returns how long to wait before asking again.
+func (f *failover) checkIfDue(route *nodeRoute) time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now := time.Now()
+	if now.Before(route.checkAt) {
+		return least(route.checkAt.Sub(now), checkInterval)
+	}
+	if now.After(f.checkFrom) && f.knowsSeveralNodes(route) {
+		route.checkAt = now.Add(checkTimeMax + checkInterval)
+		go (&nodeCheck{failover: f, route: route, others: map[endpoint]nodeHealth{}}).run(now)
+	}
+	return checkInterval
+}
+
+func (c *nodeCheck) run(began time.Time) {
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeMax)
+	defer cancel()
+	f, responded := c.failover, make(chan nodeHealth, 1)
+	go func() { responded <- probeHealth(ctx, c.route.prober, c.route.server) }()
+	own, isComparing, hasActed := nodeSilent, false, false
+	for own != nodeReady {
+		select {
+		case <-ctx.Done():
+			return
+		case own = <-responded:
+		case <-time.After(checkStep):
+			if isComparing {
+				hasActed = hasActed || c.act(own)
+				continue
+			}
+			isComparing = true
+			for _, server := range append(filter(f.servers, func(one string) bool { return one != c.route.server }), c.route.server) {
+				go c.probeAll(ctx, server)
+			}
+		}
+	}
+	f.postpone(&c.route.checkAt, checkInterval-time.Since(began))
+	if hasActed { // the node was only slow, so it must not lose its requests again and again
+		f.postpone(&f.checkFrom, slowTime)
+	}
+}
+
+func (c *nodeCheck) probeAll(ctx context.Context, server string) {
+	var ips []string
+	if c.failover.isDefault {
+		ips, _ = newAddresses(server).lookUp(ctx)
+	}
+	if len(ips) == 0 { // a proxy or the program's transport may know the name
+		ips = []string{""}
+	}
+	for _, ip := range ips[:least(len(ips), probedAddressesMax)] {
+		go func(at endpoint) {
+			sender := c.failover.open(newAddresses(server, at.ip))
+			defer c.failover.release(sender)
+			c.note(at, nodeSilent)
+			c.note(at, probeHealth(ctx, sender, server))
+		}(endpoint{server, ip})
+	}
+}
+
+func (c *nodeCheck) note(at endpoint, health nodeHealth) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	whole := endpoint{server: at.server}
+	c.others[at], c.others[whole], c.best = health, greatest(c.others[whole], health), greatest(c.best, health)
+}
+
+// act abandons the route if another connection got a better response, and returns whether it did.
+func (c *nodeCheck) act(own nodeHealth) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	route := c.route
+	isSilent := own == nodeSilent && c.others[endpoint{route.server, or(route.known()...)}] == nodeSilent
+	if c.best <= own || route.isSilent.Load() || route.isImpaired.Load() && !isSilent {
+		return false
+	}
+	for at, health := range c.others {
+		at.setSilent(health == nodeSilent)
+	}
+	c.failover.leave(route)
+	c.failover.reconnect()
+	if !route.isImpaired.Swap(true) {
+		close(route.impaired)
+	}
+	if isSilent && !route.isSilent.Swap(true) {
+		close(route.silent)
+	}
+	return true
+}
+
+func probeHealth(ctx context.Context, through http.RoundTripper, server string) nodeHealth {
+	request, err := http.NewRequest(http.MethodGet, server+"/readyz", http.NoBody)
+	if err != nil {
+		return nodeSilent
+	}
+	switch got := sendThrough(ctx, through, request, new(atomic.Bool)); {
+	case got.err != nil:
+		return nodeSilent
+	case got.StatusCode >= 500:
+		return nodeUnready
+	}
+	return nodeReady
+}

@@ -1,0 +1,301 @@
+"""Notices silent nodes and dead connections long before a request times out. docs/reference/failover.md has the rules.
+
+Probes and hedged copies run in threads, also for the asyncio client. Threads share this state without a lock, because a
+lost update costs only a probe or a connection.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ssl
+import threading
+import time
+from enum import Enum, IntEnum
+from functools import lru_cache, partial
+from time import monotonic
+from typing import Callable
+
+from ._addresses import Addresses, set_silent
+from ._http import AsyncPool, NotSent, Pool, Response, Wait
+
+_QUIET_SECONDS = 0.5
+_CHECK_INTERVAL_SECONDS = 1.0
+_CHECK_STEP_SECONDS = 0.3
+_CHECK_SECONDS_MAX = 3.0
+# How often a request looks at a check or a copy that is under way.
+_POLL_SECONDS = 0.05
+_HEDGE_SECONDS = 1.5
+_HEDGE_BYTES_MAX = 256 << 10
+# How long checks or hedges pause after a false alarm.
+_SLOW_SECONDS = 10.0
+_ADDRESSES_MAX = 16
+_UNLISTED_MAX = 64
+_HEALTHZ = b"GET /healthz HTTP/1.1\r\n"
+
+
+class Kind(Enum):
+    """The ways in which a request may be repeated early."""
+
+    #: A copy is harmless, even if both arrive.
+    HEDGED = 1
+    #: A claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
+    POLL = 2
+    #: It may be slow or concern one node, so it is abandoned only if that node is silent.
+    OTHER = 3
+    #: It issues a secret, which a repeat cannot fetch again. It is never abandoned.
+    SECRET = 4
+
+
+@lru_cache(64)
+def kind_of(method: str, target: str) -> Kind:
+    path, _, query = target.partition("?")
+    last = path.rpartition("/")[2]
+    if method == "GET" and last not in ("backup", "readyz"):
+        return Kind.POLL if "wait_ms=" in query else Kind.HEDGED
+    if method != "POST":
+        return Kind.OTHER
+    if last == "sso:redeem" or path.startswith("/v1/tokens"):
+        return Kind.SECRET
+    if last in ("executions", "executions:batch", "leases:renew", "leases:report"):
+        return Kind.HEDGED
+    return Kind.POLL if last == "leases:claim" else Kind.OTHER
+
+
+class _Verdict(IntEnum):
+    USABLE = 0
+    #: The node is not ready, or responds only on new connections.
+    IMPAIRED = 1
+    SILENT = 2
+
+
+class _Health(IntEnum):
+    SILENT = 0
+    UNREADY = 1
+    READY = 2
+
+
+class _Route:
+    """The connections to one address of a server. A failure replaces the route."""
+
+    def __init__(self, addresses: Addresses, tls: ssl.SSLContext | None) -> None:
+        self.addresses = addresses
+        self.pool = Pool(addresses, tls)
+        # Keeps a connection of its own, so that a firewall forgets it together with the others.
+        self.prober = Pool(addresses, tls)
+        self.check_at = 0.0
+        self.verdict = _Verdict.USABLE
+
+
+class Failover:
+    """Sends one try of a request to a server. Every failure is an `OSError`."""
+
+    def __init__(self, servers: list[str], tls: ssl.SSLContext | None) -> None:
+        self.servers, self.tls = servers, tls
+        self.check_from = self.hedge_from = 0.0
+        #: A forwarded response shows that a single address has several nodes behind it.
+        self._has_several = len(servers) > 1
+        self._routes: dict[str, _Route] = {}
+
+    def exchange(self, server: str, kind: Kind, line: bytes, rest: bytes, timeout: float) -> Response:
+        watch = _Watch(self, kind, line, rest, timeout)
+        if kind is Kind.SECRET and self._may_have_several_nodes(server):
+            self.exchange(server, Kind.HEDGED, _HEALTHZ, b"\r\n", timeout)
+        while True:
+            route = watch.route = self._route(server)
+            try:
+                return self._observe(watch, route.pool.exchange(line, rest, watch))
+            except OSError as error:
+                if response := self._recover(watch, error):
+                    return response
+
+    async def exchange_async(
+        self, pools: dict[str, AsyncPool], server: str, kind: Kind, line: bytes, rest: bytes, timeout: float
+    ) -> Response:
+        """`pools` has the connections of the running event loop."""
+        watch = _Watch(self, kind, line, rest, timeout)
+        if kind is Kind.SECRET and self._may_have_several_nodes(server):
+            await self.exchange_async(pools, server, Kind.HEDGED, _HEALTHZ, b"\r\n", timeout)
+        while True:
+            route = watch.route = self._route(server)
+            pool = pools.get(server)
+            if pool is None or pool.addresses is not route.addresses:
+                if pool:
+                    pool.retire()
+                pool = pools[server] = AsyncPool(route.addresses, self.tls)
+            try:
+                return self._observe(watch, await pool.exchange(line, rest, watch))
+            except OSError as error:
+                if response := self._recover(watch, error):
+                    return response
+
+    def close(self) -> None:
+        for route in list(self._routes.values()):
+            route.pool.close()
+            route.prober.close()
+
+    def replace(self, route: _Route, steps: int) -> None:
+        """Moves on by this many addresses, unless another request has replaced the route already."""
+        if self._routes.get(route.addresses.server) is route:
+            self._routes[route.addresses.server] = _Route(route.addresses.advanced(steps), self.tls)
+            route.pool.close()
+
+    def reconnect(self) -> None:
+        """Stops reusing any connection, because a firewall that forgot one has probably forgotten all."""
+        for route in list(self._routes.values()):
+            self.replace(route, 0)
+
+    def check_if_due(self, route: _Route) -> None:
+        now = monotonic()
+        if now >= max(route.check_at, self.check_from) and (self._has_several or len(route.addresses.order) > 1):
+            route.check_at = now + _CHECK_SECONDS_MAX + _CHECK_INTERVAL_SECONDS
+            _in_background(_Check(self, route).run)
+
+    def _may_have_several_nodes(self, server: str) -> bool:
+        """If so, a harmless request goes ahead of one that cannot be abandoned, to show that the node responds."""
+        return self._has_several or len(self._route(server).addresses.order) != 1
+
+    def _route(self, server: str) -> _Route:
+        if route := self._routes.get(server):
+            return route
+        if len(self._routes) >= len(self.servers) + _UNLISTED_MAX:
+            self._routes.clear()
+        return self._routes.setdefault(server, _Route(Addresses(server), self.tls))
+
+    def _observe(self, watch: _Watch, response: Response) -> Response:
+        if not self._has_several and response.headers.get("x-leader"):
+            self._has_several = True
+        if 502 <= response.status <= 504:
+            self.replace(watch.route, 1)
+        elif watch.kind is Kind.POLL:
+            # A probe can reveal that the next poll's connection was forgotten only if its own was open by then.
+            self.check_if_due(watch.route)
+        elif watch.is_overdue and response is not watch.copy and response.status < 300:
+            self.hedge_from = monotonic() + _SLOW_SECONDS
+        return response
+
+    def _recover(self, watch: _Watch, error: OSError) -> Response | None:
+        """Returns the response to the copy, or None to try the next address. Otherwise it raises the error."""
+        if watch.copy:
+            self._observe(watch, watch.copy)
+            self.reconnect()
+            return watch.copy
+        self.replace(watch.route, 1)
+        watch.tries += 1
+        if isinstance(error, NotSent) and watch.tries < len(watch.route.addresses.order) and monotonic() < watch.until:
+            return None
+        raise error
+
+
+class _Watch(Wait):
+    """Decides whether a quiet request keeps waiting."""
+
+    route: _Route
+    tries = 0
+    is_overdue = False
+    #: The response to the hedged copy.
+    copy: Response | None = None
+
+    def __init__(self, failover: Failover, kind: Kind, line: bytes, rest: bytes, timeout: float) -> None:
+        self._failover, self.kind, self._line, self._rest = failover, kind, line, rest
+        self._began = monotonic()
+        self.until = self._began + timeout
+        self.interval = min(_QUIET_SECONDS, timeout / 4)
+
+    def tick(self) -> None:
+        super().tick()
+        if self.kind is Kind.SECRET:
+            return
+        if self.copy or self.route.verdict >= (_Verdict.SILENT if self.kind is Kind.OTHER else _Verdict.IMPAIRED):
+            raise OSError("no response, and the node failed a health check")
+        self._failover.check_if_due(self.route)
+        now = monotonic()
+        is_hedged = self.kind is Kind.HEDGED and len(self._rest) <= _HEDGE_BYTES_MAX and not self.is_receiving
+        if is_hedged and not self.is_overdue and now >= self._began + _HEDGE_SECONDS:
+            self.is_overdue = True
+            if now >= self._failover.hedge_from:
+                _in_background(self._send_copy)
+        due_in = self.route.check_at - now
+        if is_hedged or due_in > _CHECK_INTERVAL_SECONDS:
+            due_in = _POLL_SECONDS
+        self.interval = min(self.interval, due_in if due_in > 0 else _CHECK_INTERVAL_SECONDS)
+
+    def _send_copy(self) -> None:
+        with contextlib.closing(Pool(self.route.addresses, self._failover.tls)) as pool:
+            response = pool.exchange(self._line, self._rest, Wait(self.until - monotonic()))
+        # The cluster may still be working on the original. A batch says so for each item, with status 200.
+        if response.status == 429 or b"idempotency_in_progress" in response.body:
+            self._failover.hedge_from = monotonic() + _SLOW_SECONDS
+        else:
+            self.copy = response
+
+
+class _Check(Wait):
+    """Probes a route's node, and all other addresses if that node is not ready at once."""
+
+    def __init__(self, failover: Failover, route: _Route) -> None:
+        super().__init__(_CHECK_SECONDS_MAX)
+        self.interval = _CHECK_STEP_SECONDS
+        self._failover, self._route = failover, route
+        self._own = _Health.SILENT
+        # The responses on new connections, by server and address. None stands for any address.
+        self._others: dict[tuple[str, str | None], _Health] = {}
+        self._has_acted = False
+
+    def run(self) -> None:
+        began = monotonic()
+        self._own = _probe(self._route.prober, self)
+        while self._own is not _Health.READY:
+            time.sleep(self.interval)
+            self.tick()
+        self._route.check_at = began + _CHECK_INTERVAL_SECONDS
+        # The node was only slow, so it must not lose its requests again and again.
+        if self._has_acted:
+            self._failover.check_from = monotonic() + _SLOW_SECONDS
+
+    def tick(self) -> None:
+        super().tick()
+        self.interval = _CHECK_STEP_SECONDS
+        others = self._others.copy()
+        if not others:
+            for server in {*self._failover.servers, self._route.addresses.server}:
+                self._others[server, None] = _Health.SILENT
+                _in_background(partial(self._probe_server, server))
+        elif not self._has_acted and max(others.values()) > self._own:
+            self._act_on(others)
+
+    def _act_on(self, others: dict[tuple[str, str | None], _Health]) -> None:
+        route, addresses = self._route, self._route.addresses
+        responds = self._own or others.get((addresses.server, next(iter(addresses.order), None)))
+        verdict = _Verdict.IMPAIRED if responds else _Verdict.SILENT
+        if verdict > route.verdict:
+            for (server, ip), health in others.items():
+                set_silent(server, ip, health is _Health.SILENT)
+            self._failover.replace(route, 1)
+            self._failover.reconnect()
+            route.verdict, self._has_acted = verdict, True
+
+    def _probe_server(self, server: str) -> None:
+        for ip in Addresses(server).look_up()[:_ADDRESSES_MAX]:
+            self._others[server, ip] = _Health.SILENT
+            _in_background(partial(self._probe_address, server, ip))
+
+    def _probe_address(self, server: str, ip: str) -> None:
+        with contextlib.closing(Pool(Addresses(server, [ip]), self._failover.tls)) as pool:
+            if health := _probe(pool, Wait(self.until - monotonic())):
+                self._others.update({(server, ip): health, (server, None): health})
+
+
+def _probe(pool: Pool, wait: Wait) -> _Health:
+    try:
+        return _Health.READY if pool.exchange(b"GET /readyz HTTP/1.1\r\n", b"\r\n", wait).status < 500 else _Health.UNREADY
+    except OSError:
+        return _Health.SILENT
+
+
+def _in_background(work: Callable[[], None]) -> None:
+    def run() -> None:
+        with contextlib.suppress(OSError):
+            work()
+
+    with contextlib.suppress(RuntimeError):  # no thread can start while the interpreter shuts down
+        threading.Thread(target=run, daemon=True, name="punctual-failover").start()

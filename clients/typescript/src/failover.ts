@@ -1,0 +1,277 @@
+/** Notices silent nodes and dead connections before a request times out. docs/reference/failover.md has the rules. */
+import { setImmediate as afterReads, setTimeout as sleep } from "node:timers/promises";
+
+import { Addresses, endpointOf, setSilent } from "./addresses.js";
+import { NotSent, Pool } from "./sockets.js";
+import { fetchSender, unreachable, usesSockets } from "./transport.js";
+import type { HttpRequest, HttpResponse, Pending, Sender, Watcher } from "./transport.js";
+
+const QUIET_MS = 500;
+const CHECK_INTERVAL_MS = 1_000;
+const CHECK_STEP_MS = 300;
+const CHECK_MS_MAX = 3_000;
+/** How often a request looks at a check that is under way. */
+const POLL_MS = 50;
+const HEDGE_MS = 1_500;
+const HEDGE_LENGTH_MAX = 256 << 10;
+/** How long checks or hedges pause after a false alarm. */
+const SLOW_MS = 10_000;
+const ADDRESSES_MAX = 16;
+const UNLISTED_MAX = 64;
+
+/** An impaired node is not ready, or responds only on new connections. */
+const Verdict = { usable: 0, impaired: 1, silent: 2 };
+const Health = { silent: 0, unready: 1, ready: 2 };
+
+/**
+ * The ways in which a request may be repeated early.
+ *
+ * - `hedged`: a copy is harmless, even if both arrive.
+ * - `poll`: a claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
+ * - `other`: it may be slow or concern one node, so it is abandoned only if that node is silent.
+ * - `secret`: it issues a secret, which a repeat cannot fetch again. It is never abandoned.
+ */
+type Kind = "hedged" | "poll" | "other" | "secret";
+
+function kindOf({ method, target }: HttpRequest): Kind {
+  if (method === "GET" && !/\/(backup|readyz)(\?|$)/.test(target))
+    return target.includes("wait_ms=") ? "poll" : "hedged";
+  if (method !== "POST") return "other";
+  if (target.startsWith("/v1/tokens") || target.startsWith("/v1/sso:redeem")) return "secret";
+  if (/\/(executions(:batch)?|leases:(renew|report))(\?|$)/.test(target)) return "hedged";
+  return target.endsWith("/leases:claim") ? "poll" : "other";
+}
+
+/** The connections to one address of a server. A failure replaces the route. */
+interface Route extends Watcher {
+  readonly addresses: Addresses;
+  readonly sender: Sender;
+  /** Keeps a connection of its own, so that a firewall forgets it together with the others. */
+  readonly prober: Sender;
+  checkAt: number;
+  verdict: number;
+  /** How many quiet requests still need the prober. */
+  watched: number;
+}
+
+/** Clients with the same settings share their connections, so that creating many clients does not leak any. */
+const shared = new Map<string, Failover>();
+
+export function failoverFor(servers: readonly string[], custom: typeof fetch | undefined, ca?: string): Failover {
+  if (!usesSockets(custom, ca)) return new Failover(servers, ({ origin }) => fetchSender(origin, custom), false);
+  const key = `${servers.join()} ${ca}`;
+  if (!shared.has(key)) shared.set(key, new Failover(servers, (addresses) => new Pool(addresses, ca), true));
+  return shared.get(key)!;
+}
+
+export class Failover {
+  readonly #servers: readonly string[];
+  readonly #open: (addresses: Addresses) => Sender;
+  /** `fetch` chooses addresses and connections itself. */
+  readonly #ownsConnections: boolean;
+  readonly #routes = new Map<string, Route>();
+  /** The caller sets this after a forwarded response, which shows that a single address has several nodes behind it. */
+  hasSeveralNodes: boolean;
+  #checkFrom = 0;
+  #hedgeFrom = 0;
+
+  constructor(servers: readonly string[], open: (addresses: Addresses) => Sender, ownsConnections: boolean) {
+    this.#servers = servers;
+    this.#open = open;
+    this.#ownsConnections = ownsConnections;
+    this.hasSeveralNodes = servers.length > 1;
+  }
+
+  addressOf(origin: string): string | undefined {
+    return this.#route(origin).addresses.order[0];
+  }
+
+  /** Follows no redirect. Throws `Unavailable` if no complete response arrives within `timeout` milliseconds. */
+  async send(origin: string, request: HttpRequest, timeout: number): Promise<HttpResponse> {
+    const [kind, until] = [kindOf(request), performance.now() + timeout];
+    if (kind === "secret" && this.#mayHaveSeveralNodes(origin)) {
+      await this.send(origin, get("/healthz", request.signal), timeout);
+      timeout = until - performance.now();
+    }
+    for (let tries = 1; ; tries++) {
+      const route = this.#route(origin);
+      const sending = route.sender.send(request, timeout, kind === "secret" ? undefined : route);
+      try {
+        const response = await sending;
+        if (response.status >= 502 && response.status <= 504) this.#replace(route, 1);
+        // A probe can reveal that the next poll's connection was forgotten only if its own was open by then.
+        else if (kind === "poll" && this.#isCurrent(route)) this.#checkIfDue(route);
+        return response;
+      } catch (error) {
+        request.signal?.throwIfAborted();
+        this.#replace(route, 1);
+        timeout = until - performance.now();
+        if (!(error instanceof NotSent)) throw unreachable(origin, error);
+        if (tries >= route.addresses.order.length || timeout <= 0) throw unreachable(origin, error.cause);
+      }
+    }
+  }
+
+  /** Asks for `/readyz` on a new connection. Returns nothing if there is no response. */
+  async probe(addresses: Addresses, timeout: number): Promise<HttpResponse | undefined> {
+    return this.#sendAlone(addresses, get("/readyz"), timeout);
+  }
+
+  async #sendAlone(addresses: Addresses, request: HttpRequest, timeout: number): Promise<HttpResponse | undefined> {
+    const sender = this.#open(addresses);
+    sender.retire();
+    return sender.send(request, timeout).catch(() => undefined);
+  }
+
+  /** If so, a harmless request goes ahead of one that cannot be abandoned, to show that the node responds. */
+  #mayHaveSeveralNodes(origin: string): boolean {
+    return this.hasSeveralNodes || (this.#ownsConnections && this.#route(origin).addresses.order.length !== 1);
+  }
+
+  #route(origin: string): Route {
+    const known = this.#routes.get(origin);
+    if (known) return known;
+    if (this.#routes.size >= this.#servers.length + UNLISTED_MAX) {
+      this.#reconnect();
+      this.#routes.clear();
+    }
+    return this.#addRoute(new Addresses(origin));
+  }
+
+  #addRoute(addresses: Addresses): Route {
+    const route: Route = {
+      addresses,
+      sender: this.#open(addresses),
+      prober: this.#open(addresses),
+      checkAt: 0,
+      verdict: Verdict.usable,
+      watched: 0,
+      quietFor: (timeout) => Math.min(QUIET_MS, timeout / 4),
+      onQuiet: (pending) => void this.#watch(route, pending),
+    };
+    this.#routes.set(addresses.origin, route);
+    return route;
+  }
+
+  #isCurrent(route: Route): boolean {
+    return this.#routes.get(route.addresses.origin) === route;
+  }
+
+  /** Moves on by this many addresses, unless another request has replaced the route already. */
+  #replace(route: Route, steps: number): void {
+    if (!this.#isCurrent(route)) return;
+    this.#addRoute(route.addresses.advanced(steps));
+    route.sender.retire();
+    // Requests that have only just been sent may yet need the prober.
+    void pause(2 * QUIET_MS).then(() => route.watched === 0 && route.prober.retire());
+  }
+
+  /** Stops reusing any connection, because a firewall that forgot one has probably forgotten all. */
+  #reconnect(): void {
+    for (const route of this.#routes.values()) this.#replace(route, 0);
+  }
+
+  async #watch(route: Route, pending: Pending): Promise<void> {
+    const kind = kindOf(pending.request);
+    const limit = kind === "other" ? Verdict.silent : Verdict.impaired;
+    let mayHedge =
+      kind === "hedged" && this.#ownsConnections && (pending.request.body ?? "").length <= HEDGE_LENGTH_MAX;
+    let isDone = false;
+    const done = (): unknown => (isDone = true);
+    pending.response.then(done, done);
+    route.watched += 1;
+    while (!isDone && route.verdict < limit) {
+      this.#checkIfDue(route);
+      const now = performance.now();
+      if (mayHedge && now >= pending.sentAt + HEDGE_MS) {
+        mayHedge = false;
+        if (!pending.isReceiving()) void this.#hedge(route, pending);
+      }
+      const dueIn = route.checkAt > now ? route.checkAt - now : CHECK_INTERVAL_MS;
+      await pause(mayHedge || dueIn > CHECK_INTERVAL_MS ? POLL_MS : dueIn);
+    }
+    if (!isDone) pending.end(new Error("no response, and the node failed a health check"));
+    if (--route.watched === 0 && !this.#isCurrent(route)) route.prober.retire();
+  }
+
+  async #hedge(route: Route, pending: Pending): Promise<void> {
+    const over = new AbortController();
+    let copy: HttpResponse | undefined = undefined;
+    const noteSlow = (): unknown => (this.#hedgeFrom = performance.now() + SLOW_MS);
+    void pending.response
+      .then((response) => response !== copy && response.status < 300 && noteSlow())
+      .catch(() => undefined)
+      .finally(() => over.abort());
+    if (performance.now() < this.#hedgeFrom) return;
+    copy = await this.#sendAlone(route.addresses, { ...pending.request, signal: over.signal }, Infinity);
+    if (!copy || over.signal.aborted) return;
+    // The cluster may still be working on the original. A batch says so for each item, with status 200.
+    if (copy.status === 429 || copy.text.includes("idempotency_in_progress")) return void noteSlow();
+    pending.end(copy);
+    this.#reconnect();
+  }
+
+  #checkIfDue(route: Route): void {
+    if (!this.hasSeveralNodes && route.addresses.order.length < 2) return;
+    const now = performance.now();
+    if (now < Math.max(route.checkAt, this.#checkFrom)) return;
+    route.checkAt = now + CHECK_MS_MAX + CHECK_INTERVAL_MS;
+    void this.#check(route, now);
+  }
+
+  /** Probes the route's node, and all other addresses if that node is not ready at once. */
+  async #check(route: Route, began: number): Promise<void> {
+    const { origin } = route.addresses;
+    const before = route.verdict;
+    let own = Health.silent;
+    const probing = route.prober.send(get("/readyz"), CHECK_MS_MAX).catch(() => undefined);
+    void probing.then((response) => {
+      if ((own = healthOf(response)) !== Health.ready) return;
+      route.checkAt = began + CHECK_INTERVAL_MS;
+      // The node was only slow, so it must not lose its requests again and again.
+      if (route.verdict > before) this.#checkFrom = performance.now() + SLOW_MS;
+    });
+    // The responses on new connections, by endpoint.
+    const others = new Map<string, number>();
+    do {
+      await pause(CHECK_STEP_MS);
+      if (own === Health.ready || performance.now() >= began + CHECK_MS_MAX) return;
+      if (others.size === 0)
+        for (const server of new Set([...this.#servers, origin])) void this.#probeAll(server, others);
+    } while (Math.max(...others.values()) <= own);
+    const responds = own || others.get(endpointOf(origin, route.addresses.order[0]));
+    const verdict = responds ? Verdict.impaired : Verdict.silent;
+    if (verdict <= route.verdict) return;
+    for (const [endpoint, health] of others) setSilent(endpoint, health === Health.silent);
+    this.#replace(route, 1);
+    this.#reconnect();
+    route.verdict = verdict;
+  }
+
+  async #probeAll(origin: string, found: Map<string, number>): Promise<void> {
+    found.set(endpointOf(origin), Health.silent);
+    const addresses = new Addresses(origin);
+    const ips = this.#ownsConnections ? await addresses.lookUp().catch(() => []) : [addresses.order[0] ?? ""];
+    for (const ip of ips.slice(0, ADDRESSES_MAX)) {
+      found.set(endpointOf(origin, ip), Health.silent);
+      void this.probe(new Addresses(origin, [ip]), CHECK_MS_MAX - CHECK_STEP_MS).then((response) => {
+        if (response) found.set(endpointOf(origin, ip), healthOf(response)).set(endpointOf(origin), healthOf(response));
+      });
+    }
+  }
+}
+
+function get(target: string, signal?: AbortSignal): HttpRequest {
+  return { method: "GET", target, headers: {}, body: undefined, signal };
+}
+
+function healthOf(response: HttpResponse | undefined): number {
+  if (!response) return Health.silent;
+  return response.status < 500 ? Health.ready : Health.unready;
+}
+
+/** Timers run before reads, so after a job has blocked the event loop, a response may be waiting already. */
+async function pause(ms: number): Promise<void> {
+  await sleep(ms, undefined, { ref: false });
+  await afterReads();
+}
