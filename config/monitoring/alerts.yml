@@ -19,6 +19,20 @@ groups:
         annotations:
           summary: The cluster has no leader
           description: No schedule fires and writes are rejected. A majority of the nodes must be running and able to reach each other. See docs/guides/disaster-recovery.md.
+      - alert: PunctualLeaderIsNotScraped
+        expr: max(punctual_raft_is_leader) == 0 and max(punctual_raft_has_leader) == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: Prometheus gets no metrics from the leader
+          description: The leader may hang, and alerts about late work cannot fire. Check it with `punctual cluster status`, and check that Prometheus scrapes every node.
+      - alert: PunctualDiskIsNotResponding
+        expr: punctual_disk_stalled == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is not responding"
+          description: The node rejects requests. Repair the disk, or replace the node. One more failure may stop the cluster.
       - alert: PunctualNodeIsDown
         # A node that is cut off reports all others as unreachable, so only nodes with a leader count.
         expr: min by (node) (punctual_raft_member_reachable and ignoring (node) punctual_raft_has_leader == 1) == 0

@@ -46,6 +46,21 @@ tests:
       - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{ labels: '{alertname="PunctualNodeIsDown",node="3"}', value: 1 }]
+  - name: a leader that is not scraped alerts, and so does a hung disk
+    interval: 15s
+    input_series:
+      - { series: punctual_build_info, values: "1x40" }
+      - { series: 'punctual_raft_has_leader{instance="a"}', values: "1x40" }
+      - { series: 'punctual_raft_is_leader{instance="a"}', values: "0x40" }
+      - { series: 'punctual_raft_is_leader{instance="b"}', values: "1x12 stale" }
+      - { series: 'punctual_disk_stalled{instance="c"}', values: "0 1 0x10 1x20" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="PunctualLeaderIsNotScraped"}', value: 1 }
+          - { labels: '{alertname="PunctualDiskIsNotResponding"}', value: 1 }
   - name: jobs fail for good
     interval: 15s
     input_series:

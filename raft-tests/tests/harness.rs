@@ -159,6 +159,25 @@ fn reads_delayed_into_a_later_term_starve_no_job() {
 }
 
 #[test]
+fn a_majority_serves_during_lasting_faults() {
+    for (fault, nodes) in [
+        (FaultScenario::PartialPartition, 5),
+        (FaultScenario::ClosedPort, 3),
+        (FaultScenario::HungDisk, 3),
+    ] {
+        let overrides = Overrides {
+            scenario: Some(fault),
+            nodes: Some(nodes),
+            ..Overrides::default()
+        };
+        let report = run_seed(Seed(1), &overrides, &|seed, options| {
+            WorkloadKind::Scheduler.make(seed, options)
+        });
+        assert_eq!(report.violations, [""; 0], "{fault:?}");
+    }
+}
+
+#[test]
 fn chains_batches_and_hosts_keep_their_invariants() {
     let report = run_seed(Seed(1), &Overrides::default(), &|seed, options| {
         WorkloadKind::Groups.make(seed, options)

@@ -502,6 +502,10 @@ impl Api {
                 newest?;
             }
         }
+        if self.config.login == AuthMode::Required && self.replica.published().tokens.is_empty() {
+            let detail = "the cluster is still starting and has no tokens yet; retry in a moment";
+            return Err(Error::new(Code::NoLeader, detail));
+        }
         let unknown = || {
             unauthenticated(
                 "the token is not valid: it was revoked, has expired, or does not belong to this cluster",

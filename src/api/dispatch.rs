@@ -118,6 +118,9 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
 impl Api {
     /// Handles a request and returns its response. The future may be dropped if the client disconnects.
     pub async fn respond(self: &Arc<Self>, request: Request, origin: RequestOrigin) -> Reply {
+        if self.disk_stall.is_active() {
+            return Box::pin(self.respond_without_disk(request, origin)).await;
+        }
         let began = self.runtime.clock().monotonic();
         let id = request.request_id.clone();
         let is_head = request.method == "HEAD";
@@ -143,7 +146,16 @@ impl Api {
                     tracing::error!(request_id = %id, route = label, detail = %error.detail, "internal error");
                 }
                 self.metrics.count_rejection(error.code);
-                Reply::problem(&error, &id)
+                let reply = Reply::problem(&error, &id);
+                match error.code {
+                    // A new connection can reach another node, through a load balancer or a name with several addresses.
+                    Code::NoLeader | Code::NoQuorum | Code::OutcomeUnknown
+                        if origin == RequestOrigin::Client =>
+                    {
+                        reply.with("connection", "close")
+                    }
+                    _ => reply,
+                }
             }
         };
         if is_head {
@@ -157,7 +169,7 @@ impl Api {
         reply.with("x-request-id", id)
     }
 
-    fn route(&self, request: Request) -> Result<(&Route, Call), Error> {
+    pub(crate) fn route(&self, request: Request) -> Result<(&Route, Call), Error> {
         let (route, path) = match self.routes.find(&request.method, &request.path) {
             RouteMatch::Route(route, path) => (route, path),
             RouteMatch::OtherMethods(methods) => {

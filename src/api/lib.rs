@@ -21,6 +21,7 @@ pub mod chains;
 mod command_warnings;
 pub mod cursor;
 pub mod disk;
+pub mod disk_stall;
 pub mod dispatch;
 pub mod explain;
 pub mod forward;
@@ -132,6 +133,7 @@ pub struct Api {
     /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
     pub expects_backups: AtomicBool,
+    pub disk_stall: disk_stall::DiskStall,
     stopping: AtomicBool,
     stop_signal: Notify,
 }
@@ -168,6 +170,7 @@ impl Api {
             sso: parking_lot::RwLock::default(),
             member_changes: Arc::default(),
             expects_backups: AtomicBool::new(false),
+            disk_stall: disk_stall::DiskStall::default(),
             stopping: AtomicBool::new(false),
             stop_signal: Notify::new(),
         })
@@ -199,9 +202,11 @@ impl Api {
         self.sso.read().people.clone()
     }
 
-    /// The registered web pages, if they handle `path`.
+    /// The registered web pages, if they handle `path`. They need the disk, so there are none while it hangs.
     pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn WebPages>> {
-        self.pages.get().filter(|pages| pages.has(path))
+        self.pages
+            .get()
+            .filter(|pages| pages.has(path) && !self.disk_stall.is_active())
     }
 
     /// Whether `credential` has the right that the route with the id `call` requires. The console uses this to hide

@@ -46,6 +46,9 @@ punctual_leader::metrics! {
         Running: Gauge "raft_running" Count []
             "1 while Raft is running in this process."
             => "Alert if the value is 0: the node has dropped out of the cluster. Its log says why.";
+        DiskStalled: Gauge "disk_stalled" Count []
+            "1 while this node's disk is not responding. The node then exports only its request and Raft metrics."
+            => "Alert if the value is 1 for 30 s. The node rejects requests until its disk responds. Repair the disk, or replace the node.";
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
             => "Alert if less than 10% of the disk or 5 GiB is free. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::Api;
 use punctual_base::time::Millis;
+use punctual_raft::MemberFault;
 
 /// Members report their clocks every second. One whose latest report is older than this counts as unreachable.
 pub const REPORT_MAX_AGE: Millis = Millis::secs(10);
@@ -31,14 +32,22 @@ pub async fn leader_problem(api: &Api) -> Option<String> {
         .is_none_or(|age| age <= ACK_MAX_AGE.0);
     let problem = match status.leader {
         None => format!("no leader is known in term {}", status.term),
+        Some(id) if id == status.id && api.consensus.is_isolated() => {
+            format!("node {id} reaches no majority, so it has stopped leading")
+        }
         Some(id) if api.consensus.is_isolated() => format!(
             "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
         ),
-        Some(_) if reaches_most && is_confirmed => return None,
+        Some(id) if reaches_most && is_confirmed && api.consensus.member_fault(id).is_none() => {
+            return None;
+        }
         // The leader may reach nodes that this node cannot, so ask it.
         Some(id) => match tokio::time::timeout(CONFIRM_TIMEOUT, api.consensus.read_barrier()).await
         {
             Ok(Ok(_)) => return None,
+            _ if api.consensus.member_fault(id) == Some(MemberFault::Silent) => format!(
+                "this node cannot connect to the leader, node {id}; check the leader's peer address and firewall"
+            ),
             _ => format!("node {id} cannot confirm that it is still the leader"),
         },
     };

@@ -389,7 +389,7 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let transferred = call.dry_run.is_none() && api.consensus.transfer_leader(body.to).await;
     let answer = wire::Transferred {
         transferred,
-        leader: api.consensus.status().leader,
+        leader: api.consensus.latest_leader(),
     };
     Reply::json(200, &answer)
 }

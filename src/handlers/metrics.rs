@@ -52,6 +52,9 @@ pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error>
     );
     all.extend(api.leader.metrics());
     raft_metrics(api, has_leader, &mut all);
+    if let Some(free) = (api.free_bytes)() {
+        all.push(NodeMetric::FreeBytes.sample(&[], Value::Whole(free)));
+    }
     clock_metrics(api, &mut all);
     memory_metrics(api, &mut all);
     total_metrics(api, &mut all);
@@ -63,13 +66,26 @@ pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error>
     text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
 }
 
+/// Builds the part of `/metrics` that needs neither the disk nor the state's lock.
+pub(crate) fn metrics_without_disk(api: &Api) -> Result<String, Error> {
+    let mut all = api.metrics.list();
+    raft_metrics(api, false, &mut all);
+    all.extend(aliases::of(&all));
+    text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
+}
+
 fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
     let status = api.consensus.status();
     let index = |index: Option<u64>| index.unwrap_or(0);
+    let is_stalled = api.disk_stall.is_active();
     let is_running = status.running && status.role != Role::Stopped;
     for (metric, value) in [
         (NodeMetric::Term, status.term),
-        (NodeMetric::IsLeader, status.is_leader().into()),
+        (
+            NodeMetric::IsLeader,
+            (status.is_leader() && !is_stalled).into(),
+        ),
+        (NodeMetric::DiskStalled, is_stalled.into()),
         (NodeMetric::HasLeader, has_leader.into()),
         (NodeMetric::Running, is_running.into()),
         (NodeMetric::LastLog, index(status.last_log)),
@@ -85,9 +101,6 @@ fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
     all.push(NodeMetric::QuorumAckAge.sample(&[], ack));
     if let Some(age) = status.snapshot_age_ms {
         all.push(NodeMetric::SnapshotAge.sample(&[], Value::seconds(age)));
-    }
-    if let Some(free) = (api.free_bytes)() {
-        all.push(NodeMetric::FreeBytes.sample(&[], Value::Whole(free)));
     }
     for member in crate::cluster::members(api, &status) {
         let is_up = member.node == status.id || member.clock_ahead_ms.is_some();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::dev_clock;
-use crate::metrics::metrics_text;
+use crate::metrics::{metrics_text, metrics_without_disk};
 use punctual_api::Api;
 use punctual_api::access::first_token::has_admin;
 use punctual_api::access::{AuthMode, Permission};
@@ -94,7 +94,15 @@ fn check(name: &str, ok: bool, detail: impl Into<String>) -> wire::HealthCheck {
     }
 }
 
+fn stalled_reply() -> Result<Reply, Error> {
+    let detail = "the disk of the data directory is not responding";
+    health_reply(vec![check("disk", false, detail)])
+}
+
 async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    if api.disk_stall.is_active() {
+        return stalled_reply();
+    }
     let status = api.consensus.status();
     let detail = match status.running {
         true => "Raft runs",
@@ -104,6 +112,9 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    if api.disk_stall.is_active() {
+        return stalled_reply();
+    }
     let problem = leader_problem(&api).await;
     let status = api.consensus.status();
     let leader = match (problem, status.leader) {
@@ -141,27 +152,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         let detail =
             "the leader has rebuilt its in-memory state, fires schedules and grants leases";
         checks.push(check("office", api.leader.is_leading(), detail));
-        let clock = super::cluster::clock(&api);
-        let detail = match clock.confirmed {
-            // The node still counts as ready after its wall clock was set back, because an operator can only wait for
-            // that clock to catch up.
-            true if clock.ahead_ms < -1_000 => format!(
-                "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
-                clock.ahead_ms.unsigned_abs()
-            ),
-            true => match clock.corrected_at {
-                Some(at) => format!(
-                    "the cluster uses the leader's wall clock, which was last corrected at {at} (all corrections total {:+} ms)",
-                    clock.corrected_ms
-                ),
-                None => "time follows the leader's wall clock".to_owned(),
-            },
-            false => format!(
-                "no other node confirms this node's wall clock, which is {:+} ms from the cluster's time; correct it, or run `punctual cluster accept-clock`",
-                clock.ahead_ms
-            ),
-        };
-        checks.push(check("clock", clock.confirmed, detail));
+        checks.push(clock_check(&api));
     }
     let reply = health_reply(checks)?;
     Ok(match status.is_leader() {
@@ -170,16 +161,40 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     })
 }
 
+fn clock_check(api: &Api) -> wire::HealthCheck {
+    let clock = super::cluster::clock(api);
+    let detail = match clock.confirmed {
+        // The node still counts as ready after its wall clock was set back, because an operator can only wait for
+        // that clock to catch up.
+        true if clock.ahead_ms < -1_000 => format!(
+            "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
+            clock.ahead_ms.unsigned_abs()
+        ),
+        true => match clock.corrected_at {
+            Some(at) => format!(
+                "the cluster uses the leader's wall clock, which was last corrected at {at} (all corrections total {:+} ms)",
+                clock.corrected_ms
+            ),
+            None => "time follows the leader's wall clock".to_owned(),
+        },
+        false => format!(
+            "no other node confirms this node's wall clock, which is {:+} ms from the cluster's time; correct it, or run `punctual cluster accept-clock`",
+            clock.ahead_ms
+        ),
+    };
+    check("clock", clock.confirmed, detail)
+}
+
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
     let runs = http_worker_runs(api)?;
     // Until all nodes support the built-in HTTP worker, the leader rejects its claims. Pass the check meanwhile, so
     // that a rolling upgrade does not stall.
-    let is_upgrading = !api.replica.memory().cluster.has(feature::HTTP_WORKER);
+    let is_upgrading = || !api.replica.memory().cluster.has(feature::HTTP_WORKER);
     let detail = match runs {
         true => "the built-in HTTP worker is running",
         false => "the built-in HTTP worker is not running and will be restarted; see the log",
     };
-    Some(check("http_worker", runs || is_upgrading, detail))
+    Some(check("http_worker", runs || is_upgrading(), detail))
 }
 
 async fn openapi(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
@@ -259,9 +274,15 @@ fn delays(retry: &RetryPolicy, count: u32) -> Vec<wire::RetryDelay> {
 }
 
 async fn metrics(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    let has_leader = leader_problem(&api).await.is_none();
-    let text = api
-        .long_read(move |api| metrics_text(api, has_leader))
-        .await?;
+    let complete = async {
+        let has_leader = leader_problem(&api).await.is_none();
+        api.long_read(move |api| metrics_text(api, has_leader))
+            .await
+    };
+    let text = tokio::select! {
+        biased;
+        () = api.disk_stall.begun() => metrics_without_disk(&api)?,
+        text = complete => text?,
+    };
     Ok(Reply::raw(200, TEXT, text).with("cache-control", "no-store"))
 }

@@ -6,7 +6,6 @@
 //! 2. A connection with no traffic and no request in progress is closed after the same timeouts as in HTTP/1.1. It is
 //!    closed earlier if the client ignores pings.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +14,15 @@ use axum::body::Body;
 use axum::extract::{Extension, Request, State};
 use axum::response::Response;
 use hyper::server::conn::http2;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::Watcher;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 
 use super::connections::{ActiveRequest, CHUNK_BYTES, Connection};
 use super::{HEAD_BYTES, ServerConfig, ServerState, reply, streamed_body, to_response};
 use punctual_api::reply::Reply;
-use punctual_base::rt::Runtime;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum number of concurrent requests on one connection. Clients queue any further requests.
@@ -31,16 +30,6 @@ const STREAMS_MAX: u32 = 128;
 /// Flow control windows: the unread bytes that a client may send per stream, and per connection.
 const STREAM_WINDOW: u32 = 64 * 1024;
 const CONNECTION_WINDOW: u32 = 256 * 1024;
-
-/// Runs hyper's per-stream tasks on the node's runtime.
-#[derive(Clone)]
-struct StreamExecutor(Arc<dyn Runtime>);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
-    fn execute(&self, stream: F) {
-        let _detached = self.0.spawn("http stream", Box::pin(stream));
-    }
-}
 
 /// Serves a connection until it ends.
 pub(super) async fn serve<S>(
@@ -51,12 +40,14 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    let go_away = Arc::new(Notify::new());
     let router = Router::new()
         .fallback(respond)
         .layer(Extension(Arc::clone(carrier)))
+        .layer(Extension(Arc::clone(&go_away)))
         .with_state(Arc::clone(shared));
     let config = shared.config;
-    let mut builder = http2::Builder::new(StreamExecutor(Arc::clone(&shared.api.runtime)));
+    let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(config.write)
@@ -67,7 +58,18 @@ pub(super) async fn serve<S>(
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(CHUNK_BYTES);
     let service = TowerToHyperService::new(router);
-    let serving = watcher.watch(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let serving = async {
+        let _shutdown_waits_for_it = watcher;
+        tokio::select! {
+            biased;
+            () = go_away.notified() => {}
+            () = shared.api.stop_begun() => {}
+            served = connection.as_mut() => return served,
+        }
+        connection.as_mut().graceful_shutdown();
+        connection.await
+    };
     tokio::select! {
         biased;
         () = idle_timeout(carrier, &config) => tracing::debug!("the connection has stalled"),
@@ -97,6 +99,7 @@ async fn idle_timeout(carrier: &Connection, config: &ServerConfig) {
 async fn respond(
     State(shared): State<Arc<ServerState>>,
     Extension(carrier): Extension<Arc<Connection>>,
+    Extension(go_away): Extension<Arc<Notify>>,
     request: Request,
 ) -> Response {
     let stream = shared.connections.open_stream(&carrier);
@@ -109,7 +112,10 @@ async fn respond(
         }
         reply = reply(&shared, &exchange, request) => reply,
     };
-    // The `Connection` header is valid only in HTTP/1.1.
+    // The `Connection` header is valid only in HTTP/1.1. GOAWAY sends the client of an unavailable node elsewhere.
+    if reply.status == 503 && reply.header("connection").is_some() {
+        go_away.notify_one();
+    }
     reply.headers.retain(|(name, _)| name != "connection");
     if let Some(pieces) = reply.stream.take() {
         return to_response(reply, streamed_body(&pieces, (exchange, stream)));

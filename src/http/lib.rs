@@ -23,11 +23,14 @@ mod connections;
 mod framing;
 mod http2_server;
 mod request_reader;
+mod standby;
 mod timeouts;
 pub mod tls;
 
 #[cfg(test)]
 mod tests;
+
+pub use standby::StandbyServer;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -125,6 +128,23 @@ struct ServerState {
 }
 
 impl ServerState {
+    fn new(api: Arc<Api>, tls: Option<Arc<Tls>>, config: ServerConfig) -> Arc<Self> {
+        Arc::new(Self {
+            in_flight: RequestLimit::shared("requests in progress", api.config.in_flight_max),
+            waiting: RequestLimit::shared("waiting requests", api.config.waiting_max),
+            reserved: RequestLimit::shared("extra health checks and lease reports", RESERVED),
+            busy: RequestLimit::shared("connections", config.connections_max),
+            buffers: RequestLimit::per_caller(
+                "large bodies and lists",
+                &limits::TENANT_BUFFER_BYTES,
+            ),
+            connections: Arc::default(),
+            config,
+            tls,
+            api,
+        })
+    }
+
     /// Takes a concurrency slot for a request that has completely arrived.
     fn take_slot(&self, manner: RequestClass, share: Option<&Arc<str>>) -> Result<Permit, Error> {
         let places = match manner.waits {
@@ -169,17 +189,7 @@ pub async fn serve(
     config: ServerConfig,
     stop: impl Future<Output = ()> + Send,
 ) {
-    let shared = Arc::new(ServerState {
-        in_flight: RequestLimit::shared("requests in progress", api.config.in_flight_max),
-        waiting: RequestLimit::shared("waiting requests", api.config.waiting_max),
-        reserved: RequestLimit::shared("extra health checks and lease reports", RESERVED),
-        busy: RequestLimit::shared("connections", config.connections_max),
-        buffers: RequestLimit::per_caller("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
-        connections: Arc::default(),
-        config,
-        tls,
-        api,
-    });
+    let shared = ServerState::new(api, tls, config);
     let _enforcing = enforce_budget(&shared);
     let places = Arc::new(Semaphore::new(config.connections_max));
     let graceful = GracefulShutdown::new();
@@ -385,6 +395,8 @@ async fn reply(shared: &ServerState, exchange: &ActiveRequest, request: Request)
             match error.code {
                 // Close the connection, because a proxy may disagree about where a malformed request ends.
                 Code::MalformedRequest | Code::NotImplemented => reply.with("connection", "close"),
+                // Let the client find another node.
+                Code::Stopping | Code::OutcomeUnknown => reply.with("connection", "close"),
                 _ => reply,
             }
         }
@@ -463,6 +475,9 @@ async fn handle_request(
         // attempt.
         () = shared.api.stop_begun() => {
             Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
+        }
+        () = shared.api.disk_stall.begun() => {
+            Err(Error::new(Code::OutcomeUnknown, "this node's disk is not responding; use another node"))
         }
     }
 }

@@ -134,6 +134,10 @@ fn check_origin(api: &Api, head: &Parts) -> Result<(), Error> {
         }
         (host, target) => host.or(target),
     };
+    // Load balancers send health checks without a host, which browsers never do.
+    if host.is_none() && matches!(head.uri.path(), "/healthz" | "/readyz") {
+        return Ok(());
+    }
     let host = host.ok_or_else(|| malformed("the Host header is required"))?;
     let name =
         host_name(host).ok_or_else(|| malformed("the Host header is not a host with a port"))?;

@@ -3,6 +3,7 @@
 mod allocations;
 mod hostile_clients;
 mod https;
+mod unavailable;
 
 use std::sync::Arc;
 use std::time::Duration;

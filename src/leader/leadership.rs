@@ -291,8 +291,11 @@ impl Leadership {
 
     /// Steps down if the majority is lost. Raft alone would keep leading until it sees a new term.
     fn watch_quorum(&mut self) {
-        let age = self.term.shared.consensus.status().quorum_ack_age_ms;
-        if let Some(age) = age.filter(|age| *age > QUORUM_LOST.0) {
+        let consensus = &self.term.shared.consensus;
+        let age = consensus.status().quorum_ack_age_ms;
+        if let Some(age) =
+            age.filter(|age| *age > QUORUM_LOST.0 || (*age > STALL.0 && consensus.is_isolated()))
+        {
             tracing::warn!(
                 age_ms = age,
                 "a majority of the nodes is not responding; the leader is suspended until they respond again"

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -21,6 +22,7 @@ const FILE_BYTES_MIN: u64 = 2 << 20;
 /// Number of files that the Raft log may write at once: two preallocated write-ahead logs, two flushes, and one spare.
 const LOG_FILES: u64 = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_EVERY_IF_AMPLE: Duration = Duration::from_millis(500);
 /// How often the warning about low disk space is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(300);
 /// How often a node that is low on disk space takes a new snapshot to release old files, even if the free space has not
@@ -89,14 +91,27 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
 }
 
 /// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
-pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
+/// Each round increases `pulse`, which shows the disk watchdog that the API's threads are running.
+pub(super) async fn watch(
+    path: PathBuf,
+    reserve: u64,
+    consensus: Arc<dyn Consensus>,
+    pulse: Arc<AtomicU64>,
+) {
     let step = 2 * width::to_u64(file_bytes(&path));
     let (mut logged, mut logged_at) = (DiskSpace::Enough, Instant::now());
     let (mut released_at, mut most_free) = (Instant::now(), 0);
+    let mut pause = LOOK_EVERY;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(pause).await;
+        pulse.fetch_add(1, Ordering::Relaxed);
         let Some(free) = free_bytes(&path) else {
             continue;
+        };
+        pause = if free / 3 > reserve {
+            LOOK_EVERY_IF_AMPLE
+        } else {
+            LOOK_EVERY
         };
         let space = DiskSpace::of(free, reserve);
         // Log at once when free space falls below another threshold. Delay all other messages, so that a disk near a

@@ -22,6 +22,7 @@ mod certificates;
 mod clock_sync_wait;
 mod data_dir_lock;
 mod disk;
+mod disk_watchdog;
 mod environment;
 mod full_disk;
 mod http_calls;

@@ -1,6 +1,7 @@
 //! Starts and stops the components of a node in the right order.
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::boot_clock::BootClock;
 use crate::certificates::Certificates;
+use crate::disk_watchdog::DiskWatchdog;
 use crate::http_calls::BuiltInHttpWorker;
 use crate::identity::{has_generated_id, identify, join_cluster, presence, restart_if_replaced};
 use crate::manual_clock::clock_of;
@@ -29,6 +31,7 @@ use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_budget::Part;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
+use punctual_http::StandbyServer;
 use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
@@ -85,7 +88,7 @@ pub(super) async fn serve(
         settings,
     });
     let reserve = config.disk_reserve.unwrap_or(0);
-    let _upkeep = start_maintenance(data, reserve, &replica, &raft, &rt);
+    let (_upkeep, pulse) = start_maintenance(data, reserve, &replica, &raft, &rt);
     let api = Api::new(ApiComponents {
         leader,
         consensus,
@@ -104,6 +107,7 @@ pub(super) async fn serve(
     let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
     let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
+    start_watchdog(&config, &api, &raft, (&listener, &tls), pulse)?;
     let _memory = memory::watch(&config, &api, store, rocks, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
     let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
@@ -112,9 +116,17 @@ pub(super) async fn serve(
     calls.ended().await;
     // Forming a cluster on a stopped Raft would be reported as a fatal fault.
     drop(raft.joining);
-    raft.node.shutdown().await;
-    let last = Arc::clone(&replica);
-    if let Some(Err(fault)) = punctual_base::rt::blocking(rt.as_ref(), move || last.flush()).await {
+    stop_raft_and_flush(&raft.node, Arc::clone(&replica), rt.as_ref()).await
+}
+
+async fn stop_raft_and_flush(
+    node: &TokioNode,
+    replica: Arc<Replica>,
+    rt: &dyn Runtime,
+) -> Result<(), NodeError> {
+    crate::logging::silence_raft();
+    node.shutdown().await;
+    if let Some(Err(fault)) = punctual_base::rt::blocking(rt, move || replica.flush()).await {
         return Err(fault.into());
     }
     tracing::info!("stopped");
@@ -154,15 +166,50 @@ fn start_maintenance(
     replica: &Arc<Replica>,
     raft: &RunningRaft,
     rt: &Arc<dyn Runtime>,
-) -> [AbortOnDrop; 2] {
+) -> ([AbortOnDrop; 2], Arc<AtomicU64>) {
+    let pulse = Arc::new(AtomicU64::new(0));
     let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process(fault));
     let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
-    let watching = disk::watch(data.path().to_owned(), reserve, Arc::clone(&raft.node) as _);
-    [
+    let watching = disk::watch(
+        data.path().to_owned(),
+        reserve,
+        Arc::clone(&raft.node) as _,
+        Arc::clone(&pulse),
+    );
+    let tasks = [
         rt.spawn("upkeep", keeping),
         rt.spawn("disk", Box::pin(watching)),
-    ]
-    .map(AbortOnDrop::from)
+    ];
+    (tasks.map(AbortOnDrop::from), pulse)
+}
+
+fn start_watchdog(
+    config: &ServeConfig,
+    api: &Arc<Api>,
+    raft: &RunningRaft,
+    (listener, tls): (&TcpListener, &Certificates),
+    api_pulse: Arc<AtomicU64>,
+) -> Result<(), NodeError> {
+    let failed = |source| NodeError::System {
+        what: "to start the disk watchdog",
+        source,
+    };
+    let standby = StandbyServer::new(
+        Arc::clone(api),
+        listener,
+        tls.clients.clone(),
+        server_config(config),
+    );
+    let watchdog = DiskWatchdog {
+        api: Arc::clone(api),
+        raft: Arc::clone(&raft.node),
+        log: Weak::clone(&raft.log) as _,
+        standby: standby.map_err(failed)?,
+        api_pulse,
+        directory: config.data_dir.clone(),
+        election_max: config.raft.election_max,
+    };
+    watchdog.start().map_err(failed)
 }
 
 /// Waits for a signal to stop, then stops accepting work and transfers leadership.

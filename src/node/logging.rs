@@ -2,8 +2,9 @@
 //! results, keys or secrets.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, Targets, dynamic_filter_fn};
 use tracing_subscriber::fmt::layer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -12,6 +13,13 @@ use tracing_subscriber::{Layer, registry};
 use crate::log_rate_limit::RateLimitedLog;
 use punctual_base::rt::SystemClock;
 use punctual_config::{LogConfig, LogFormat};
+
+static IS_RAFT_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Drops openraft's messages from now on. During a shutdown, it logs an error for every request that is still under way.
+pub(super) fn silence_raft() {
+    IS_RAFT_STOPPING.store(true, Ordering::Relaxed);
+}
 
 /// Installs the process's logger. A second call changes nothing.
 ///
@@ -31,6 +39,11 @@ pub(super) fn install(config: &LogConfig) -> Result<(), String> {
             config.level
         )
     })?;
+    IS_RAFT_STOPPING.store(false, Ordering::Relaxed);
+    let unless_stopping = dynamic_filter_fn(|event, _| {
+        !(IS_RAFT_STOPPING.load(Ordering::Relaxed) && event.target().starts_with("openraft"))
+    });
+    let filter = filter.and(unless_stopping.with_max_level_hint(LevelFilter::TRACE));
     let writer = RateLimitedLog::new(Arc::new(SystemClock), config.format);
     let lines = layer().with_writer(writer).with_target(true);
     let lines = match config.format {

@@ -53,25 +53,6 @@ impl<R: NodeRuntime> SharedRaftState<R> {
         }
     }
 
-    /// Resolves when `leader` has been silent for long enough to have been replaced. A crashed or frozen machine closes
-    /// no connections, so forwarded requests would otherwise wait for their whole deadline.
-    async fn silence_of(&self, leader: u64) {
-        let allowed = self.settings.leader_silence();
-        let asked = tokio::time::Instant::now();
-        loop {
-            let heard = *self.leader_contact.lock();
-            let last = match heard {
-                Some((who, at)) if who == leader => at.max(asked),
-                _ => asked,
-            };
-            let until = last + allowed;
-            if tokio::time::Instant::now() >= until {
-                return;
-            }
-            tokio::time::sleep_until(until).await;
-        }
-    }
-
     pub(super) async fn change(
         &self,
         change: ChangeMembers<u64, NodeAddress>,
@@ -325,7 +306,7 @@ fn successors(status: &ConsensusStatus) -> Vec<u64> {
     others
 }
 
-async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) -> bool {
+pub(super) async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) -> bool {
     let status = shared.status();
     if !status.is_leader() {
         return true;
@@ -350,6 +331,9 @@ async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) 
         }
     };
     tokio::time::timeout(within, moved).await.is_ok()
+        || shared
+            .latest_leader()
+            .is_some_and(|leader| leader != shared.id)
 }
 
 impl<R: NodeRuntime> Consensus for RaftNode<R> {
@@ -392,13 +376,22 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.shared.settings.supported_level
     }
 
+    fn latest_leader(&self) -> Option<u64> {
+        self.shared.latest_leader()
+    }
+
+    fn member_fault(&self, node: u64) -> Option<crate::MemberFault> {
+        self.shared.health.fault_of(node)
+    }
+
     fn is_isolated(&self) -> bool {
         let (status, heard) = (self.status(), *self.shared.leader_contact.lock());
         let is_member = status.members.voters.contains_key(&status.id)
             || status.members.learners.contains_key(&status.id);
         let is_led =
             heard.is_some_and(|(_, at)| at.elapsed() < self.shared.settings.leader_silence());
-        !(is_member && (is_led || status.is_leader()))
+        let leads = status.is_leader() && !self.shared.gate.is_silent_in(status.term);
+        !(is_member && (is_led || leads))
     }
 
     fn peer_clocks(&self) -> Vec<PeerClock> {
@@ -480,7 +473,10 @@ impl<R: NodeRuntime> RequestForwarder for RaftNode<R> {
             if request.len() > FORWARD_BYTES_MAX {
                 return Err(ForwardError::TooLarge);
             }
-            let Some(address) = shared.address_of(to) else {
+            let Some(address) = shared
+                .address_of(to)
+                .filter(|_| !shared.is_out_of_reach(to))
+            else {
                 return Err(ForwardError::Unreachable(to));
             };
             let bytes = Request::Forward(request).encode();
@@ -491,7 +487,7 @@ impl<R: NodeRuntime> RequestForwarder for RaftNode<R> {
             let answered = tokio::select! {
                 biased;
                 answered = call => answered,
-                () = shared.silence_of(to) => Err(PeerError::Lost("this node is no longer the leader".into())),
+                () = shared.loss_of(to) => Err(PeerError::Lost("this node is no longer the leader".into())),
             };
             match answered {
                 Ok(bytes) => match Reply::decode(&bytes) {

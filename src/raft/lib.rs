@@ -39,6 +39,7 @@ mod divergence;
 mod failure_detector;
 mod invite;
 mod join;
+mod leader_loss;
 mod log;
 mod lost_entries;
 mod message;
@@ -46,6 +47,7 @@ pub mod net;
 mod network;
 mod node;
 mod openraft_guards;
+mod peer_health;
 mod peer_polling;
 #[cfg(test)]
 #[allow(unreachable_pub, reason = "it is public where it lies")]
@@ -62,6 +64,7 @@ mod settings;
 mod snapshot_receiver;
 mod snapshot_transfers;
 mod state_machine;
+mod step_down;
 mod stop_hook;
 #[cfg(test)]
 mod tests;
@@ -72,6 +75,7 @@ pub use addresses::{ConfiguredAddresses, names_a_host};
 pub use invite::Invitation;
 pub use lost_entries::{other_voters, unreadable};
 pub use node::{RaftDependencies, RaftNode};
+pub use peer_health::MemberFault;
 pub use peer_polling::PeerClock;
 pub use punctual_model::cluster_errors::{ForwardError, MembershipError, ReadBarrierError};
 pub use replace::{ANY_NODE, configured_id, replacement_id};
@@ -274,8 +278,18 @@ pub trait Consensus: Send + Sync + 'static {
         punctual_base::record::level()
     }
 
-    /// Whether this node is not a member, or its leader has gone silent. The status still names that leader until
-    /// another is known.
+    /// The newest leader that this node has heard of. The status names it only once this node has saved its vote.
+    fn latest_leader(&self) -> Option<u64> {
+        self.status().leader
+    }
+
+    /// The fault that has kept another member from working with this node for the last few seconds.
+    fn member_fault(&self, _node: u64) -> Option<MemberFault> {
+        None
+    }
+
+    /// Whether this node is not a member, or its leader has gone silent. That leader can be this node. The status still
+    /// names it until another is known.
     fn is_isolated(&self) -> bool {
         false
     }

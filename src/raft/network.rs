@@ -31,6 +31,7 @@ use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::state_machine::{RaftSnapshot, SnapshotContents};
+use super::step_down::SendGate;
 use super::stop_hook::StopHandle;
 use super::transport::{ConnectionKind, PeerError, PeerTransport};
 use super::types::{
@@ -64,6 +65,7 @@ pub(super) struct NetworkFactory<R> {
     stop: StopHandle,
     beating: Arc<()>,
     pub(super) transfers: Arc<SnapshotTransfers>,
+    pub(super) gate: Arc<SendGate>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -80,6 +82,7 @@ impl<R> NetworkFactory<R> {
             stop,
             beating: Arc::default(),
             transfers: Arc::default(),
+            gate: Arc::default(),
             runtime: PhantomData,
         }
     }
@@ -98,6 +101,7 @@ impl<R> NetworkFactory<R> {
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
             transfers: Arc::clone(&self.transfers),
+            gate: Arc::clone(&self.gate),
             _beating: matches!(priority, ConnectionKind::Control)
                 .then(|| Arc::clone(&self.beating)),
             runtime: PhantomData,
@@ -131,6 +135,7 @@ pub(super) struct PeerClient<R> {
     reach: Arc<ReachabilityTracker>,
     stop: StopHandle,
     transfers: Arc<SnapshotTransfers>,
+    gate: Arc<SendGate>,
     _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
 }
@@ -168,6 +173,11 @@ impl<R: NodeRuntime> PeerClient<R> {
         request: &Request,
         within: Duration,
     ) -> Result<Reply, RpcFailure<R>> {
+        if self.gate.holds_back(request) {
+            return Err(failure(&PeerError::Unreachable(
+                "this node cannot lead".into(),
+            )));
+        }
         let answer =
             self.transport
                 .call(self.to, &self.address, priority, request.encode(), within);

@@ -73,6 +73,9 @@ pub(super) struct SharedRaftState<R: NodeRuntime> {
     pub(super) clocks: super::peer_polling::PeerClockTable,
     /// The leader that this node follows, and when it was last heard.
     pub(super) leader_contact: Mutex<Option<(u64, tokio::time::Instant)>>,
+    pub(super) leaders: Arc<super::leader_loss::LeaderChanges>,
+    pub(super) health: super::peer_health::PeerHealth,
+    pub(super) gate: Arc<super::step_down::SendGate>,
     /// The leader's latest invitation to replace a dead voter, if this node has not acted on it yet.
     pub(super) invitation: Mutex<Option<super::Invitation>>,
     /// The log size and snapshot age, as last measured for metrics.
@@ -158,7 +161,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             stop.clone(),
             network.heartbeats(),
         );
-        let transfers = Arc::clone(&network.transfers);
+        let (transfers, gate) = (Arc::clone(&network.transfers), Arc::clone(&network.gate));
         let machine = StateMachineAdapter::new(Arc::clone(&parts.machine), Arc::clone(&parts.log));
         let failure = Arc::clone(&machine.failure);
         let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
@@ -179,12 +182,22 @@ impl<R: NodeRuntime> RaftNode<R> {
             changes: RevisionCounter::default(),
             clocks: super::peer_polling::PeerClockTable::default(),
             leader_contact: Mutex::new(None),
+            leaders: Arc::default(),
+            health: super::peer_health::PeerHealth::default(),
+            gate,
             invitation: Mutex::new(None),
             sizes: super::compaction::LogMetrics::default(),
             transfers,
             recovered: AtomicBool::new(false),
             installs: AtomicU64::new(0),
         });
+        Ok(Self::start_tasks(shared, failure))
+    }
+
+    fn start_tasks(
+        shared: Arc<SharedRaftState<R>>,
+        failure: Arc<OnceLock<Fault>>,
+    ) -> (Self, Arc<dyn PeerHandler>) {
         let incoming = Arc::new(SnapshotReceiver::new(Arc::clone(&shared)));
         let sweeping = super::snapshot_receiver::start_cleanup(&incoming);
         let server: Arc<dyn PeerHandler> = Arc::new(PeerServer::new(Arc::clone(&shared), incoming));
@@ -196,6 +209,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             watch(&shared, failure),
             recover(&shared),
             super::data_loss_check::start(&shared),
+            super::step_down::start(&shared),
             super::compaction::start(&shared),
             super::peer_polling::start(&shared),
             super::failure_detector::start(&shared),
@@ -207,7 +221,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             barrier,
             tasks: Arc::new(tasks.into_iter().map(AbortOnDrop::from).collect()),
         };
-        Ok((node, server))
+        (node, server)
     }
 
     /// Creates a new cluster of `members`, unless this node already has a log or a vote. Every initial node may call it
@@ -229,6 +243,12 @@ impl<R: NodeRuntime> RaftNode<R> {
             Err(error) if error.api_error().is_some_and(is_not_allowed) => Ok(()),
             Err(error) => Err(fault_of(&error)),
         }
+    }
+
+    /// Reports whether this node's disk hangs. Meanwhile, the node gives up leadership and asks for no votes.
+    pub fn set_disk_stalled(&self, is_stalled: bool) {
+        self.shared.gate.set_disk_stalled(is_stalled);
+        self.shared.changes.bump();
     }
 
     /// How many snapshots this node has installed since it started.
@@ -368,6 +388,7 @@ fn watch<R: NodeRuntime>(
     let mut full = shared.raft.metrics();
     let mut server = shared.raft.server_metrics();
     let changes = shared.changes.clone();
+    let leaders = Arc::clone(&shared.leaders);
     let stop = shared.stop.clone();
     let task = async move {
         let mut seen = None;
@@ -393,6 +414,7 @@ fn watch<R: NodeRuntime>(
             };
             if seen.as_ref() != Some(&now) {
                 seen = Some(now);
+                leaders.signal.notify_waiters();
                 changes.bump();
             }
             if let Some(fatal) = stopped {

@@ -15,6 +15,7 @@ use super::NodeAddress;
 use super::divergence;
 use super::message::{Reply, Request};
 use super::node::SharedRaftState;
+use super::peer_health::DISK_STALLED;
 use super::runtime::NodeRuntime;
 use super::transport::ConnectionKind;
 use punctual_base::rt::TaskHandle;
@@ -121,9 +122,12 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) {
         .map(|(id, address)| poll_peer(shared, *id, address));
     let answers = futures::future::join_all(asked).await;
     let answers = answers.into_iter().flatten();
-    let (clocks, digests) = answers
+    let (clocks, digests): (Vec<PeerClock>, _) = answers
         .map(|(clock, digests)| (clock, (clock.node, digests)))
         .unzip();
+    shared
+        .health
+        .note_round(&others, |node| clocks.iter().any(|it| it.node == node));
     shared.clocks.update(&others, clocks);
     let voters = shared.status().members.voters;
     if let Err(fault) = divergence::check(&shared.machine.digests(), &digests, &voters) {
@@ -155,6 +159,19 @@ fn log_clock_skew<R: NodeRuntime>(shared: &SharedRaftState<R>, off: &mut BTreeSe
     }
 }
 
+/// Sends a poll, and returns the response unchecked.
+pub(super) async fn ask<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    node: u64,
+    address: &NodeAddress,
+) -> Option<Reply> {
+    let request = Request::Clock.encode();
+    let answer = shared
+        .transport
+        .call(node, address, ConnectionKind::Control, request, DEADLINE);
+    Reply::decode(&answer.await.ok()?).ok()
+}
+
 /// Polls one node. The response also says how far this node's log once reached; if it has shrunk, this node stops.
 pub(super) async fn poll_peer<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
@@ -163,11 +180,10 @@ pub(super) async fn poll_peer<R: NodeRuntime>(
 ) -> Option<(PeerClock, Vec<Digest>)> {
     let clock = shared.rt.clock();
     let sent = clock.monotonic();
-    let request = Request::Clock.encode();
-    let answer = shared
-        .transport
-        .call(node, address, ConnectionKind::Control, request, DEADLINE);
-    let reply = Reply::decode(&answer.await.ok()?).ok()?;
+    let reply = ask(shared, node, address).await?;
+    if matches!(&reply, Reply::Failed(why) if why == DISK_STALLED) {
+        shared.health.note_disk_stall(node);
+    }
     let Reply::Clock {
         wall,
         reads,

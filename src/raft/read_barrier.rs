@@ -103,7 +103,12 @@ async fn ask_index<R: NodeRuntime>(
                 shared
                     .transport
                     .call(leader, address, ConnectionKind::Control, request, within);
-            match call.await.map(|bytes| Reply::decode(&bytes)) {
+            let answer = tokio::select! {
+                biased;
+                answer = call => answer,
+                () = shared.loss_of(leader) => return Err(ReadBarrierError::NoLeader),
+            };
+            match answer.map(|bytes| Reply::decode(&bytes)) {
                 Ok(Ok(reply)) => reply,
                 Ok(Err(_)) | Err(_) => return Err(ReadBarrierError::NoLeader),
             }

@@ -8,6 +8,7 @@
 //!    accepted.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use super::message::{Reply, Request};
 use super::network::failed;
 use super::node::SharedRaftState;
 use super::openraft_guards;
+use super::peer_health::DISK_STALLED;
 use super::replace::{self, Progress};
 use super::runtime::NodeRuntime;
 use super::snapshot_receiver::SnapshotReceiver;
@@ -148,6 +150,10 @@ async fn respond<R: NodeRuntime>(
             vote_on(shared, rpc, pre).await
         }
         Request::Transfer { from, to, last } => {
+            shared
+                .leaders
+                .transferred_term
+                .store(from.term, Ordering::Relaxed);
             let last = last.map(|p| from_position(&p));
             let rpc = TransferLeaderRequest::new(from_vote(&from), to, last);
             take_over(shared, rpc).await
@@ -184,6 +190,10 @@ async fn respond<R: NodeRuntime>(
 
 /// Builds this node's status response, including what it remembers of the log of node `from`.
 fn clock<R: NodeRuntime>(shared: &SharedRaftState<R>, from: u64) -> Reply {
+    shared.health.note_poll_from(from);
+    if shared.gate.is_disk_stalled() {
+        return Reply::Failed(DISK_STALLED.to_owned());
+    }
     Reply::Clock {
         wall: shared.rt.clock().wall().millis(),
         reads: shared.settings.supported_level,
@@ -230,6 +240,8 @@ async fn append<R: NodeRuntime>(
     // Record the contact now, because the append below may wait for this node's disk.
     if to_vote(&rpc.vote) >= shared.vote() {
         *shared.leader_contact.lock() = Some((from, tokio::time::Instant::now()));
+        let mut newest = shared.leaders.newest.lock();
+        *newest = (to_vote(&rpc.vote).term, from).max(*newest);
     }
     let reply = match shared.raft.append_entries(rpc).await {
         Ok(Ok(_)) => Reply::Appended(None),

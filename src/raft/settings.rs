@@ -132,6 +132,11 @@ impl RaftSettings {
         Duration::from_millis(self.election_max_ms.saturating_mul(4))
     }
 
+    /// A leader that no majority has acknowledged for this long checks whether it still reaches one.
+    pub(super) fn quorum_doubt(&self) -> Duration {
+        Duration::from_millis(self.election_max_ms.saturating_mul(2))
+    }
+
     pub(super) fn retry_pause(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms.saturating_mul(2))
     }

@@ -36,6 +36,7 @@ pub mod quotas;
 pub mod read_guard;
 pub mod reader;
 pub mod replica;
+pub mod report_grace;
 pub mod state_machine;
 pub mod verify;
 

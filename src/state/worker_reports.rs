@@ -3,6 +3,7 @@
 //! Invariants:
 //! 1. A report is accepted only if it matches a live lease's execution, attempt, fencing token and worker. The leader
 //!    must have received it before the lease's deadline, even if the expiry has not been applied yet.
+//!    [`report_grace`] has the only exception.
 //! 2. A rejected report changes nothing. Repeating an accepted report returns the original result.
 
 mod late_reports;
@@ -14,6 +15,7 @@ use crate::context::Context;
 use crate::lease_end::{self, LeaseEnd, StateAfterLease};
 use crate::memory::{LeaseKey, MemoryState};
 use crate::prefetch::PrefetchKeys;
+use crate::report_grace;
 use crate::retries::RetryHint;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
@@ -70,9 +72,13 @@ fn find(context: &Context<'_>, worker: &WorkerId, item: &ReportItem) -> Option<L
     };
     let mut live = context.state.leases_on(&named.execution);
     let lease = live.find(is_meant)?;
+    let failover_at = context.state.cluster.took_office_at;
+    let (deadline, outcome) = lease.earliest_deadline(failover_at);
+    let grace = report_grace::ends_at(context.state, lease, failover_at)
+        .filter(|_| report_grace::covers(&item.action));
     Some(LiveLease {
         place: (lease.execution.clone(), lease.tenant),
-        ends: lease.earliest_deadline(context.state.cluster.took_office_at),
+        ends: (grace.map_or(deadline, |end| end.max(deadline)), outcome),
         cancel_requested: lease.cancel_requested,
     })
 }

@@ -3,6 +3,7 @@
 //! The protections against these faults only work while the other nodes are healthy. So a run has at most one scenario,
 //! which replaces the random faults. The seed still decides the target, the timing and all other details.
 
+mod lasting_faults;
 mod unknown_nodes;
 
 pub(super) use unknown_nodes::send_forged_request;
@@ -58,6 +59,12 @@ pub enum FaultScenario {
     FullDisks,
     /// The results of background reads arrive up to three seconds late, while the leader changes repeatedly.
     LateReads,
+    /// The leader reaches only one follower, and then receives nothing. A majority must serve during each fault.
+    PartialPartition,
+    /// No node can connect to the leader, whose own connections work. It must hand leadership over.
+    ClosedPort,
+    /// All disks are slow, which must cause no election. Then the leader's disk hangs, which must cause one.
+    HungDisk,
 }
 
 /// Picks a fault scenario for one in five of the runs that have enough nodes and time.
@@ -119,6 +126,9 @@ pub(super) async fn inject(world: &World, fault: FaultScenario) {
         }
         FaultScenario::VanishedLeader => return cut_leaders_off(world).await,
         FaultScenario::UnwitnessedCopy => return restore_while_peers_are_down(world, node).await,
+        FaultScenario::PartialPartition | FaultScenario::ClosedPort | FaultScenario::HungDisk => {
+            return lasting_faults::inject(world, fault, &mut rng).await;
+        }
         FaultScenario::WipedDisk => wipe(world, node).await,
         FaultScenario::Upgrade => return upgrade(world).await,
         FaultScenario::LostDisk => return unknown_nodes::replace(world, node, &mut rng).await,

@@ -53,6 +53,8 @@ struct NetworkState {
     links: BTreeMap<(u64, u64), LinkQuality>,
     handlers: BTreeMap<u64, (Arc<HandshakeEndpoint>, Arc<dyn PeerHandler>)>,
     last_arrival: BTreeMap<(u64, u64, ConnectionKind), Instant>,
+    /// A node that receives responses, but no requests.
+    closed_port: Option<u64>,
     sent: u64,
     lost: u64,
     exits_reported: u64,
@@ -80,6 +82,7 @@ impl SimNetwork {
                 links: BTreeMap::new(),
                 handlers: BTreeMap::new(),
                 last_arrival: BTreeMap::new(),
+                closed_port: None,
                 sent: 0,
                 lost: 0,
                 exits_reported: 0,
@@ -93,6 +96,11 @@ impl SimNetwork {
         let mut inner = self.inner.lock();
         let usual = inner.usual;
         inner.links.entry((from, to)).or_insert(usual).cut = cut;
+    }
+
+    /// Drops all requests to `node` until [`Self::heal_for_good`], as a firewall in front of its port would.
+    pub fn close_port(&self, node: u64) {
+        self.inner.lock().closed_port = Some(node);
     }
 
     /// Sets the link quality for messages from `from` to `to`.
@@ -113,6 +121,7 @@ impl SimNetwork {
         }
         inner.links.clear();
         inner.usual.loss_permille = 0;
+        inner.closed_port = None;
     }
 
     /// Registers the handler for a node's incoming requests.
@@ -253,7 +262,7 @@ async fn deliver(
         return reply.closed().await;
     };
     tokio::time::sleep_until(at).await;
-    if network.is_cut(from, to) {
+    if network.is_cut(from, to) || network.inner.lock().closed_port == Some(to) {
         return reply.closed().await;
     }
     let host = network.handler(to);

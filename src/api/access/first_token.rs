@@ -73,7 +73,7 @@ pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
 /// tokens.
 pub fn has_admin(api: &Api) -> bool {
     let now = api.leader.now();
-    let memory = api.replica.memory();
+    let memory = api.replica.published();
     let mut tokens = memory.tokens.values();
     tokens.any(|row| {
         // Single sign-on fails while the identity provider is down, so its tokens do not count as admin tokens.

@@ -14,6 +14,7 @@ use punctual_base::time::duration::rough;
 use punctual_budget::Part;
 use punctual_model::policy::PauseInfo;
 use punctual_model::problem::ProblemCause;
+use punctual_raft::MemberFault;
 use punctual_state::quotas::check_queue_memory;
 use punctual_wire::{Concern, ConcernObject as About};
 
@@ -36,6 +37,16 @@ fn iana_version(release: &str) -> Option<(u16, &str)> {
     let (year, rest) = release.split_at_checked(4)?;
     rest.starts_with(|it: char| it.is_ascii_lowercase())
         .then_some((year.parse().ok()?, rest))
+}
+
+fn describe_fault(node: u64, fault: MemberFault) -> String {
+    match fault {
+        MemberFault::Silent => format!("Node {node} is not responding to the leader"),
+        MemberFault::DiskStalled => format!("The disk of node {node} is not responding"),
+        MemberFault::CannotConnect => {
+            format!("Node {node} cannot connect to the leader, so it cannot serve requests")
+        }
+    }
 }
 
 impl Finder<'_> {
@@ -131,11 +142,9 @@ impl Finder<'_> {
                 .unwrap_or(0)
                 .saturating_sub(member.replicated_index.unwrap_or(0));
             let mut warnings = self.api.problems.nodes.of(node, is_away);
-            if is_away {
-                warnings.push((
-                    ProblemCause::Away,
-                    format!("Node {node} is not responding to the leader"),
-                ));
+            let fault = self.api.consensus.member_fault(node);
+            if let Some(fault) = fault.or(is_away.then_some(MemberFault::Silent)) {
+                warnings.push((ProblemCause::Away, describe_fault(node, fault)));
             } else if lacks >= BEHIND {
                 warnings.push((
                     ProblemCause::Behind,

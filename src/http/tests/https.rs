@@ -150,3 +150,20 @@ async fn an_idle_http2_connection_is_closed() {
         .await
         .expect("its end");
 }
+
+#[tokio::test]
+async fn a_node_that_cannot_serve_closes_an_http2_connection() {
+    let node = TestNode::leading();
+    let secured = secured(&node, ServerConfig::default()).await;
+    let mut sender = http2(&secured).await;
+    node.api.disk_stall.set(true);
+    assert_eq!(ask(&sender, "GET", "/v1/queues", "").await.0, 503);
+    let closed = async {
+        while sender.ready().await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), closed)
+        .await
+        .expect("its end");
+}

@@ -24,6 +24,7 @@ use punctual_model::command::leases::{
     ExpireItem, ExpireLeases, ITEMS_MAX, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
 };
 use punctual_state::memory::{LeaseKey, MemoryState};
+use punctual_state::report_grace;
 
 /// How often a lease is checked while its final report is paced.
 const REPORT_WAIT: Millis = Millis::secs(1);
@@ -32,6 +33,8 @@ pub(super) struct LeaseExpiry {
     expiry: LeaseTimers,
     /// Leases whose timers fired while the leader was extending all leases after a stall.
     expired: Vec<LeaseKey>,
+    /// When this node took over. Unlike the stored time, it does not move after a stall.
+    failover_at: Timestamp,
     renewing: bool,
     renew_wanted: bool,
 }
@@ -41,6 +44,7 @@ impl LeaseExpiry {
         Self {
             expiry: LeaseTimers::rebuild(now, memory, tick),
             expired: Vec::new(),
+            failover_at: memory.cluster.took_office_at,
             renewing: false,
             renew_wanted: false,
         }
@@ -75,6 +79,10 @@ impl LeaseExpiry {
             let ends_at = match reported.contains(&(&lease.execution, lease.fencing_token)) {
                 true => term.now.plus(REPORT_WAIT),
                 false => memory.lease_wakes_at(lease),
+            };
+            let ends_at = match report_grace::ends_at(&memory, lease, self.failover_at) {
+                Some(end) if memory.lease_ends_at(lease) < end => ends_at.max(end),
+                _ => ends_at,
             };
             if ends_at > term.now {
                 self.expiry.watch(key, lease.fencing_token, ends_at);

@@ -250,6 +250,34 @@ async fn an_election_expires_no_lease() {
     cluster.check();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_failover_extends_the_time_to_report_but_not_the_timeout() {
+    let cluster = FakeCluster::new(45, 3);
+    cluster.elect(0);
+    let leader = cluster.leader().await;
+    let mut job = template();
+    job.timeouts.attempt = Some(Millis::secs(3));
+    let jobs = vec![submission(&queue("work"), START, job); 2];
+    leader.submit(jobs).await.expect("an answer");
+    let claimed = leader.claim(a_claim(&worker("w"), "work", 2, Millis::secs(1)));
+    let leases = claimed.await.expect("an answer").leases;
+    cluster.pass(2_000).await;
+    cluster.elect(2);
+    let leader = cluster.leader().await;
+    cluster.pass(9_000).await;
+    let reports = vec![complete(&leases[0]), renew(&leases[1])];
+    let done = leader
+        .report(worker("w"), reports)
+        .await
+        .expect("an answer");
+    assert_eq!(
+        Vec::from_iter(done.results.iter().map(is_ok)),
+        [true, false]
+    );
+    cluster.pass(2_000).await;
+    assert!(cluster.replica().memory().leases.is_empty());
+}
+
 /// A report from the previous term may be applied while the new leader starts. Its lease must be subtracted only once,
 /// which the leader asserts itself in [`crate::admission::Admission::check_leased`].
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,12 @@
 //! Sends requests to other nodes over TCP. It keeps one connection per node and connection kind, opened on first use
 //! and reopened after a failure.
 
+mod keepalive;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::super::NodeAddress;
 use super::super::transport::{ConnectionKind, PeerError, PeerTransport};
-use super::frame::{Frame, FrameKind, IDLE, WRITES_MAX, body_max, write_all};
+use super::frame::{Frame, FrameHeader, FrameKind, IDLE, WRITES_MAX, body_max, write_all};
 use super::peer_identity::LocalPeer;
 use super::stream::{BoxedReader, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
@@ -63,11 +65,14 @@ struct LinkState {
 
 struct Connection {
     queue: mpsc::Sender<Frame>,
-    pending: Mutex<BTreeMap<u64, oneshot::Sender<Bytes>>>,
+    /// The unanswered requests, with their sizes.
+    pending: Mutex<BTreeMap<u64, (oneshot::Sender<Bytes>, usize)>>,
     next: AtomicU64,
-    /// Number of frames received. If none arrives before a request times out, the connection is closed.
-    frames_received: AtomicU64,
-    /// When the last request was sent.
+    /// When the last frame arrived. If none arrives before a request times out, the connection is closed.
+    heard: Mutex<Instant>,
+    /// Size of the frame that is being read.
+    receiving_bytes: AtomicUsize,
+    /// When the last request was sent, not counting pings.
     used: Mutex<Instant>,
     broken: AtomicBool,
     tasks: Mutex<Vec<AbortOnDrop>>,
@@ -123,6 +128,7 @@ impl PeerTransport for TcpTransport {
             let connection = shared
                 .connection(&link, to, priority, &address, until)
                 .await?;
+            *connection.used.lock() = Instant::now();
             connection.call(request, until).await
         })
     }
@@ -242,7 +248,7 @@ impl TransportState {
     }
 
     async fn connect(
-        &self,
+        self: &Arc<Self>,
         link: &PeerLink,
         state: &mut LinkState,
         to: u64,
@@ -255,6 +261,16 @@ impl TransportState {
         match made {
             Ok(stream) => {
                 let connection = Connection::start(stream, priority, self.runtime(priority));
+                if priority == ConnectionKind::Forward {
+                    let watch = keepalive::watch(
+                        Arc::downgrade(&connection),
+                        Arc::downgrade(self),
+                        to,
+                        address.to_owned(),
+                    );
+                    let task = self.forward_rt.spawn("peer keepalive", Box::pin(watch));
+                    connection.tasks.lock().push(task.into());
+                }
                 link.was_open.store(true, Ordering::Relaxed);
                 state.failures = 0;
                 state.not_before = None;
@@ -302,7 +318,8 @@ impl Connection {
             queue,
             pending: Mutex::default(),
             next: AtomicU64::new(1),
-            frames_received: AtomicU64::new(0),
+            heard: Mutex::new(Instant::now()),
+            receiving_bytes: AtomicUsize::new(0),
             used: Mutex::new(Instant::now()),
             broken: AtomicBool::new(false),
             tasks: Mutex::default(),
@@ -349,9 +366,8 @@ impl Connection {
     async fn call(self: Arc<Self>, body: Bytes, until: Instant) -> Result<Bytes, PeerError> {
         let call = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        let heard = self.frames_received.load(Ordering::Relaxed);
-        self.pending.lock().insert(call, answer);
-        *self.used.lock() = Instant::now();
+        let heard = *self.heard.lock();
+        self.pending.lock().insert(call, (answer, body.len()));
         let mut guard = RequestGuard {
             connection: &self,
             call,
@@ -390,7 +406,7 @@ impl Connection {
                 "the connection to the other node was lost".into(),
             )),
             Err(_) => {
-                if self.frames_received.load(Ordering::Relaxed) == heard {
+                if *self.heard.lock() == heard {
                     self.give_up();
                 }
                 Err(PeerError::Lost(
@@ -430,15 +446,25 @@ async fn read_responses(
 ) {
     let mut reader = BufReader::with_capacity(64 * 1024, reader);
     loop {
-        let frame = Frame::read(&mut reader, body_max(priority)).await;
+        let frame = async {
+            let header = FrameHeader::read(&mut reader, body_max(priority)).await?;
+            if let Some(connection) = connection.upgrade() {
+                connection
+                    .receiving_bytes
+                    .store(header.len, Ordering::Relaxed);
+            }
+            header.with_body(&mut reader).await
+        };
+        let frame = frame.await;
         let Some(connection) = connection.upgrade() else {
             return;
         };
         match frame {
             Ok(frame) if frame.kind == FrameKind::Response => {
-                connection.frames_received.fetch_add(1, Ordering::Relaxed);
+                *connection.heard.lock() = Instant::now();
+                connection.receiving_bytes.store(0, Ordering::Relaxed);
                 let waiting = connection.pending.lock().remove(&frame.request_id);
-                if let Some(waiting) = waiting {
+                if let Some((waiting, _)) = waiting {
                     let _caller_gone = waiting.send(frame.body);
                 }
             }

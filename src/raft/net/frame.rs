@@ -56,17 +56,6 @@ impl Frame {
         out.push(self.kind as u8);
         out.extend_from_slice(&self.request_id.to_le_bytes());
     }
-
-    /// Reads one frame with a body of at most `max` bytes.
-    pub(super) async fn read<S>(stream: &mut S, max: usize) -> io::Result<Self>
-    where
-        S: AsyncRead + Unpin,
-    {
-        FrameHeader::read(stream, max)
-            .await?
-            .with_body(stream)
-            .await
-    }
 }
 
 /// The header of a frame whose body has not been read yet.

@@ -162,6 +162,40 @@ async fn each_request_gets_its_own_response() {
 }
 
 #[tokio::test]
+async fn a_forgotten_forwarding_connection_is_replaced_before_its_requests_time_out() {
+    let mut pair = pair_of("c", 2).await;
+    let firewall = TcpListener::bind(crate::tests::own_address())
+        .await
+        .unwrap();
+    let behind = std::mem::replace(
+        &mut pair.address.peer,
+        firewall.local_addr().unwrap().to_string(),
+    );
+    let forget = Arc::new(Notify::new());
+    let (signal, rt) = (Arc::clone(&forget), Arc::clone(&pair.rt));
+    let relay = async move {
+        while let Ok((mut near, _)) = firewall.accept().await {
+            let mut far = tokio::net::TcpStream::connect(&behind).await.unwrap();
+            let signal = Arc::clone(&signal);
+            let copy = async move {
+                tokio::select! {
+                    biased;
+                    () = signal.notified() => std::future::pending().await,
+                    _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+                }
+            };
+            rt.spawn("connection", Box::pin(copy));
+        }
+    };
+    let _relay = AbortOnDrop::from(pair.rt.spawn("firewall", Box::pin(relay)));
+    assert_eq!(call(&pair, "a", LONG).await.unwrap(), "1:a");
+    forget.notify_waiters();
+    let lost = within(LONG, call(&pair, "b", LONG * 10)).await;
+    assert!(matches!(lost, Some(Err(PeerError::Lost(_)))), "{lost:?}");
+    assert_eq!(call(&pair, "c", LONG).await.unwrap(), "1:c");
+}
+
+#[tokio::test]
 async fn a_dropped_request_cancels_the_remote_handler() {
     let pair = pair_of("c", 2).await;
     let dropped = Arc::clone(&pair.echo.dropped);

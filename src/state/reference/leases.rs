@@ -269,6 +269,22 @@ impl Model {
         )
     }
 
+    fn failover_excuses(&self, lease: &Lease, action: &ReportAction) -> bool {
+        let is_final = match action {
+            ReportAction::Complete { .. } | ReportAction::Log(_) => true,
+            ReportAction::Fail { retryable, .. } => !retryable,
+            _ => false,
+        };
+        let (failover, received) = (self.cluster.took_office_at, self.caller.received_at);
+        let timeouts = [AttemptOutcome::AttemptTimeout, AttemptOutcome::TotalTimeout];
+        is_final
+            && self.cluster.has(punctual_base::feature::REPORT_GRACE)
+            && timeouts.contains(&self.first_deadline(lease).1)
+            && lease.granted_at < failover
+            && received < failover.plus(lease.duration)
+            && received < failover.plus(Millis::secs(15))
+    }
+
     fn apply_report(&mut self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
         let means = |lease: &Lease| {
             lease.execution == item.lease.execution
@@ -286,7 +302,7 @@ impl Model {
         let (name, lease) = (name.clone(), open.lease.clone().expect("leased"));
         let fatal = open.row.template.retry.non_retryable.clone();
         let (ends_at, outcome) = self.first_deadline(&lease);
-        if self.caller.received_at >= ends_at {
+        if self.caller.received_at >= ends_at && !self.failover_excuses(&lease, &item.action) {
             return lost(outcome);
         }
         let ending = match &item.action {

@@ -1,0 +1,147 @@
+//! Injects faults that last until the cluster has shown that it works in spite of them.
+
+use std::time::Duration;
+
+use punctual_raft::Consensus;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use tokio::time::sleep;
+
+use super::{FaultScenario, wait_for_writes};
+use crate::sim::chaos::with_node;
+use crate::sim::world::World;
+
+pub(super) async fn inject(world: &World, fault: FaultScenario, rng: &mut SmallRng) {
+    let finished = match fault {
+        FaultScenario::ClosedPort => close_leaders_port(world, rng).await,
+        FaultScenario::HungDisk => stall_disks(world, rng).await,
+        _ => partition_partly(world, rng).await,
+    };
+    if finished.is_none() {
+        world
+            .observer()
+            .violation(format!("{fault:?} left no leader that all nodes follow"));
+    }
+}
+
+/// Ends all network faults and waits until every node has caught up. Returns the leader, and the others in random order.
+async fn settle(world: &World, rng: &mut SmallRng) -> Option<(u64, Vec<u64>)> {
+    world.inner.network.heal_for_good();
+    sleep(election_timeouts(world, 3)).await;
+    for _ in 0..600 {
+        let leader = world
+            .leader()
+            .and_then(|id| world.raft(id))
+            .map(|raft| raft.status());
+        sleep(Duration::from_millis(100)).await;
+        let Some(leader) = leader else { continue };
+        let mut others = world.running();
+        others.retain(|id| *id != leader.id);
+        let mut nodes = others.iter().filter_map(|id| world.raft(*id));
+        if nodes.all(|raft| raft.status().last_log >= leader.last_log) {
+            others.shuffle(rng);
+            return Some((leader.id, others));
+        }
+    }
+    None
+}
+
+fn election_timeouts(world: &World, count: u64) -> Duration {
+    Duration::from_millis(count * world.options().raft.election_max_ms)
+}
+
+fn term(world: &World) -> Option<u64> {
+    Some(world.raft(world.leader()?)?.status().term)
+}
+
+/// Checks that a majority soon serves reads, and that writes then succeed without further elections.
+async fn expect_progress(world: &World, fault: &str) {
+    sleep(Duration::from_secs(6) + election_timeouts(world, 8)).await;
+    let (nodes, before) = (world.running(), term(world));
+    let reads = nodes
+        .iter()
+        .filter_map(|id| Some(world.raft(*id)?.read_barrier()));
+    let serving = futures::future::join_all(reads)
+        .await
+        .iter()
+        .flatten()
+        .count();
+    if serving * 2 <= nodes.len() {
+        return world
+            .observer()
+            .violation(format!("only {serving} nodes serve while {fault}"));
+    }
+    wait_for_writes(world, 5).await;
+    if term(world) != before {
+        world
+            .observer()
+            .violation(format!("elections continue while {fault}"));
+    }
+}
+
+fn separate(world: &World, node: u64, others: &[u64]) {
+    for other in others {
+        world.inner.network.set_cut(node, *other, true);
+        world.inner.network.set_cut(*other, node, true);
+    }
+}
+
+async fn partition_partly(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, others) = settle(world, rng).await?;
+    separate(world, leader, others.get(1..)?);
+    if let Some(down) = others.get(3) {
+        separate(world, *down, &others);
+    }
+    expect_progress(world, "the leader reaches only one follower").await;
+
+    let (leader, others) = settle(world, rng).await?;
+    for other in others {
+        world.inner.network.set_cut(other, leader, true);
+    }
+    expect_progress(world, "the leader sends but receives nothing").await;
+    settle(world, rng).await.map(drop)
+}
+
+async fn close_leaders_port(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, _) = settle(world, rng).await?;
+    world.inner.network.close_port(leader);
+    expect_progress(world, "the leader's port is closed").await;
+    settle(world, rng).await.map(drop)
+}
+
+async fn stall_disks(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, _) = settle(world, rng).await?;
+    let before = term(world);
+    for node in world.running() {
+        with_node(world, node, |slot| {
+            slot.disk.slow(2 * world.options().raft.election_max_ms)
+        });
+    }
+    sleep(election_timeouts(world, 10)).await;
+    for node in world.running() {
+        with_node(world, node, |slot| slot.disk.heal());
+    }
+    settle(world, rng).await?;
+    if term(world) != before {
+        world
+            .observer()
+            .violation("slow disks caused an election".to_owned());
+    }
+
+    // The watchdog needs real threads, so the scenario reports the stall in its place.
+    with_node(world, leader, |slot| slot.disk.slow(20_000));
+    world.raft(leader)?.set_disk_stalled(true);
+    expect_progress(world, "the leader's disk hangs").await;
+    world
+        .raft(world.leader()?)?
+        .transfer_leader(Some(leader))
+        .await;
+    if world.leader() == Some(leader) {
+        world
+            .observer()
+            .violation("a node with a hung disk leads".to_owned());
+    }
+    with_node(world, leader, |slot| slot.disk.heal());
+    world.raft(leader)?.set_disk_stalled(false);
+    settle(world, rng).await.map(drop)
+}

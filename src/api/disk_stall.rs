@@ -1,0 +1,76 @@
+//! Answers requests while this node's disk hangs.
+//!
+//! Invariant: nothing here touches the store or the state's lock, which a thread that waits for the disk may hold.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Notify;
+
+use crate::Api;
+use crate::dispatch::RequestOrigin;
+use crate::reply::Reply;
+use crate::request::Request;
+use punctual_validate::problem::{Code, Error};
+
+/// The endpoints whose handlers check for a stall first, and then need no disk.
+const STILL_SERVED: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+
+/// Whether this node's disk hangs.
+#[derive(Debug, Default)]
+pub struct DiskStall {
+    is_active: AtomicBool,
+    signal: Notify,
+}
+
+impl DiskStall {
+    pub fn set(&self, is_active: bool) {
+        self.is_active.store(is_active, Ordering::Release);
+        if is_active {
+            self.signal.notify_waiters();
+        }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+
+    /// Resolves when the disk hangs.
+    pub async fn begun(&self) {
+        let mut signal = std::pin::pin!(self.signal.notified());
+        signal.as_mut().enable();
+        if !self.is_active() {
+            signal.await;
+        }
+    }
+}
+
+impl Api {
+    pub(crate) async fn respond_without_disk(
+        self: &Arc<Self>,
+        request: Request,
+        origin: RequestOrigin,
+    ) -> Reply {
+        let id = request.request_id.clone();
+        let result = async {
+            if !STILL_SERVED.contains(&request.path.as_str()) {
+                // Released clients know this code, and try another node.
+                let detail =
+                    "this node's disk is not responding, so use another node; nothing was done";
+                return Err(Error::new(Code::NoLeader, detail));
+            }
+            let (route, mut call) = self.route(request)?;
+            self.admit(route, &mut call, origin).await?;
+            (route.handler.run)(Arc::clone(self), call).await
+        };
+        let reply = result.await.unwrap_or_else(|error| {
+            self.metrics.count_rejection(error.code);
+            Reply::problem(&error, &id)
+        });
+        match origin {
+            RequestOrigin::Client => reply.with("connection", "close"),
+            RequestOrigin::Peer | RequestOrigin::Node => reply,
+        }
+        .with("x-request-id", id)
+    }
+}

@@ -1,0 +1,87 @@
+//! Closes a forwarding connection that has died silently, for example because a firewall forgot it. Its requests have
+//! deadlines of up to 75 seconds, so they would notice far too late.
+//!
+//! Invariant: a late response alone closes nothing. A busy leader would fail thousands of requests, which would all be
+//! repeated. A second connection must also fail to open, or get a response while the first stays silent.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{CONNECT, Connection, TransportState};
+use crate::net::frame::FRAME_TIMEOUT;
+use crate::transport::ConnectionKind;
+use punctual_base::width;
+
+/// A connection is pinged when it has received nothing for this long.
+const QUIET: Duration = Duration::from_secs(1);
+/// How long a ping may take before a second connection is tried, and again after that one has responded.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// Runs until the connection is closed or no longer used.
+pub(super) async fn watch(
+    connection: Weak<Connection>,
+    transport: Weak<TransportState>,
+    to: u64,
+    address: String,
+) {
+    while let Some(open) = connection.upgrade().filter(|it| it.is_usable()) {
+        let heard = *open.heard.lock();
+        if heard.elapsed() < QUIET {
+            drop(open);
+            sleep_until(heard + QUIET).await;
+            continue;
+        }
+        let looks_dead = async {
+            sleep(PATIENCE).await;
+            sleep(transfer_time(&open)).await;
+            if let Some(transport) = transport.upgrade().filter(|_| *open.heard.lock() == heard) {
+                try_second_connection(&transport, to, &address).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = ping(Arc::clone(&open)) => {}
+            () = looks_dead => {}
+        }
+        if *open.heard.lock() == heard {
+            tracing::info!(
+                node = to,
+                "closed a silent connection for forwarded requests"
+            );
+            return open.give_up();
+        }
+    }
+}
+
+/// Every release answers an empty request with an error, without doing any work.
+async fn ping(connection: Arc<Connection>) {
+    let _recorded_by_the_reader = connection
+        .call(Bytes::new(), Instant::now() + FRAME_TIMEOUT)
+        .await;
+}
+
+/// How long the messages ahead of a ping take at a megabyte per second.
+fn transfer_time(connection: &Connection) -> Duration {
+    let sending: usize = connection
+        .pending
+        .lock()
+        .values()
+        .map(|(_, bytes)| bytes)
+        .sum();
+    Duration::from_micros(width::to_u64(
+        sending + connection.receiving_bytes.load(Ordering::Relaxed),
+    ))
+}
+
+/// Resolves once it is clear that the other node is unreachable, or is not too busy to respond.
+async fn try_second_connection(transport: &TransportState, to: u64, address: &str) {
+    let kind = ConnectionKind::Forward;
+    if let Ok(Ok(stream)) = timeout(CONNECT, transport.open(to, kind, address)).await {
+        ping(Connection::start(stream, kind, transport.runtime(kind))).await;
+    }
+    sleep(PATIENCE).await;
+}
