@@ -6,10 +6,10 @@ use punctual_api::access::first_token::maintain_access;
 #[tokio::test]
 async fn the_leader_authorizes_forwarded_requests() {
     let (leader, root) = guarded().await;
-    // This follower has its own empty state, so it knows no tokens and rejects the request.
+    // This follower has its own empty state, so it knows no tokens and does not forward the request.
     let follower = following_with(&leader, "", AuthMode::Required).await;
     let denied = ask(&follower, &root, "PUT", "/v1/queues/q", "{}").await;
-    assert_eq!(denied.must(401).code(), "unauthenticated");
+    assert_eq!(denied.must(503).code(), "no_leader");
     // If a follower requires no tokens, the leader accepts its forwarded requests without one.
     let trusting = following_with(&leader, "", AuthMode::Optional).await;
     trusting.ask("PUT", "/v1/queues/q", "{}").await.must(201);
