@@ -16,7 +16,7 @@ static int noted(long call, int fd) {
   snprintf(path, sizeof path, "%s/stall-%d", getenv("SYNCED"), getpid());
   while (access(path, F_OK) == 0) sleep(1);
   if (syscall(call, fd) != 0) return -1;
-  if (!S_ISREG(before.st_mode)) return 0;
+  if (!S_ISREG(before.st_mode) || before.st_nlink == 0) return 0;
   unsigned long long inode = before.st_ino, length = before.st_size;
   // A second name keeps the number of the inode from being used again. It fails when it is there already.
   snprintf(text, sizeof text, "/proc/self/fd/%d", fd);
