@@ -231,3 +231,41 @@ fn every_command_that_reads_manifests_shows_the_warnings_about_their_rules() {
         }
     }
 }
+
+#[test]
+fn external_jobs_and_stored_plans_show_the_warnings_about_their_rules() {
+    let (node, dir) = (Node::start(), tempfile::tempdir().expect("a directory"));
+    let run = |line: &str| -> Value {
+        let line = format!("{line} -o json --server {}", node.url);
+        let ended = punctual(&Vec::from_iter(line.split_whitespace()))
+            .current_dir(dir.path())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .env("PUNCTUAL_TOKEN", &node.token)
+            .output()
+            .expect("the binary runs");
+        serde_json::from_slice(&ended.stdout).unwrap_or_else(|_| panic!("{ended:?}"))
+    };
+    let cron = "0 9 1-7 * MON";
+    let manifests = json!([
+        {"kind": "Provider", "name": "host", "spec": {"type": "crontab"}},
+        {"kind": "Schedule", "name": "default/here", "spec": {"rule": {"cron": cron, "time_zone": "UTC"}}},
+        {"kind": "Schedule", "name": "default/there", "provider": "host",
+         "spec": {"cron": cron, "user": "root", "command": "true"}},
+    ]);
+    fs::write(dir.path().join("jobs.json"), manifests.to_string()).expect("a file");
+    let plan = run("plan . -c ops");
+    let hash = plan["plan_hash"].as_str().expect("a hash");
+    let applied = run(&format!("apply --plan {hash} --wait 0s"));
+    for shown in [run("validate ."), plan, applied] {
+        let warnings = shown["warnings"].to_string();
+        for part in [
+            "default/here: both day",
+            "default/there: both day",
+            "provider `native`",
+        ] {
+            assert!(warnings.contains(part), "{shown}");
+        }
+        assert!(!warnings.contains("time_zone"), "{shown}");
+    }
+}

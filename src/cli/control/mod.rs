@@ -264,12 +264,7 @@ impl PlanArgs {
         match client.v1().create_plan(&body, dry_run).await {
             Ok(answer) => {
                 let warnings = answer.warnings();
-                // Warnings about rules are common, and scripts parse standard error as JSON after a failure.
-                for warning in &warnings {
-                    if !output.is_json() || !punctual_calendar::WARNINGS.contains(&&*warning.code) {
-                        output.note(&format!("warning: {}", warning.detail));
-                    }
-                }
+                print_warnings(&warnings, output);
                 Ok((answer.value, warnings))
             }
             Err(Error::Problem(problem))
@@ -312,7 +307,9 @@ impl PlanArgs {
                 (apply_if_allowed(plan, wait, client).await?, warnings)
             }
             Some(hash) if self.dir.is_none() => {
-                (apply_until_done(hash, wait, client).await?, Vec::new())
+                let (plan, warnings) = apply_until_done(hash, wait, client).await?;
+                print_warnings(&warnings, output);
+                (plan, warnings)
             }
             Some(hash) => {
                 let (now, warnings) = self.plan(client, true, output).await?;
@@ -320,7 +317,7 @@ impl PlanArgs {
                     let why = "the manifests no longer match this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
-                (apply_until_done(hash, wait, client).await?, warnings)
+                (apply_until_done(hash, wait, client).await?.0, warnings)
             }
         };
         outdated_runs::warn(&plan, client, output).await;
@@ -337,19 +334,31 @@ impl PlanArgs {
     }
 }
 
+fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
+    // Warnings about rules are common, and scripts parse standard error as JSON after a failure.
+    for warning in warnings {
+        if !output.is_json() || !punctual_calendar::WARNINGS.contains(&&*warning.code) {
+            output.note(&format!("warning: {}", warning.detail));
+        }
+    }
+}
+
 /// Applies a plan until it finishes, or until one stage of a staged rollout has taken longer than `wait`.
 async fn apply_until_done(
     plan_hash: String,
     wait: &WaitArgs,
     client: &Client,
-) -> Result<Plan, Error> {
+) -> Result<(Plan, Vec<punctual_wire::Warning>), Error> {
     let body = PlanDecision {
         plan_hash,
         reason: None,
     };
     let (mut reached, mut since) = (0, tokio::time::Instant::now());
+    let mut warnings = Vec::new();
     loop {
-        let plan = client.v1().apply_plan(&body).await?.value;
+        let answer = client.v1().apply_plan(&body).await?;
+        warnings.extend(answer.warnings());
+        let plan = answer.value;
         let has_advanced = plan.applied_count > reached;
         if has_advanced {
             (reached, since) = (plan.applied_count, tokio::time::Instant::now());
@@ -358,7 +367,7 @@ async fn apply_until_done(
         // which it continues.
         let goes_on = matches!(plan.status, PlanStatus::Applying | PlanStatus::Approved);
         if !goes_on || (!has_advanced && since.elapsed() >= wait.wait.0.to_duration()) {
-            return Ok(plan);
+            return Ok((plan, warnings));
         }
     }
 }
@@ -369,7 +378,7 @@ async fn apply_if_allowed(plan: Plan, wait: &WaitArgs, client: &Client) -> Resul
         // Try to apply even outside the hours in which a policy allows changes, so that the server reports the error.
         // Only `apply` fails for this reason, not `plan`.
         PlanStatus::Approved | PlanStatus::AwaitingWindow => {
-            let mut done = apply_until_done(plan.plan_hash, wait, client).await?;
+            let (mut done, _) = apply_until_done(plan.plan_hash, wait, client).await?;
             (done.changes, done.kept) = (plan.changes, plan.kept);
             Ok(done)
         }

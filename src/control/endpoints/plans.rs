@@ -203,8 +203,34 @@ async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    PlanActionRequest::of(&api, &call)?.apply().await?;
-    get(api, call).await
+    let request = PlanActionRequest::of(&api, &call)?;
+    let from = request.plan()?.applied;
+    request.apply().await?;
+    let id = call.part("plan").to_owned();
+    let warnings = api
+        .long_read(move |api| applied_warnings(api, &id, from))
+        .await?;
+    Ok(get(api, call).await?.with_warnings(&warnings))
+}
+
+/// Returns the warnings about the rules in a plan's applied changes, starting at the position `from`.
+fn applied_warnings(api: &Api, id: &str, from: u32) -> Result<Vec<wire::Warning>, Error> {
+    let (view, ..) = api.replica.view();
+    let registry = ResourceRegistry(view.as_ref());
+    let plan = responses::plan_row(registry, id)?;
+    // Only one part of the plan is in memory at a time.
+    let mut part = Vec::new().into_iter();
+    let changes = (from..plan.applied).map_while(|position| {
+        if part.as_slice().is_empty() {
+            part = registry.part_from(&plan, position).ok()?.into_iter();
+        }
+        part.next()
+    });
+    Ok(rule_warnings::of_changes(
+        changes,
+        &active_zones(api),
+        api.leader.now().shown(),
+    ))
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -2,13 +2,16 @@
 //!
 //! Schedules with the same warning share one entry, so that a common warning cannot hide a rare one.
 
+use std::borrow::Borrow;
+use std::fmt::Display;
+
 use serde::Deserialize;
 
 use crate::convert::rule::{self, RuleContext};
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::time::Timestamp;
 use punctual_calendar::ZoneData;
-use punctual_model::control::NATIVE;
+use punctual_model::control::{NATIVE, PlannedChange};
 use punctual_wire::{Manifest, ResourceKind, Rule, Warning, limits, v1};
 
 /// Maximum number of different warnings with the same code.
@@ -17,24 +20,80 @@ const PER_CODE_MAX: usize = 100;
 const NAMED_MAX: usize = 5;
 /// Maximum number of rules that are checked in a batch request, which would otherwise compile every rule twice.
 const BATCH_RULES_MAX: usize = 100;
+/// The warnings that recommend something that standard cron lacks.
+const NATIVE_ADVICE: [&str; 4] = ["day_rule_and", "day_rule_or", "short_months", "uneven_step"];
 
-/// Returns the warnings about the schedules in `manifests` that Punctual runs itself.
+/// Returns the warnings about the schedules in `manifests`.
 #[must_use]
 pub fn of_manifests(manifests: &[Manifest], zones: &ZoneData, now: Timestamp) -> Vec<Warning> {
-    #[derive(Deserialize)]
-    struct Spec {
-        rule: Rule,
-    }
     let schedules = manifests.iter().filter(|it| {
         it.kind == Some(ResourceKind::Schedule)
-            && it.provider.as_deref().is_none_or(|name| name == NATIVE)
             // Validation rejects larger ones.
             && it.spec.text().len() <= 8 * limits::SPEC_BYTES.longest()
     });
     grouped(schedules.filter_map(|it| {
-        let rule = it.spec.parse::<Spec>().ok()?.rule;
-        Some((it.name.as_str(), of_rule(rule, &it.name, zones, now)?))
+        let provider = it.provider.as_deref().unwrap_or(NATIVE);
+        Some((
+            it.name.as_str(),
+            of_spec(it.spec.text(), provider, &it.name, zones, now)?,
+        ))
     }))
+}
+
+/// Returns the warnings about the schedules that the `changes` of a plan save.
+#[must_use]
+pub fn of_changes(
+    changes: impl Iterator<Item = PlannedChange>,
+    zones: &ZoneData,
+    now: Timestamp,
+) -> Vec<Warning> {
+    let schedules =
+        changes.filter(|it| it.name.kind == punctual_model::control::ResourceKind::Schedule);
+    grouped(schedules.filter_map(|it| {
+        let saved = it.after?;
+        let warnings = of_spec(&saved.spec, &saved.provider, &it.name.name, zones, now)?;
+        Some((it.name.name, warnings))
+    }))
+}
+
+fn of_spec(
+    spec: &str,
+    provider: &str,
+    identity: &str,
+    zones: &ZoneData,
+    now: Timestamp,
+) -> Option<Vec<Warning>> {
+    #[derive(Deserialize)]
+    struct Native {
+        rule: Rule,
+    }
+    #[derive(Deserialize)]
+    struct External {
+        cron: String,
+    }
+    if provider == NATIVE {
+        return of_rule(
+            serde_json::from_str::<Native>(spec).ok()?.rule,
+            identity,
+            zones,
+            now,
+        );
+    }
+    // The provider decides the default time zone and what happens at a clock change, so neither gets a warning.
+    let rule = Rule {
+        cron: Some(serde_json::from_str::<External>(spec).ok()?.cron),
+        time_zone: Some("UTC".to_owned()),
+        ..Rule::default()
+    };
+    let mut warnings = of_rule(rule, identity, zones, now)?;
+    for warning in &mut warnings {
+        if NATIVE_ADVICE.contains(&warning.code.as_str()) {
+            warning
+                .detail
+                .push_str(" (this needs the provider `native`)");
+        }
+    }
+    Some(warnings)
 }
 
 /// Returns the warnings about a batch request. In a large one, only the first schedule with each rule is named.
@@ -95,14 +154,16 @@ fn of_rule(
     Some(rule::warnings(&compiled, now))
 }
 
-fn grouped<'a>(schedules: impl Iterator<Item = (&'a str, Vec<Warning>)>) -> Vec<Warning> {
-    let mut groups: Vec<(Warning, &str, Vec<&str>)> = Vec::new();
+fn grouped<N: Borrow<str> + Clone + Display>(
+    schedules: impl Iterator<Item = (N, Vec<Warning>)>,
+) -> Vec<Warning> {
+    let mut groups: Vec<(Warning, N, Vec<N>)> = Vec::new();
     for (name, warnings) in schedules {
         for warning in warnings {
             if let Some((_, _, others)) = groups.iter_mut().find(|it| it.0 == warning) {
-                others.push(name);
+                others.push(name.clone());
             } else if groups.iter().filter(|it| it.0.code == warning.code).count() < PER_CODE_MAX {
-                groups.push((warning, name, Vec::new()));
+                groups.push((warning, name.clone(), Vec::new()));
             }
         }
     }
