@@ -191,6 +191,18 @@ impl V1<'_> {
             .query("added_by", added_by);
         let results: Answer<SubmitBatchResult> = self.client.call(call).await?;
         let is_whole = results.value.items.len() == items.len();
-        results.require(is_whole, "a result for each item")
+        let results = results.require(is_whole, "a result for each item")?;
+        if !self.client.enqueue_hooks.is_empty() {
+            for (item, result) in items.iter().zip(&results.value.items) {
+                if let (Some(id), Some("created" | "replaced")) =
+                    (&result.execution_id, result.outcome.as_deref())
+                    && let Ok(body) =
+                        serde_json::to_string(item).and_then(|it| serde_json::from_str(&it))
+                {
+                    crate::task::call_hooks(self.client, id, &body);
+                }
+            }
+        }
+        Ok(results)
     }
 }

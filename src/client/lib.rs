@@ -248,8 +248,8 @@ impl Client {
         }
     }
 
-    /// Returns a clone that calls `hook` with the id and submission of each new job that a task enqueues through it. The hook
-    /// is not called if a unique key or an id returned an existing job.
+    /// Returns a clone that calls `hook` with the id and submission of each new job that a task enqueues through it, or that
+    /// it adds to a batch. The hook is not called if a unique key or an id returned an existing job.
     #[must_use]
     pub fn on_enqueued(
         &self,

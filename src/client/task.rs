@@ -49,7 +49,7 @@ mod values;
 
 pub use bulk::Bulk;
 pub use job_builder::NewJob;
-pub(crate) use job_builder::{EnqueueHook, KeyLimitCache};
+pub(crate) use job_builder::{EnqueueHook, KeyLimitCache, call_hooks};
 pub use registry::{TaskError, Tasks};
 use values::RoundTripCheck;
 pub(crate) use values::without_note;

@@ -197,7 +197,7 @@ impl<R> NewJob<R> {
     }
 }
 
-fn call_hooks(client: &Client, id: &str, body: &SubmitExecution) {
+pub(crate) fn call_hooks(client: &Client, id: &str, body: &SubmitExecution) {
     for hook in &client.enqueue_hooks {
         // The job exists, so the caller must get its handle.
         if catch_unwind(AssertUnwindSafe(|| hook(id, body))).is_err() {

@@ -138,3 +138,19 @@ async fn a_result_that_is_hidden_or_was_left_out_is_an_error() {
         assert!(error.contains(cause), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_enqueue_hook_gets_the_new_members_of_a_batch() {
+    let results = json!({"items": [
+        {"execution_id": "old", "outcome": "existing", "result": {"status": 200}},
+        {"result": {"status": 422}},
+        {"execution_id": "new", "outcome": "created", "result": {"status": 201}},
+    ]});
+    let (client, _) = client("a:1", [answer(200, &results.to_string())]);
+    let (sender, seen) = std::sync::mpsc::channel();
+    let client = client
+        .on_enqueued(move |id, job| sender.send(format!("{id} {}", job.payload.text())).unwrap());
+    let jobs = [1, 2, 3].map(|n| INVOICE.with(&n).into_submission().unwrap());
+    client.add_to_batch("b", &jobs, None).await.unwrap();
+    assert_eq!(Vec::from_iter(seen.try_iter()), ["new 3"]);
+}
