@@ -29,6 +29,7 @@ use crate::ready_queue::{ClaimFilter, JobClassBlocker, QueuePosition, ReadyJob, 
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{LineValue, ReadyItem};
+use punctual_model::suspicion::Suspicion;
 use punctual_state::memory::MemoryState;
 
 /// Fixed-point scale for fair queueing: the cost of one lease at weight 1.
@@ -245,6 +246,9 @@ impl Admission {
                     }
                     if item.hint.suspicion > want.filter.holds {
                         want.filter.to_mut().holds = item.hint.suspicion;
+                    }
+                    if item.hint.suspicion == Some(Suspicion::Isolated) {
+                        want.max = 0;
                     }
                     picked.push(item);
                 }

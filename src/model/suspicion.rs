@@ -2,19 +2,25 @@
 //!
 //! All jobs of a crashed worker lose their leases together, and would be retried together until all are dead letters. Only
 //! the attempt that decides a job's fate runs apart, so the many healthy jobs of a killed worker still retry in parallel.
+//! That attempt still shares its process with jobs that are not suspects. If they are lost with it, any of them may be the
+//! cause, so the job gets one more attempt with a process to itself before it counts as poison.
 
 use serde::{Deserialize, Serialize};
 
 use crate::execution::Execution;
 use punctual_base::ids::WorkerId;
 
-/// How strictly a suspect is kept apart from other suspects.
+/// How strictly a suspect is kept apart from other jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Suspicion {
     /// The job's last attempt ended without a report from its worker.
     Suspect,
     /// The job has lost a lease, and another loss would make it a dead letter.
     LastChance,
+    /// Replaces `LastChance` in a lease whose process has lost another lease.
+    Inconclusive,
+    /// The job has reached `max_lease_losses`, but its last loss was inconclusive.
+    Isolated,
 }
 
 impl Suspicion {
@@ -22,6 +28,9 @@ impl Suspicion {
     pub fn of(job: &Execution) -> Option<Self> {
         let is_last = job.lease_losses > 0 && job.ends_at_next_loss();
         job.is_suspect.then_some(match is_last {
+            true if job.lease_losses_in_row >= job.template.retry.max_lease_losses => {
+                Self::Isolated
+            }
             true => Self::LastChance,
             false => Self::Suspect,
         })
@@ -30,7 +39,11 @@ impl Suspicion {
     /// Whether two jobs must run in different processes.
     #[must_use]
     pub fn separates(one: Option<Self>, other: Option<Self>) -> bool {
-        one.is_some() && other.is_some() && one.max(other) == Some(Self::LastChance)
+        match one.max(other) {
+            None | Some(Self::Suspect) => false,
+            Some(Self::LastChance | Self::Inconclusive) => one.min(other).is_some(),
+            Some(Self::Isolated) => true,
+        }
     }
 }
 

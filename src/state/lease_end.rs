@@ -5,7 +5,7 @@
 //! 1. The entry that ends a lease also frees its concurrency key's slot and releases the next execution that waits for
 //!    that key.
 //! 2. Ending a lease writes the lease's row, the execution's row, and one row in the history, the due index or a ready
-//!    queue. [`crate::finishing`] lists the cases that write more.
+//!    queue. [`crate::finishing`] lists the cases that write more. A lost lease can also change one other lease.
 
 use crate::channels;
 use crate::circuit_breakers;
@@ -25,6 +25,7 @@ use punctual_model::execution::{
     ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, Execution, ExecutionState, FinalReason, NOTE_MAX,
 };
 use punctual_model::lease::Lease;
+use punctual_model::suspicion::Suspicion;
 use punctual_store::{Family, keys};
 
 /// The outcome, error and result with which a lease ends.
@@ -189,7 +190,19 @@ fn count_attempt(
             tally.failed += u64::from(!is_good);
         })?;
     }
+    let mut is_inconclusive = false;
+    if retries::is_loss(end.outcome) {
+        excuse_neighbour(context, lease)?;
+        is_inconclusive = lease.suspicion == Some(Suspicion::Inconclusive)
+            || lease.suspicion == Some(Suspicion::LastChance)
+                && context
+                    .state
+                    .leases_of_process(&lease.worker)
+                    .next()
+                    .is_some();
+    }
     let wish = RetryHint {
+        is_inconclusive,
         is_retry_after: execution.template.is_http_job() && context.has(feature::HTTP_RETRY_AFTER),
         ..end.retry_hint
     };
@@ -203,6 +216,24 @@ fn count_attempt(
             next => next,
         },
     )
+}
+
+/// Records a lost lease in the deciding attempt that runs in the same process, whose own lease may expire later.
+fn excuse_neighbour(context: &mut Context<'_>, lost: &Lease) -> Result<(), Fault> {
+    // A deciding attempt is the only suspect in its process.
+    let suspects: Vec<_> = context.state.suspects_of(&lost.worker).take(2).collect();
+    let place = match suspects[..] {
+        [only] if only.suspicion == Some(Suspicion::LastChance) => {
+            (only.execution.clone(), only.tenant)
+        }
+        _ => return Ok(()),
+    };
+    if let Some(lease) = context.state.lease_mut(&place) {
+        lease.suspicion = Some(Suspicion::Inconclusive);
+        let row = lease.clone();
+        context.put(Family::Live, keys::lease(place.1, &place.0), &row)?;
+    }
+    Ok(())
 }
 
 /// Appends the attempt to the execution's list. An oversized error is dropped.

@@ -386,6 +386,17 @@ impl MemoryState {
         keys.filter_map(|key| self.leases.get(key).map(AsRef::as_ref))
     }
 
+    /// All leases that a worker's process holds.
+    pub fn leases_of_process(&self, worker: &WorkerId) -> impl Iterator<Item = &LeaseKey> {
+        use std::ops::Bound::{Included, Unbounded};
+        let process = process_of(worker);
+        self.leases_by_worker
+            .range::<str, _>((Included(process), Unbounded))
+            .take_while(move |(id, _)| id.as_str().starts_with(process))
+            .filter(move |(id, _)| process_of(id) == process)
+            .flat_map(|(_, keys)| keys)
+    }
+
     /// Returns a live lease for changing fields that no index depends on, such as deadlines and progress. The caller
     /// writes the row.
     pub fn lease_mut(&mut self, key: &LeaseKey) -> Option<&mut Lease> {

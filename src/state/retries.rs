@@ -20,6 +20,8 @@ pub(super) struct RetryHint {
     /// Whether `retry_in` comes from an HTTP `Retry-After` header. It may then lengthen the backoff, even beyond
     /// `max_backoff`, but never shortens it.
     pub(super) is_retry_after: bool,
+    /// Whether another job may have caused the loss of this lease, so that the loss cannot make the job poison.
+    pub(super) is_inconclusive: bool,
     /// The delay that the worker requested when it gave the job back unfinished, or zero for none.
     pub(super) delay: Millis,
     /// A uniformly distributed random number for jitter.
@@ -33,6 +35,7 @@ impl RetryHint {
             retryable: true,
             retry_in: None,
             is_retry_after: false,
+            is_inconclusive: false,
             delay: Millis::ZERO,
             draw,
         }
@@ -161,7 +164,10 @@ pub(super) fn next(
     if execution.attempts_started >= retry.max_attempts {
         return dead(FinalReason::AttemptsExhausted);
     }
-    if is_loss(outcome) && execution.lease_losses_in_row >= retry.max_lease_losses {
+    if is_loss(outcome)
+        && !wish.is_inconclusive
+        && execution.lease_losses_in_row >= retry.max_lease_losses
+    {
         return dead(FinalReason::Poison);
     }
     let failures = execution.attempts_started.saturating_add(execution.spared);

@@ -130,22 +130,41 @@ impl<'a> QueueWorkers<'a> {
         }
     }
 
-    /// Explains that a crash suspect waits because each worker that could run it holds another suspect.
+    /// Explains that a job waits because crash suspects are kept apart.
     pub(super) fn suspect_condition(
         &self,
         sight: &Explainer<'_>,
         job: &Execution,
     ) -> Option<wire::ExplainedGate> {
-        let own = Some(Suspicion::of(job)?);
-        let mut takers = self.present.iter().filter(|w| {
-            w.polling > 0 && w.filter.admits(&job.template.kind, &job.template.requires)
-        });
+        let own = Suspicion::of(job);
+        let mut takers = self
+            .present
+            .iter()
+            .filter(|w| {
+                w.polling > 0 && w.filter.admits(&job.template.kind, &job.template.requires)
+            })
+            .peekable();
+        takers.peek()?;
         let is_kept_apart = takers.all(|w| {
             let mut held = sight.reader.suspects_of(&w.worker);
             held.any(|lease| Suspicion::separates(own, lease.suspicion))
+                || own == Some(Suspicion::Isolated)
+                    && sight.reader.leases_of_process(&w.worker).next().is_some()
         });
-        let detail = "it may have crashed its last worker, and each free worker runs another such job; it starts when that \
-                      job ends, or when you add a worker";
+        let detail = match own {
+            None => {
+                "each free worker is reserved for a job that may have crashed its last worker; this job starts when \
+                 that one ends, or when you add a worker"
+            }
+            Some(Suspicion::Isolated) => {
+                "it may have crashed its last worker, and must run alone; it starts when a worker has finished its \
+                 other jobs, or when you add a worker"
+            }
+            Some(_) => {
+                "it may have crashed its last worker, and each free worker runs another such job; it starts when that \
+                 job ends, or when you add a worker"
+            }
+        };
         is_kept_apart.then(|| failing("worker", detail.to_owned()))
     }
 
@@ -251,6 +270,7 @@ mod tests {
                 labels: BTreeMap::from([("zone".into(), "a".into())]),
                 tenants: None,
                 holds: None,
+                skips_isolated: false,
             },
         }
     }

@@ -544,6 +544,8 @@ pub const ADDED: &[Added] = &[
     row("LineValue", "", 5, 5),
     row("Suspicion", "Suspect", 0, 5),
     row("Suspicion", "LastChance", 0, 5),
+    row("Suspicion", "Inconclusive", 0, 5),
+    row("Suspicion", "Isolated", 0, 5),
     row("NoticeEvent", "Problems", 0, 5),
     row("NoticeEvent", "ClusterProblems", 0, 5),
     row("NoticeEvent", "DailyReminder", 0, 5),

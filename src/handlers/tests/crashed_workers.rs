@@ -97,6 +97,77 @@ async fn only_the_deciding_attempt_runs_apart_and_other_jobs_pass_it() {
     assert_eq!(claim_from(&nodes, "q", "other", 500).await.len(), 1);
 }
 
+/// Lets the job `unlucky` lose three leases, each time beside another job that has only one attempt.
+async fn crash_three_times(nodes: &TwoNodeFixture, neighbour_expires_first: bool) {
+    submit(nodes, "unlucky", 15, json!({})).await;
+    for round in 0..3 {
+        submit(nodes, &format!("bad-{round}"), 1, json!({"queue": "r"})).await;
+        let mut pools = [("q", "aaaaaaaa"), ("r", "bbbbbbbb")];
+        pools.rotate_left(usize::from(neighbour_expires_first));
+        for (queue, pool) in pools {
+            let worker = format!("host-{round}-{pool}");
+            assert_eq!(claim_from(nodes, queue, &worker, 500).await.len(), 1);
+            nodes.cluster.pass(2_000).await;
+        }
+        nodes.cluster.pass(EXPIRY_MS).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_is_poison_only_if_it_loses_a_lease_alone() {
+    for (neighbour_expires_first, reason) in
+        [(true, "completed"), (false, "completed"), (true, "poison")]
+    {
+        let nodes = TwoNodeFixture::two(5).await;
+        crash_three_times(&nodes, neighbour_expires_first).await;
+        submit(&nodes, "urgent", 1, json!({"priority": 9})).await;
+        let alone = claim_from(&nodes, "q", "w", 500).await;
+        assert_eq!(each(&alone, "execution_id"), ["unlucky"]);
+        assert!(claim_from(&nodes, "q", "w", 500).await.is_empty());
+        assert_eq!(claim_from(&nodes, "q", "other", 500).await.len(), 1);
+        if reason == "completed" {
+            nodes.report("w", "complete", &[reference(&alone[0])]).await;
+        }
+        nodes.cluster.pass(EXPIRY_MS).await;
+        assert_eq!(nodes.execution("unlucky").await["final_reason"], reason);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_busy_worker_pauses_briefly_for_a_job_that_must_run_alone() {
+    let nodes = TwoNodeFixture::two(6).await;
+    crash_three_times(&nodes, true).await;
+    let mut long = Vec::new();
+    for worker in ["w", "other"] {
+        submit(&nodes, worker, 1, json!({"queue": "r"})).await;
+        let body = json!({"worker_id": worker, "wait_ms": 500, "lease_ms": 120_000});
+        long.push(reference(
+            &nodes.good("POST /v1/queues/r/leases:claim", &body).await["leases"][0],
+        ));
+    }
+    submit(&nodes, "first", 1, json!({})).await;
+    assert!(claim_from(&nodes, "q", "w", 20_000).await.is_empty());
+    assert_eq!(
+        each(&claim_from(&nodes, "q", "other", 500).await, "execution_id"),
+        ["first"]
+    );
+    submit(&nodes, "second", 1, json!({})).await;
+    let resumed = claim_from(&nodes, "q", "w", 20_000).await;
+    assert_eq!(each(&resumed, "execution_id"), ["second"]);
+    let finishing = async {
+        nodes.cluster.pass(1_000).await;
+        let why = nodes
+            .good(&format!("GET {EXECUTIONS}/unlucky:explain"), &Value::Null)
+            .await;
+        assert!(why.to_string().contains("must run alone"), "{why}");
+        nodes
+            .report("w", "complete", &[long[0].clone(), reference(&resumed[0])])
+            .await;
+    };
+    let (alone, ()) = tokio::join!(claim_from(&nodes, "q", "w", 5_000), finishing);
+    assert_eq!(each(&alone, "execution_id"), ["unlucky"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_suspect_waits_for_one_in_another_pool_of_the_same_process() {
     let nodes = TwoNodeFixture::two(3).await;

@@ -80,6 +80,11 @@ impl Admission {
         queues
     }
 
+    /// Serves the waiting claims of `queue` again at the time `at`.
+    pub fn wake_at(&mut self, queue: QueueNo, at: Timestamp) {
+        self.wakes.insert((at, super::WakeTarget::Queue(queue)));
+    }
+
     fn settle_one(&mut self, queue: QueueNo, tenant: TenantNo) -> BTreeSet<QueueNo> {
         if let Some(lines) = self.queues.get_mut(&queue) {
             lines.granting = lines.granting.saturating_sub(1);

@@ -21,6 +21,8 @@ pub struct ClaimFilter {
     pub tenants: Option<BTreeSet<TenantNo>>,
     /// The strongest suspicion among the jobs that the worker's process holds.
     pub holds: Option<Suspicion>,
+    /// Whether to pass over the jobs that need a process to themselves.
+    pub skips_isolated: bool,
 }
 
 impl ClaimFilter {
@@ -32,6 +34,7 @@ impl ClaimFilter {
             labels: claim.labels.clone(),
             tenants: claim.tenants.clone(),
             holds: None,
+            skips_isolated: false,
         }
     }
 
@@ -45,5 +48,6 @@ impl ClaimFilter {
     pub(super) fn admits_class(&self, class: &JobClass) -> bool {
         self.admits(&class.kind, &class.requires)
             && !Suspicion::separates(self.holds, class.suspicion)
+            && !(self.skips_isolated && class.suspicion == Some(Suspicion::Isolated))
     }
 }

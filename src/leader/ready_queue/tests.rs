@@ -65,6 +65,7 @@ fn offer(order: QueuePosition, value: LineValue) -> ReadyJob {
 fn takes(kind: &str) -> ClaimFilter {
     ClaimFilter {
         holds: None,
+        skips_isolated: false,
         tenants: None,
         kinds: Some([Kind::new(kind).expect("a good kind")].into()),
         labels: Labels::new(),

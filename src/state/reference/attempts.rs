@@ -9,7 +9,7 @@ use punctual_model::command::leases::{ReportAction, ReportItem};
 use punctual_model::command::outcome::{LostReason, ReportResult};
 use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalReason};
 use punctual_model::lease::Lease;
-use punctual_model::suspicion::Suspicion;
+use punctual_model::suspicion::{Suspicion, process_of};
 
 /// The state that an execution enters after its lease ends.
 pub(super) enum NextState {
@@ -35,8 +35,36 @@ pub(super) fn lost(outcome: AttemptOutcome) -> ReportResult {
 }
 
 impl Model {
+    /// Notes a removed lease in the other leases of its process. Returns whether its loss proves nothing about its job.
+    pub(super) fn share_blame(&mut self, ended: &Lease, outcome: AttemptOutcome) -> bool {
+        if !matches!(
+            outcome,
+            AttemptOutcome::LeaseExpired | AttemptOutcome::Revoked
+        ) {
+            return false;
+        }
+        let leases = self
+            .open
+            .values_mut()
+            .filter_map(|open| open.lease.as_mut());
+        let mut neighbours: Vec<_> = leases
+            .filter(|it| process_of(&it.worker) == process_of(&ended.worker))
+            .collect();
+        let was_alone = neighbours.is_empty();
+        neighbours.retain(|it| it.suspicion.is_some());
+        if let [only] = &mut neighbours[..]
+            && only.suspicion == Some(Suspicion::LastChance)
+        {
+            only.suspicion = Some(Suspicion::Inconclusive);
+        }
+        match ended.suspicion {
+            Some(Suspicion::LastChance) => !was_alone,
+            other => other == Some(Suspicion::Inconclusive),
+        }
+    }
+
     /// Decides whether an execution finishes or is retried after an attempt.
-    pub(super) fn next(&self, row: &Execution, ending: &LeaseEnd) -> NextState {
+    pub(super) fn next(&self, row: &Execution, ending: &LeaseEnd, is_excused: bool) -> NextState {
         use AttemptOutcome as Did;
         let retry = &row.template.retry;
         let dead = |reason| NextState::Final(ExecutionState::DeadLettered, reason);
@@ -67,7 +95,7 @@ impl Model {
         if row.attempts_started >= retry.max_attempts {
             return dead(FinalReason::AttemptsExhausted);
         }
-        if was_lost && row.lease_losses_in_row >= retry.max_lease_losses {
+        if was_lost && !is_excused && row.lease_losses_in_row >= retry.max_lease_losses {
             return dead(FinalReason::Poison);
         }
         let delay = match ending.retry_in {
@@ -99,6 +127,9 @@ pub(super) fn suspicion(row: &Execution) -> Option<Suspicion> {
     match (row.is_suspect, survives_loss(row) || row.lease_losses == 0) {
         (false, _) => None,
         (true, true) => Some(Suspicion::Suspect),
+        _ if row.lease_losses_in_row >= row.template.retry.max_lease_losses => {
+            Some(Suspicion::Isolated)
+        }
         (true, false) => Some(Suspicion::LastChance),
     }
 }

@@ -517,7 +517,8 @@ impl Model {
                 };
             });
         }
-        let next = match self.next(&row, ending) {
+        let is_excused = self.share_blame(&lease, ending.outcome);
+        let next = match self.next(&row, ending, is_excused) {
             NextState::Again(state, delay) if is_spared => {
                 NextState::Again(state, delay.max(Millis(1)))
             }

@@ -47,11 +47,13 @@ impl ClaimServer {
             Some(queue) => vec![queue],
             None => self.queues_of(memory, &waiter.claim),
         };
+        let narrowed = self.narrow(&filter, memory, term.now, id, &queues);
+        let Some((filter, waiter)) = narrowed.zip(self.claims.get(id)) else {
+            return GrantAttempt::NoSlot;
+        };
         let max_bytes = waiter.claim.max_bytes;
         let mut want = JobPickRequest {
-            filter: self
-                .suspects
-                .narrow(&filter, memory, &waiter.claim.worker, &queues),
+            filter,
             max,
             bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
@@ -80,13 +82,23 @@ impl ClaimServer {
         if items.is_empty() {
             // This worker may have got nothing only because it holds a suspect, or because a tenant has used up its share
             // of the worker's slots. Return `NoSlot` then, so that other workers with the same filter are still tried.
-            return match want.shares.is_some() || want.filter.holds.is_some() {
+            return match want.shares.is_some()
+                || want.filter.holds.is_some()
+                || want.filter.skips_isolated
+            {
                 true => GrantAttempt::NoSlot,
                 false => GrantAttempt::Nothing,
             };
         }
         if let Some((used, waiter)) = want.memory.zip(self.claims.get_mut(id)) {
             waiter.memory = Some(used.into_permit());
+        }
+        self.isolate(memory, term.now, id, &mut items);
+        if items.is_empty() {
+            if let Some(waiter) = self.claims.get_mut(id) {
+                waiter.memory = None;
+            }
+            return GrantAttempt::NoSlot;
         }
         self.claims.leave(id);
         self.turns = self.turns.wrapping_add(1);
@@ -276,7 +288,8 @@ impl ClaimServer {
     }
 
     fn grant_finished(&mut self, claim: u64, worker: &WorkerId, count: usize) {
-        self.dirty.extend(self.suspects.grant_finished(claim));
+        self.dirty
+            .extend(self.suspects.grant_finished(claim, worker));
         if let Some(granting) = self.granting.get_mut(worker) {
             *granting = granting.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
             if *granting == 0 {
