@@ -6,7 +6,7 @@ Usage: test_releases.py [--show] VERSION=COMMAND... One VERSION is `current`. PU
 COMMAND runs a language's driver with that version of the library. The driver holds the table, with a task for each row. It
 carries out the JSON command in PUNCTUAL_COMMAND, and prints one JSON object a line:
 
-- `rows` prints each `row` with its `kind`, and optionally `marks` and `expect`.
+- `rows` prints each `row` with its `kind`, and optionally `marks`, `expect`, and the unique `keys` that its value gets.
 - `enqueue` enqueues each row into each of `queues`, and prints `row`, `queue`, and `id` or `error`.
 - `work` runs a worker for `queue`.
 - `read` takes an array of `row` and `id` on standard input, and prints `id`, and `value` or `error`.
@@ -152,13 +152,16 @@ def main(words: list[str]) -> None:
         sys.exit(__doc__)
     try:
         test_rules.setUpModule()
-        rows = {row["row"]: row for row in ask(drivers[CURRENT], do="rows")}
+        tables = {version: {row["row"]: row for row in ask(driver, do="rows")} for version, driver in drivers.items()}
+        rows = tables[CURRENT]
         outcomes, errors = play(drivers, rows)
     finally:
         unittest.case.doModuleCleanups()
     failed = 0
     for name, row in rows.items():
         found = list(faults(row, outcomes[name], [version for version in drivers if version != CURRENT]))
+        keys = {version: table[name]["keys"] for version, table in tables.items() if table[name].get("keys")}
+        found += [f"has another unique key in {version}" for version, own in keys.items() if own != keys.get(CURRENT, own)]
         failed += bool(found)
         if found or "--show" in words:
             print(f"{name}: {'; '.join(found) or 'ok'}")

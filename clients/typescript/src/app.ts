@@ -8,6 +8,7 @@ import { Hooks, hooksOf, type EnqueuedHook, type FailedHook, type SucceededHook 
 import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
 import { isObject } from "./json.js";
 import { Keys } from "./keys.js";
+import { sendWithTypes, TYPES_LABEL, WORKER_LABELS } from "./older-formats.js";
 import { DEFAULT_OPTIONS, isRetried, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
 import type { PeriodicOptions, TaskOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
@@ -15,7 +16,7 @@ import { InvalidArguments, validate, validateTyped, type StandardSchema } from "
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { handleSignals } from "./signals.js";
 import { PeriodicTask, storedResults, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
-import { argumentsOf, packResult, sendWithTypes, TYPES_LABEL, unpackResult, WORKER_LABELS } from "./values.js";
+import { argumentsOf, packResult, unpackResult } from "./values.js";
 import { only, optionNames, reportUnknown } from "./warnings.js";
 import { extensions, Worker, WORKER_OPTIONS, type SignalSource, type WorkerOptions } from "./worker.js";
 

@@ -63,13 +63,14 @@ export async function validate<Output>(
 /**
  * Validates a value that has more types than JSON. The schema decides: it gets the JSON of each part whose type it rejects, or
  * that it would replace although it takes that JSON unchanged. `input` is what it accepted. With `acceptJson`, the plain
- * JSON gives the same output, and with `rejectJson` an error or other content.
+ * JSON gives the same output, and with `rejectJson` an error or other content. With `typesMatter`, the schema accepts
+ * both the value and its JSON, but with different outputs.
  */
 export async function validateTyped(
   task: string,
   schema: StandardSchema,
   sent: unknown,
-): Promise<{ input: unknown; output: unknown; acceptJson: boolean; rejectJson?: boolean }> {
+): Promise<{ input: unknown; output: unknown; acceptJson: boolean; rejectJson?: boolean; typesMatter?: boolean }> {
   let input = sent;
   const attempt = async (make: () => unknown): Promise<unknown> => validate(task, schema, copyOf(make()));
   const [typed, plain] = await Promise.allSettled([
@@ -85,7 +86,7 @@ export async function validateTyped(
   const preferred = withJsonIfKept(input, typed.value, plain.value);
   const output = isDeepStrictEqual(preferred, input) ? typed.value : await attempt(() => (input = preferred));
   const rejectJson = !haveSameJson(output, plain.value);
-  return { input, output, acceptJson: isDeepStrictEqual(output, plain.value), rejectJson };
+  return { input, output, acceptJson: isDeepStrictEqual(output, plain.value), rejectJson, typesMatter: true };
 }
 
 function haveSameJson(one: unknown, other: unknown): boolean {

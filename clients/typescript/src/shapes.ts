@@ -12,7 +12,7 @@ const ITEMS_MAX = 4 << 20;
 /** The server rejects numbers from 1.8e308. */
 const BIGINT_MAX = 10n ** 308n;
 const LONE_SURROGATE = /\p{Surrogate}/u;
-const EACH = "*";
+export const EACH = "*";
 /** What the wrappers of secrets write instead of their content. */
 const MASK = /^([*•]{3,}|\[(redacted|masked|filtered|hidden|secret)\]|<(redacted|masked|secret)>|redacted)$/i;
 
@@ -326,7 +326,7 @@ function placeOf([root, ...keys]: (string | number)[]): string {
 }
 
 /** An assignment to `__proto__` would change the prototype. */
-function put(target: object, key: string, value: unknown): void {
+export function put(target: object, key: string, value: unknown): void {
   if (key === "__proto__")
     Object.defineProperty(target, key, { value, enumerable: true, writable: true, configurable: true });
   else (target as Record<string, unknown>)[key] = value;
@@ -398,24 +398,4 @@ function shapeAt(shape: Shape | undefined, key: string | number): Shape | undefi
   if (typeof shape !== "object") return undefined;
   if (Array.isArray(shape)) return shape[1];
   return Object.hasOwn(shape, key) ? shape[key] : undefined;
-}
-
-/** A shorter shape that treats all items of an array alike. The caller must check that it gives the same value. */
-export function generalised(json: unknown, shape: Shape): Shape {
-  if (typeof shape === "string" || !isObject(json)) return shape;
-  if (Array.isArray(shape) && shape[0] !== EACH) return [shape[0], generalised(json, shape[1])];
-  if (Array.isArray(shape)) return [EACH, generalised(json[0], shape[1])];
-  const entries = Object.entries(shape).filter(([, inner]) => inner !== "undefined");
-  const shapes = entries.map(([key, inner]) => [key, generalised(json[key], inner)] as const);
-  return Array.isArray(json) ? [EACH, shapes.map(([, inner]) => inner).reduce(merged, {})] : Object.fromEntries(shapes);
-}
-
-function merged(first: Shape, second: Shape): Shape {
-  if (typeof first === "string" || typeof second === "string") return second;
-  if (Array.isArray(first) && Array.isArray(second)) return [second[0], merged(first[1], second[1])];
-  if (Array.isArray(first) || Array.isArray(second)) return second;
-  const both = { ...first };
-  for (const [key, inner] of Object.entries(second))
-    put(both, key, Object.hasOwn(first, key) ? merged(first[key]!, inner) : inner);
-  return both;
 }

@@ -8,23 +8,13 @@ import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
 import { Hooks, hooksOf } from "./hooks.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
+import { inOlderFormat, sendWithTypes, type Readers } from "./older-formats.js";
 import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { validate, type StandardSchema } from "./schema.js";
 import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
-import {
-  asJson,
-  checkArguments,
-  inOlderFormat,
-  isPlain,
-  keyOf,
-  sendWithTypes,
-  splitArguments,
-  valueOf,
-  withArguments,
-  type Readers,
-} from "./values.js";
+import { asJson, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
 import { reportUnknown } from "./warnings.js";
 
 /** The stored results of the parents whose `result` has been restored. */
@@ -189,10 +179,10 @@ export class Task<Args = void, Result = unknown> {
     }
     const submission = submissionOf(this.name, undefined, options);
     const { uniqueByArgs, onConflict } = options;
-    const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed"): Call => {
+    const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed", keyed?: Split): Call => {
       if (uniqueByArgs)
         submission.unique ??= {
-          key: keyOf(this.name, parts, acceptJson),
+          key: keyOf(this.name, keyed ?? parts, acceptJson && !keyed),
           on_conflict: onConflict ?? "return_existing",
         };
       return { submission, parts, readers: { areTyped, acceptJson }, needsSameTask: onConflict === undefined };
@@ -203,8 +193,8 @@ export class Task<Args = void, Result = unknown> {
       return validate(this.name, this.#schema, valueOf(parts)).then(() => finish(parts, true));
     }
     this.#expectObject(payload);
-    return checkArguments(this.name, this.#schema, payload).then(({ parts, acceptJson, rejectJson }) =>
-      finish(parts, acceptJson, rejectJson || values === "typed"),
+    return checkArguments(this.name, this.#schema, payload).then(({ parts, acceptJson, rejectJson, keyed }) =>
+      finish(parts, acceptJson, rejectJson || values === "typed", keyed),
     );
   }
 
@@ -237,7 +227,7 @@ export class Task<Args = void, Result = unknown> {
 
   async #submit(
     enqueueing: Enqueueing,
-    { needsSameTask }: Call,
+    { needsSameTask, parts }: Call,
     batch: BatchHandle | undefined,
   ): Promise<JobHandle<Result>> {
     const { client } = this.#host;
@@ -248,8 +238,9 @@ export class Task<Args = void, Result = unknown> {
     const body = batch ? inOwnQueue(enqueueing.submission) : enqueueing.submission;
     const key = needsSameTask ? body.unique?.key : undefined;
     const headers = headersOf(enqueueing, key === undefined);
-    const response = await sendWithTypes((format) =>
-      client.call<Execution>("POST", submissionPath(tenant) + search, { body: format(body), headers }),
+    const response = await sendWithTypes(
+      (format) => client.call<Execution>("POST", submissionPath(tenant) + search, { body: format(body), headers }),
+      parts.shape,
     );
     const { execution_id: id, kind } = response;
     const repeat = repeats.get(response);

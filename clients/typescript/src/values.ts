@@ -1,48 +1,25 @@
 /**
  * The stored form of a task's arguments and results.
  *
- * The payload is plain JSON, and its shape travels beside it: in a label, which servers and workers of 0.3 know too, or in
- * `payload_types` if it is too long for that. A job requires a worker label only if an older worker would misread it.
+ * Both are plain JSON, and their shapes travel beside them, in `payload_types` and `result_types`.
  */
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import type { SubmitExecution } from "./calls.js";
-import { rejectsField } from "./errors.js";
 import { RESULT_BYTES_MAX } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
-import { LABELS_MAX } from "./limits.js";
+import { forOlderWorkers, hasHeader, olderArguments, type Readers } from "./older-formats.js";
 import { replacedGetter, validate, validateTyped, type StandardSchema } from "./schema.js";
-import { canonical, generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
+import { canonical, join, Loss, split, type Shape, type Split } from "./shapes.js";
 import { warnOnce } from "./warnings.js";
 
-export const TYPES_LABEL = "punctual.types";
-const READER = "punctual.values";
-const READS_LABEL = "typescript";
-const READS_FIELD = "typescript-2";
-export const WORKER_LABELS = { [READER]: `${READS_LABEL},${READS_FIELD}` };
-const LABEL_BYTES_MAX = 255;
-/** The keys of the envelope in which release 0.3 stored a payload with its shape. */
-const HEADER = "$punctual.ts";
-const CONTENT = "$value";
 const RESULT_TYPES = "$punctual.types";
-
-interface Header {
-  types?: Shape;
-}
 
 /** An execution's `payload_types` or `result_types`. Other libraries write other keys. */
 interface Notes {
   /** `json` holds a result that other readers would misread. */
   typescript?: { shape?: Shape; json?: unknown; problem?: string };
-}
-
-/** What is known about the workers of a task. */
-export interface Readers {
-  /** The task has `values: "typed"`, or its schema rejects the plain JSON. */
-  areTyped: boolean;
-  /** Their schema turns the plain JSON into the same value. */
-  acceptJson: boolean;
 }
 
 function invalid(task: string, problem: string): TypeError {
@@ -81,13 +58,13 @@ export async function checkArguments(
   task: string,
   schema: StandardSchema,
   args: unknown,
-): Promise<{ parts: Split; acceptJson: boolean; rejectJson?: boolean }> {
+): Promise<{ parts: Split; acceptJson: boolean; rejectJson?: boolean; keyed?: Split }> {
   const parts = splitArguments(task, args, true);
   const plain = parts.shape || parts.problem ? asJson(args) : parts;
   const sent = parts.problem ? args : valueOf(parts);
-  const { input, output, acceptJson, rejectJson } =
+  const { input, output, acceptJson, rejectJson, typesMatter } =
     plain === parts
-      ? { input: sent, output: await validate(task, schema, sent), acceptJson: true, rejectJson: false }
+      ? { input: sent, output: await validate(task, schema, sent), acceptJson: true, rejectJson: false, typesMatter: false }
       : await validateTyped(task, schema, sent);
   if (parts.problem && !acceptJson) throw invalid(task, parts.problem);
   const direct = parts.warning && (await validate(task, schema, args).catch(() => undefined));
@@ -95,84 +72,23 @@ export async function checkArguments(
   if (getter)
     throw invalid(task, `${getter} is a getter, which JSON leaves out; send a plain object, or add a toJSON method`);
   if (parts.warning && !isDeepStrictEqual(direct, output)) warnOnce(parts.warning);
-  if (acceptJson && (parts.problem || parts.loss === Loss.meaning)) return { parts: plain, acceptJson };
-  return { parts: input === sent ? parts : splitArguments(task, input), acceptJson, rejectJson };
+  // The unique key is that of 0.3, which hashed the types that were sent.
+  const keyed = typesMatter && !parts.problem ? parts : undefined;
+  if (acceptJson && (parts.problem || parts.loss === Loss.meaning)) return { parts: plain, acceptJson, keyed };
+  return { parts: input === sent ? parts : splitArguments(task, input), acceptJson, rejectJson, keyed };
 }
 
 /** The submission with these arguments. */
-export function withArguments(
-  submission: SubmitExecution,
-  parts: Split,
-  { areTyped, acceptJson }: Readers,
-): SubmitExecution {
-  const { json, shape, loss } = parts;
-  const body = { ...submission, payload: json };
+export function withArguments(submission: SubmitExecution, parts: Split, readers: Readers): SubmitExecution {
+  const body = { ...submission, payload: parts.json };
   if (isPlain(parts)) return body;
-  const hasRoom = Object.keys(submission.labels ?? {}).length < LABELS_MAX && !hasHeader(json);
-  const label = shape && hasRoom ? labelOf(parts, shape) : undefined;
-  if (label) body.labels = { ...submission.labels, [TYPES_LABEL]: label.text };
-  if (!label?.isExact && (!acceptJson || hasHeader(json))) body.payload_types = { typescript: { shape } };
-  const hasTypes = loss === Loss.type && !acceptJson;
-  if (loss === Loss.meaning || hasHeader(json) || (hasTypes && areTyped))
-    body.requires = { ...submission.requires, [READER]: label ? READS_LABEL : READS_FIELD };
-  // With "?", only workers of 0.3 pass the job over. Their handlers count on types that they cannot find.
-  else if (hasTypes && !label) body.requires = { ...submission.requires, [READER]: `${READS_FIELD}?` };
-  return body;
-}
-
-/** The submission without `payload_types`, for a server or relay that may be older than 0.4. */
-export function inOlderFormat({ payload_types, ...body }: SubmitExecution): SubmitExecution {
-  if (!body.requires?.[READER]?.startsWith(READS_FIELD)) return body;
-  const payload = {
-    [HEADER]: { types: (payload_types as Notes | undefined)?.typescript?.shape },
-    [CONTENT]: body.payload,
-  };
-  return { ...body, payload, requires: { ...body.requires, [READER]: READS_LABEL } };
-}
-
-/** Sends a request, and again with its submissions in the older format if the server needs that. */
-export function sendWithTypes<T>(send: (format: typeof inOlderFormat) => Promise<T>): Promise<T> {
-  return send((body) => body).catch((error: unknown) =>
-    rejectsField(error, "/payload_types") ? send(inOlderFormat) : Promise.reject(error),
-  );
-}
-
-/** A label that is not exact only leaves out undefined properties. */
-function labelOf(parts: Split, shape: Shape): { text: string; isExact: boolean } | undefined {
-  const fits = (text: string): boolean => Buffer.byteLength(text) <= LABEL_BYTES_MAX && !/\p{Cc}/u.test(text);
-  const exact = JSON.stringify(shape);
-  if (fits(exact)) return { text: exact, isExact: true };
-  const shorter = generalised(parts.json, shape);
-  const text = JSON.stringify(shorter);
-  if (parts.loss === Loss.meaning || !fits(text)) return undefined;
-  const [got, sent] = [join(decode(encode(parts.json)), shorter, true), valueOf(parts)];
-  return isDeepStrictEqual(defined(got), defined(sent)) ? { text, isExact: isDeepStrictEqual(got, sent) } : undefined;
-}
-
-/** A copy without undefined properties. */
-function defined(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(defined);
-  if (!isObject(value) || "toJSON" in value) return value;
-  return Object.fromEntries(
-    Object.entries(value).flatMap(([key, inner]) => (inner === undefined ? [] : [[key, defined(inner)]])),
-  );
+  return forOlderWorkers({ ...body, payload_types: { typescript: { shape: parts.shape } } }, parts, readers);
 }
 
 /** Restores the arguments of a job. */
-export function argumentsOf({
-  payload,
-  payload_types,
-  labels,
-}: Pick<SubmitExecution, "payload" | "payload_types" | "labels">): unknown {
-  const note = (payload_types as Notes | null | undefined)?.typescript;
-  if (note) return join(payload, note.shape);
-  if (hasHeader(payload) && Object.hasOwn(payload, CONTENT)) return join(payload[CONTENT], payload[HEADER].types);
-  const label = labels?.[TYPES_LABEL];
-  return label === undefined ? payload : join(payload, JSON.parse(label) as Shape);
-}
-
-function hasHeader(json: unknown): json is Record<string, unknown> & { [HEADER]: Header } {
-  return isObject(json) && isObject(json[HEADER]);
+export function argumentsOf(job: Pick<SubmitExecution, "payload" | "payload_types" | "labels">): unknown {
+  const note = (job.payload_types as Notes | null | undefined)?.typescript;
+  return note ? join(job.payload, note.shape) : olderArguments(job);
 }
 
 /** The unique key for `uniqueByArgs`. Types do not count if the schema makes the same value of the plain JSON. */

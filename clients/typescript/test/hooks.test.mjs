@@ -54,6 +54,16 @@ test("a server of 0.3 and the outbox get neither payload_types nor tracestates",
     );
 });
 
+test("a job that 0.3 enqueued in an envelope can be enqueued again", async (t) => {
+  const app = new App({ server: (await startNode(t)).url });
+  const [task, at] = [app.task("t", () => {}), new Date(0)];
+  const payload = { "$punctual.ts": { types: { at: "Date" } }, $value: { at } };
+  const requires = { "punctual.values": "typescript" };
+  await app.client.submitExecution("default", { execution_id: "e", kind: "t", payload, requires });
+  assert.equal((await task.enqueue({ at }, { id: "e" })).id, "e");
+  await assert.rejects(task.enqueue({ at: new Date(1) }, { id: "e" }), { code: "id_conflict" });
+});
+
 test("waiting for a result in the fake runs the job's parents first, and calls the hooks", async () => {
   const [app, heard] = [new App(), []];
   mockApp(app);

@@ -21,7 +21,14 @@ for (const { row, kind, value, options, workerOptions = options } of rows) {
 }
 
 const commands = {
-  rows: () => rows.forEach(({ row, kind, marks, expect, plain }) => print({ row, kind, marks, expect, plain })),
+  async rows() {
+    for (const { row, kind, value, marks, expect, plain } of rows) {
+      // Release 0.2 has neither registerType nor uniqueByArgs.
+      const prepared = registerType && tasks.get(row).prepare(value, { uniqueByArgs: true });
+      const body = await prepared?.catch(() => undefined);
+      print({ row, kind, marks, expect, plain, keys: body && [body.unique.key] });
+    }
+  },
   enqueue() {
     for (const queue of command.queues) {
       for (const { row, kind, value } of rows) {
