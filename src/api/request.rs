@@ -45,7 +45,10 @@ pub const HEADERS: &[&str] = &[
     "prefer",
     "traceparent",
     "tracestate",
+    "user-agent",
 ];
+/// The only `User-Agent` that handlers get.
+pub const PYTHON_AGENT: &str = "punctual-python";
 
 impl Request {
     /// Whether the `Prefer` header names `preference`. Unknown preferences are ignored, as RFC 7240 requires.

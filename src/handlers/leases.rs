@@ -13,7 +13,7 @@ use punctual_api::logs::write::{self, JobOutput, last_logs};
 use punctual_api::memory;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
-use punctual_api::request::Call;
+use punctual_api::request::{Call, PYTHON_AGENT};
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_base::feature;
@@ -23,6 +23,7 @@ use punctual_leader::{Claim, ClaimOutcome};
 use punctual_model::cluster_errors::Unavailable;
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
+use punctual_model::host::{PYTHON_TYPES, PYTHON_UNTYPED};
 use punctual_validate::convert::{execution_name, tenant};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
@@ -166,6 +167,11 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     claim.owner = call.rights.owner();
     if !call.rights.allows_all_tenants() {
         claim.tenants = call.rights.tenants_of(&api.replica.memory());
+    }
+    if matches!(call.request.header("user-agent"), Ok(Some(PYTHON_AGENT)))
+        && !claim.labels.contains_key(PYTHON_TYPES)
+    {
+        claim.labels.insert(PYTHON_UNTYPED.into(), "yes".into());
     }
     let (label, value) = wire::http_call::LABEL;
     claim.shares_slots =

@@ -79,7 +79,7 @@ fn shown(seen: &KnownWorker) -> wire::Worker {
         leased: seen.leased,
         polling: seen.polling,
         draining: seen.draining,
-        labels: seen.filter.labels.clone(),
+        labels: punctual_model::host::own_labels(&seen.filter.labels),
         kinds: kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
     }
 }

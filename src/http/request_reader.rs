@@ -15,7 +15,7 @@ use crate::connections::ActiveRequest;
 use punctual_api::access::Credential;
 use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
-use punctual_api::request::{HEADERS, Request};
+use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
 use punctual_api::routes::{Cost, Route};
 use punctual_api::{Api, ApiConfig};
 use punctual_base::time::Timestamp;
@@ -300,7 +300,8 @@ pub(super) fn request(
     let mut headers = Vec::new();
     for (name, value) in &head.headers {
         // Another system's invalid `tracestate` must not fail the request.
-        let is_ignored = name == "tracestate" && value.to_str().is_err();
+        let is_ignored = name == "tracestate" && value.to_str().is_err()
+            || name == "user-agent" && value != PYTHON_AGENT;
         if HEADERS.contains(&name.as_str()) && !is_ignored {
             let text = value
                 .to_str()

@@ -1,5 +1,6 @@
 """Carries out the command in PUNCTUAL_COMMAND for clients/tests/test_releases.py, with any release of the library."""
 
+import contextlib
 import json
 import os
 import sys
@@ -22,10 +23,18 @@ def say(**fields):
     print(json.dumps(fields))
 
 
+def keys_of(row):
+    if row.kind == "argument" and hasattr(app, "bulk_task"):
+        bulk = function_of(row, None if row.hint is None else list[row.hint])
+        for task in (app.tasks[row.name], punctual.App().bulk_task(name="bulk")(bulk)):
+            with contextlib.suppress(TypeError, ValueError):
+                yield task.options(unique_by_args=True).prepare(row.value).body["unique"]["key"]
+
+
 def rows():
     for row in ROWS:
         expected = "error" if row.arrives is ERROR else outcome(row, row.arrives)
-        say(row=row.name, kind=row.kind, marks=row.marks, expect=expected)
+        say(row=row.name, kind=row.kind, marks=row.marks, expect=expected, keys=list(keys_of(row)))
 
 
 def enqueue():

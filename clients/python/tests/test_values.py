@@ -35,7 +35,7 @@ from typing_extensions import TypedDict
 from value_table import ERROR, ROWS, described, function_of, outcome
 
 import punctual
-from punctual import _payloads, _values, testing
+from punctual import _codec, _payloads, _values, testing
 
 T = TypeVar("T")
 DAY = date(2030, 1, 2)
@@ -187,7 +187,7 @@ def assert_works_across_versions(released, hint, value):
     _, new, new_received = echo_task(hint)
     _, old, old_received = echo_task(hint, released)
     body = new.prepare(value).body
-    if body.get("requires") != {_payloads.LABEL: "2"}:
+    if _payloads.UNTYPED not in body.get("requires", {}):
         run(old, body)
         assert "payload_types" in body or described(old_received) == described([value])
     # What 0.2.0 delivered correctly, it still writes in the same way, and a new worker reads.
@@ -434,10 +434,56 @@ def test_a_result_that_would_change_is_unavailable():
         log_in.enqueue().result()
 
 
+def test_a_result_arrives_without_its_excluded_fields(caplog):
+    app = punctual.App()
+    with testing.capture(app):
+        assert app.task(name="hide")(lambda: (Hidden(code="7"), DAY)).enqueue().result() == (Hidden(), DAY)
+    assert "is stored without Hidden.code" in caplog.text
+
+
+def test_only_a_changed_validator_rejects_an_instance_with_unset_fields():
+    today = [DAY]
+
+    def not_past(day):
+        assert day >= today[0]
+        return day
+
+    def not_wednesday(day):
+        assert day.weekday() != 2
+        return day
+
+    def version(check):
+        checks = {"check": pydantic.field_validator("day")(check)}
+        return pydantic.create_model("Reminder", day=(date, ...), text=(str, ""), __validators__=checks)
+
+    sent = version(not_past)(day=DAY)
+    app, task, _ = echo_task(type(sent))
+    body = task.prepare(sent).body
+    with testing.capture(app) as queue:
+        handle = task.enqueue(sent)
+        queue.run_all()
+        today[0] += timedelta(1)
+        assert run(task, body) == handle.result() == sent
+    with pytest.raises(TypeError, match="does not match its annotation"):
+        run(echo_task(version(not_wednesday))[1], body)
+
+
 def test_a_worker_in_another_language_gets_plain_json(app, client, queue):
     app.task(name="resize", max_attempts=1)(lambda size: print(size)).enqueue((1, 2))
     [lease] = until(lambda: client.claim({"worker_id": "other", "queues": [queue]})["leases"])
     assert lease["payload"] == {"size": [1, 2]}
+
+
+def test_a_job_that_0_2_0_would_misread_still_goes_to_other_languages(app, client, queue):
+    def announce(event: Union[Created, Deleted]) -> None: ...
+
+    job = app.task(announce).enqueue(Deleted(1))
+    claim = {"worker_id": queue, "queues": [queue], "wait_ms": 300}
+    assert not client.claim(claim)["leases"]
+    assert client.call("GET", f"/v1/workers/{queue}")["labels"] == {}
+    assert "Python library 0.4.0" in str(client.call("GET", f"/v1/tenants/default/executions/{job.id}:explain"))
+    [lease] = until(lambda: client.call("POST", "/v1/leases:claim", claim, None, {"User-Agent": "other"})["leases"])
+    assert lease["payload"] == {"event": {"id": 1}}
 
 
 @pytest.mark.parametrize("row", [row for row in ROWS if row.kind != "result"], ids=lambda row: row.name)
@@ -453,7 +499,7 @@ def test_the_table_of_values(row):
 def test_a_job_in_the_format_of_0_3_0_is_not_validated_twice(row):
     producer, worker = (punctual.App().task(function_of(row, hint)) for hint in (row.hint, row.later))
     body = _payloads.in_old_format(producer.prepare(row.value).body)
-    assert _payloads.VALIDATED not in json.dumps(body)
+    assert _codec.VALIDATED not in json.dumps(body)
     assert run(worker, body) == outcome(row, row.arrives)
 
 

@@ -6,6 +6,7 @@ use punctual_base::ids::{Kind, QueueId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
 use punctual_model::execution::{Execution, Labels};
+use punctual_model::host::{PYTHON_TYPES, PYTHON_UNTYPED};
 use punctual_model::suspicion::Suspicion;
 use punctual_wire as wire;
 
@@ -28,7 +29,7 @@ impl WorkerRequirements<'_> {
     fn library_fix(&self, workers: &[&KnownWorker]) -> Option<String> {
         self.requires.iter().find_map(|(name, value)| {
             let (library, option) = match name.as_str() {
-                "punctual.python-types" => ("Python", r#"App(values="json")"#),
+                PYTHON_TYPES | PYTHON_UNTYPED => ("Python", r#"App(values="json")"#),
                 "punctual.values" => ("TypeScript", r#"the option values: "json""#),
                 _ => return None,
             };
@@ -36,7 +37,9 @@ impl WorkerRequirements<'_> {
                 "1" | "typescript" => "0.3.0",
                 _ => "0.4.0",
             };
-            let label = Labels::from([(name.clone(), value.clone())]);
+            // Workers of two releases can each lack another of these.
+            let mut label = self.requires.clone();
+            label.retain(|other, _| other == name || other == PYTHON_UNTYPED);
             let is_met = workers.iter().any(|w| w.filter.admits(self.kind, &label));
             (!is_met).then(|| format!(
                 "; its arguments have {library} types, so upgrade a worker to the {library} library {version} or later, or \

@@ -6,12 +6,15 @@ import contextlib
 import json
 from typing import Any, NamedTuple
 
-from ._payloads import VALIDATED
+from ._models import validators_hash
 from ._reader import NO_NOTE, Reader
-from ._type_notes import Note, Scope, has_records, is_encoded, is_plain_scalar, is_same, warn_of_lost_state, write
+from ._type_notes import Note, Scope, is_encoded, is_plain_scalar, is_same, records_in, warn_of_lost_state, write
 from ._values import _DEPTH_MAX, to_json
 
 _MISSING = object()
+#: `[VALIDATED, note]` marks a value that its validators and `__post_init__` must not change again. With the hash of the
+#: sender's validators as a third item, they do run again, but the same validators cannot reject the value.
+VALIDATED = "validated"
 
 
 class AnnotationMismatch(TypeError):
@@ -25,19 +28,45 @@ class Stored(NamedTuple):
     needs_note: bool = False
 
 
-def encode(value: Any, hint: Any, scope: Scope, depth: int) -> Stored:
+def encode(value: Any, hint: Any, scope: Scope, depth: int, may_exclude: bool = False) -> Stored:
     """Raises `TypeError` or `ValueError` if the value would lose its content, or could not be read."""
     plain = _plain_copy(value, depth)
     is_plain = plain is not _MISSING
     if is_plain and (hint is Any or type(value) is hint):
         return Stored(plain)
-    stored, received = _tried(value, plain, hint, scope, depth)
+    stored, received = _tried(value, plain, hint, scope, depth, may_exclude)
     if not is_plain:
         warn_of_lost_state(value, received)
     return stored
 
 
-def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int) -> tuple[Stored, Any]:
+def decode(plain: Any, hint: Any, note: Note, scope: Scope) -> Any:
+    if unmarked(note) is note:
+        return Reader(scope).read(plain, hint, note)
+    _, note, *passed = note
+    if passed:
+        try:
+            return Reader(scope).read(plain, hint, note)
+        except Exception:
+            # If the value has passed these validators before, only the time or a database has changed.
+            if passed[0] != _validators_of(note, scope):
+                raise
+    return Reader(scope, is_validated=True).read(plain, hint, note)
+
+
+def as_validated(note: Note) -> Note:
+    return [VALIDATED, note]
+
+
+def unmarked(note: Note) -> Note:
+    return note[1] if isinstance(note, list) and note[:1] == [VALIDATED] else note
+
+
+def _validators_of(note: Note, scope: Scope) -> str:
+    return validators_hash(frozenset(map(scope.find, records_in(note))))
+
+
+def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int, may_exclude: bool) -> tuple[Stored, Any]:
     """The simplest form that keeps the value, and what a worker reads from it."""
     is_plain = plain is not _MISSING
     reader, bare, failure = Reader(scope, is_trial=True), _MISSING, None
@@ -49,7 +78,7 @@ def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int) -> tuple
     is_readable = bare is not _MISSING and not reader.differs_from_0_2
     if is_readable and is_same(value, bare):
         return Stored(plain), bare
-    noted, note = write(value, scope, depth)
+    noted, note = write(value, scope, depth, may_exclude)
     reader = Reader(scope, is_trial=True)
     try:
         received = reader.read(noted, hint, note)
@@ -57,12 +86,12 @@ def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int) -> tuple
             raise failure
     except Exception as error:
         received, failure = _MISSING, error
-    if has_records(note) and not is_same(value, received):
+    if records_in(note) and not is_same(value, received):
         # A validator may change or reject its own output.
         with contextlib.suppress(Exception):
             kept = Reader(scope, is_trial=True, is_validated=True).read(noted, hint, note)
             if not is_same(kept, received):
-                return Stored(noted, [VALIDATED, note], True), kept
+                return Stored(noted, as_validated(note), True), kept
     if received is _MISSING:
         # Some validators take only the JSON form.
         if is_readable and not is_encoded(note) and '["registered"' not in json.dumps(note):
@@ -70,6 +99,8 @@ def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int) -> tuple
         raise AnnotationMismatch(f"the value does not match its annotation: {failure}")
     if is_readable and is_same(received, bare):
         return Stored(plain), bare
+    if passed := _validators_of(note, scope):
+        note = [VALIDATED, note, passed]
     return Stored(noted, note, not is_readable or reader.differs_from_0_2 or noted != plain), received
 
 

@@ -14,9 +14,9 @@ from typing import Any, Callable
 
 from . import _results, _values
 from ._bulk import BulkLimits, Group
-from ._codec import Stored, encode
-from ._payloads import ITEM, NOTES, joined, notes_beside, split_item, unmarked
-from ._reader import NO_NOTE, Reader
+from ._codec import Stored, decode, encode
+from ._payloads import ITEM, NOTES, for_unique_key, joined, split, split_item
+from ._reader import NO_NOTE
 from ._type_notes import Scope, write
 from ._values import hints, signature, to_json, unaliased
 from .job import Job, RetryIn, Stopped
@@ -91,26 +91,19 @@ class Definition:
                 notes[name], needs_notes = note, needs_notes or needs_note
         return payload, notes, needs_notes
 
-    def unique_key(self, body: Mapping[str, Any]) -> str:
-        text = json.dumps(
-            self._canonical(joined(body["payload"], notes_beside(body))),
-            sort_keys=True,
-            ensure_ascii=False,
-            separators=(",", ":"),
-        )
+    def unique_key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
+        text = json.dumps(self._canonical(args, kwargs), sort_keys=True, ensure_ascii=False, separators=(",", ":"))
         return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()}"
 
     def arguments(self, job: Job) -> dict[str, Any]:
         payload = {} if job.payload is None else job.payload
         if not isinstance(payload, dict):
             raise TypeError(f"the payload of {self.name} must be a JSON object with the arguments by name")
-        beside = notes_beside(job.lease)
-        notes, arguments = beside or payload.get(NOTES) or {}, {}
+        (payload, notes), arguments = split(payload, job.lease), {}
         for name, value in payload.items():
             try:
                 if name != NOTES:
-                    reader = Reader(self.scope, is_validated=not beside)
-                    arguments[name] = reader.read(value, self._type_of(name), notes.get(name, NO_NOTE))
+                    arguments[name] = decode(value, self._type_of(name), notes.get(name, NO_NOTE), self.scope)
             except (TypeError, ValueError, ArithmeticError) as error:
                 raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
         return arguments
@@ -163,17 +156,21 @@ class Definition:
         kind = TypeError if isinstance(error, TypeError) else ValueError
         return kind(f"cannot enqueue {self.name}: {error} (argument {argument!r})")
 
-    def _canonical(self, payload: Any) -> Any:
+    def _canonical(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
         """Passing an argument's default is the same call as leaving it out."""
-        canonical = dict(payload)
-        notes = dict(canonical.pop(NOTES, {}))
-        for name in (self._names - self._required) & payload.keys():
+
+        def form(name: str, value: Any) -> Stored:
+            stored = self._encode(name, value)
+            return stored if self.is_json else for_unique_key(stored, value, self._type_of(name), self.scope)
+
+        given = {name: form(name, value) for name, value in self._bound(args, kwargs).items()}
+        for name in (self._names - self._required) & given.keys():
             with contextlib.suppress(TypeError, ValueError):
-                plain, note, _ = self._encode(name, self.signature.parameters[name].default)
-                if json.dumps(plain) == json.dumps(payload[name]) and unmarked(note) == notes.get(name, NO_NOTE):
-                    del canonical[name]
-                    notes.pop(name, None)
-        return {**canonical, NOTES: notes} if notes else canonical
+                default = form(name, self.signature.parameters[name].default)
+                if json.dumps(default.plain) == json.dumps(given[name].plain) and default.note == given[name].note:
+                    del given[name]
+        notes = {name: one.note for name, one in given.items() if one.note is not NO_NOTE}
+        return joined({name: one.plain for name, one in given.items()}, notes)
 
 
 class BulkDefinition(Definition):
@@ -209,9 +206,8 @@ class BulkDefinition(Definition):
         for member in job.members:
             member._encode_result = self.encode_result
             try:
-                beside = notes_beside(member.lease)
-                plain, notes = (member.payload, beside) if beside else split_item(member.payload)
-                items.append(Reader(self.scope, is_validated=not beside).read(plain, item_type, notes.get(ITEM, NO_NOTE)))
+                plain, notes = split(member.payload, member.lease, is_item=True)
+                items.append(decode(plain, item_type, notes.get(ITEM, NO_NOTE), self.scope))
                 member._may_retry = self.may_retry
             except Exception as error:
                 job.rejected[member] = TypeError(f"an item of {self.name} does not match its annotation: {error}")
@@ -220,8 +216,11 @@ class BulkDefinition(Definition):
     def _result_type(self) -> Any:
         return _without(_item_type(_without(super()._result_type(), type(None))), BaseException)
 
-    def _canonical(self, payload: Any) -> Any:
-        return payload
+    def _canonical(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+        plain, notes, _ = self.payload(args, kwargs)
+        stored = Stored(plain, notes.get(ITEM, NO_NOTE))
+        plain, note, _ = stored if self.is_json else for_unique_key(stored, args[0], self._item_type, self.scope)
+        return plain if note is NO_NOTE else joined(plain, {ITEM: note})
 
 
 def _is_simple(value: Any, hint: Any) -> bool:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import copy
 import functools
+import hashlib
 import importlib
+import inspect
 import json
 import logging
 from collections.abc import Collection
@@ -109,6 +111,25 @@ def _reconciled(value: Any, data: Any, warns: bool) -> Any:
             changed = copy.copy(data) if changed is data else changed
             changed[key] = item
     return changed
+
+
+@functools.lru_cache(maxsize=4_096)
+def validators_hash(kinds: frozenset[Any]) -> str:
+    """Changes when a deploy adds or edits a validator method of these classes. Empty if they have none."""
+    sources = sorted(
+        _source(one.func)
+        for kind in kinds
+        for group in ("field_validators", "model_validators", "validators", "root_validators")
+        for one in getattr(getattr(kind, "__pydantic_decorators__", None), group, {}).values()
+    )
+    return hashlib.sha256("".join(sources).encode()).hexdigest()[:12] if sources else ""
+
+
+def _source(function: Any) -> str:
+    try:
+        return inspect.getsource(function)
+    except (OSError, TypeError):
+        return getattr(function, "__name__", "")
 
 
 def warn_of_ignored(kind: type, ignored: Collection[str], defaulted: Collection[str]) -> None:

@@ -1,10 +1,17 @@
-"""Where a job's type notes travel: beside the payload, or inside it as in version 0.3.0, if the server is that old."""
+"""Where a job's type notes travel: beside the payload, or inside it as in version 0.3.0, if the server is that old.
+
+This module has the formats, unique keys and worker labels that exist only for earlier releases.
+"""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any
 
+from ._codec import Stored, as_validated, unmarked
+from ._reader import NO_NOTE, Reader
+from ._type_notes import Scope, write
 from .errors import Refused
 
 #: The key of the notes inside a payload.
@@ -13,20 +20,45 @@ NOTES = "$punctual"
 ITEM = "$item"
 #: The worker label. A worker with the value 1 reads notes inside the payload, and one with 2 those beside it.
 LABEL = "punctual.python-types"
-#: The tag around the note of a value that its validators and `__post_init__` must not change again.
-VALIDATED = "validated"
+#: The server gives this label, with the value "yes", to Python workers without `LABEL`.
+UNTYPED = "punctual.python-untyped"
 _FOLLOW_UPS = ("on_success", "on_failure", "on_end")
 
 
-def notes_beside(holder: Mapping[str, Any]) -> dict[str, Any]:
+def requirements(needs_notes: bool) -> dict[str, str]:
+    """Keeps a job from workers of 0.3.0, whose programs expect its types, and from 0.2.0 if that would misread it.
+
+    A value with "?" binds only workers that have the label, so other programs can run the job.
+    """
+    return {LABEL: "2?", UNTYPED: "no?"} if needs_notes else {LABEL: "2?"}
+
+
+def split(payload: Any, lease: Mapping[str, Any], is_item: bool = False) -> tuple[Any, dict[str, Any]]:
+    """A job's JSON and its notes, from either format. Version 0.3.0 did not validate a value with a note again."""
+    if notes := _notes_beside(lease):
+        return payload, notes
+    payload, notes = split_item(payload) if is_item else (payload, payload.get(NOTES) or {})
+    return payload, {name: as_validated(note) for name, note in notes.items()}
+
+
+def for_unique_key(stored: Stored, value: Any, hint: Any, scope: Scope) -> Stored:
+    """The form that version 0.3.0 hashed. It has a note wherever the annotation would change the value that was sent."""
+    with contextlib.suppress(Exception):  # validators and constructors can raise anything
+        noted, note = write(value, scope, 0)
+        reader = Reader(scope, is_trial=True)
+        if note is None:
+            # JSON that stands for another type had no note.
+            reader.read(noted, hint, None)
+            return Stored(noted) if reader.misfit else stored
+        if stored.note is NO_NOTE and write(reader.read(stored.plain, hint), scope, 0) != (noted, note):
+            return Stored(noted, note)
+    return Stored(stored.plain, unmarked(stored.note))
+
+
+def _notes_beside(holder: Mapping[str, Any]) -> dict[str, Any]:
     types = holder.get("payload_types")
     notes = types.get("python") if isinstance(types, dict) else None
     return notes if isinstance(notes, dict) else {}
-
-
-def unmarked(note: Any) -> Any:
-    """Version 0.3.0 has no tag `VALIDATED`, because all its notes mean that."""
-    return note[1] if isinstance(note, list) and note[:1] == [VALIDATED] else note
 
 
 def joined(payload: Any, notes: Mapping[str, Any]) -> Any:
@@ -52,10 +84,11 @@ def in_old_format(body: Any) -> Any:
     if not isinstance(body, dict):
         return body
     old = {name: in_old_format(one) if name in _FOLLOW_UPS else one for name, one in body.items()}
-    notes, requires = notes_beside(body), body.get("requires") or {}
+    notes, requires = _notes_beside(body), body.get("requires") or {}
     if notes and isinstance(requires, dict) and (ITEM in notes or isinstance(body.get("payload"), dict)):
         del old["payload_types"]
         old.update(payload=joined(body.get("payload"), notes), requires={**requires, LABEL: "1"})
+        old["requires"].pop(UNTYPED, None)
     return old
 
 

@@ -17,7 +17,6 @@ from zoneinfo import ZoneInfo
 
 from . import _models
 from ._models import model_class
-from ._payloads import unmarked
 from ._type_notes import BUILT_IN, COLLECTIONS, DICTS, TEXTS, Note, Scope, is_encoded, is_same, tag_of
 from ._values import (
     _UNIONS,
@@ -63,8 +62,6 @@ class Reader:
     def read(self, plain: Any, hint: Any, note: Note = NO_NOTE) -> Any:
         if (note is NO_NOTE or note is None) and (type(plain) is hint or hint is Any or plain is None):
             return plain
-        if unmarked(note) is not note:
-            note, self._is_validated = unmarked(note), True
         hint = unaliased(hint)
         if note is NO_NOTE or self._is_outdated(plain, note):
             return self._union(plain, hint)[1] if typing.get_origin(hint) in _UNIONS else self._build(plain, hint)

@@ -11,10 +11,9 @@ from typing import Any
 
 from . import _codec
 from ._models import warn_once
-from ._payloads import unmarked
 from ._protocol import json_text
-from ._reader import NO_NOTE, Reader
-from ._type_notes import Scope, has_records
+from ._reader import NO_NOTE
+from ._type_notes import ExcludedField, Scope, records_in
 from ._values import to_json
 
 RESULT_MAX = 65_536
@@ -25,7 +24,7 @@ _NO_CLASSES = Scope([], {})
 def encode(value: Any, hint: Any, scope: Scope) -> Any:
     """Raises `TypeError` or `ValueError` if no reader could use the result."""
     try:
-        noted, note, needs_note = _codec.encode(value, hint, scope, 0)
+        noted, note, needs_note = _stored(value, hint, scope)
     except _codec.AnnotationMismatch:
         # Its JSON is still of use to readers of the HTTP API. `Handle.result` raises.
         return to_json(value)
@@ -40,9 +39,10 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
         plain = to_json(value, 1)
     except (TypeError, ValueError):
         plain = {"result_left_out": True, "reason": "it is not JSON; read it with the Python library, version 0.3 or later"}
-    types = {"note": unmarked(note)}
-    if types["note"] is note and has_records(note):
-        types["validate"] = True
+    # Version 0.3.0 reads the note, but knows no marks.
+    types = {"note": _codec.unmarked(note)}
+    if records_in(note) and (passed := [""] if types["note"] is note else note[2:]):
+        types["validate"] = passed[0]
     whole = _envelope(plain, types if json_text(plain) == json_text(noted) else {**types, "json": noted})
     if len(json_text(whole)) <= RESULT_MAX:
         return whole
@@ -51,6 +51,17 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
         return _envelope(plain, {"problem": problem})
     warn_once(f"a result of type {hint} is stored as plain JSON, so only that annotation restores its types: {problem}")
     return plain
+
+
+def _stored(value: Any, hint: Any, scope: Scope) -> _codec.Stored:
+    try:
+        return _codec.encode(value, hint, scope, 0)
+    except ExcludedField:
+        # The work is done, and the model itself asks to leave the field out.
+        try:
+            return _codec.encode(value, hint, scope, 0, may_exclude=True)
+        except _codec.AnnotationMismatch:
+            raise ValueError("its model cannot be read without a field that has exclude=True; give it a default") from None
 
 
 def shown(holder: Mapping[str, Any]) -> dict[str, Any]:
@@ -74,7 +85,10 @@ def problem_of(holder: Mapping[str, Any]) -> str | None:
 def decode(holder: Mapping[str, Any], hint: Any, scope: Scope) -> Any:
     result, own = _parts(holder)
     own = own or {}
-    return Reader(scope, is_validated=not own.get("validate")).read(own.get("json", result), hint, own.get("note", NO_NOTE))
+    note, passed = own.get("note", NO_NOTE), own.get("validate")
+    if passed != "":
+        note = [_codec.VALIDATED, note, passed] if passed else _codec.as_validated(note)
+    return _codec.decode(own.get("json", result), hint, note, scope)
 
 
 def decode_foreign(holder: Mapping[str, Any]) -> Any:

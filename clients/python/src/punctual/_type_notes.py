@@ -52,6 +52,10 @@ _BASES = (str, int, float, bytes, list, tuple, set, frozenset, dict)
 BUILT_IN: dict[str, Any] = {kind.__name__: kind for kind in (datetime, time, timedelta, *TEXTS, *COLLECTIONS, *DICTS, str)}
 
 
+class ExcludedField(ValueError):
+    """A field with `exclude=True` is set."""
+
+
 class Scope:
     """The classes that a task's notes can name: those in its annotations with their subclasses, and those in its module."""
 
@@ -142,13 +146,13 @@ def is_plain_scalar(value: Any) -> bool:
     return kind is bool or value is None or ((kind is int or kind is float) and abs(value) <= sys.float_info.max)
 
 
-def write(value: Any, scope: Scope, depth: int) -> Noted:
+def write(value: Any, scope: Scope, depth: int, may_exclude: bool = False) -> Noted:
     """Returns the JSON and the note of a value. Raises `TypeError` or `ValueError` with the fix if it has none."""
     if is_plain_scalar(value):
         return value, None
     if depth >= _DEPTH_MAX:
         raise ValueError(f"the value contains itself or is nested more than {_DEPTH_MAX} levels deep; make it flatter")
-    kind, inner = type(value), functools.partial(write, scope=scope, depth=depth + 1)
+    kind, inner = type(value), functools.partial(write, scope=scope, depth=depth + 1, may_exclude=may_exclude)
     if registration := registration_of(kind):
         plain, note = inner(encoded := registration.encode(value))
         if not is_same(value, registration.decode(encoded)):
@@ -164,7 +168,7 @@ def write(value: Any, scope: Scope, depth: int) -> Noted:
     tag = None if BUILT_IN.get(kind.__name__) is kind else tag_of(kind)
     name = tag and scope.name_of(model_class(kind))
     if tag in ("model", "dataclass"):
-        plain, *details = _write_model(value, inner) if tag == "model" else _write_dataclass(value, inner)
+        plain, *details = _write_model(value, inner, may_exclude) if tag == "model" else _write_dataclass(value, inner)
         if not name and '["registered"' in json.dumps(details):
             raise TypeError(f"the type {kind.__qualname__} is unknown to the task; name it in the task's annotations")
         return (plain, [tag, name, *details]) if name else inner(to_json(value, depth))
@@ -208,9 +212,9 @@ def is_encoded(note: Note) -> bool:
     return bool(re.search(r'\["(bytes|bytearray|int|float)"\]', json.dumps(note)))
 
 
-def has_records(note: Note) -> bool:
-    """Whether the value contains a model or a dataclass."""
-    return bool(re.search(r'\["(model|dataclass)", ', json.dumps(note)))
+def records_in(note: Note) -> set[str]:
+    """The names of the models and dataclasses that the value contains."""
+    return set(re.findall(r'\["(?:model|dataclass)", "([^"]*)', json.dumps(note, ensure_ascii=False)))
 
 
 def _packed(notes: dict[str, Note], count: int) -> Note:
@@ -267,15 +271,19 @@ def _write_dataclass(value: Any, inner: Callable[[Any], Noted]) -> Noted:
     return _write_items(items)
 
 
-def _write_model(model: Any, inner: Callable[[Any], Noted]) -> tuple[Any, Note, list[str]]:
+def _write_model(model: Any, inner: Callable[[Any], Noted], may_exclude: bool) -> tuple[Any, Note, list[str]]:
     """Each field keeps the JSON that Pydantic gives it, if Pydantic reads that back."""
     kind = model_class(type(model))
     items: dict[str, Noted] = {}
+    given = sorted(model.model_fields_set)
     dump = functools.partial(model.model_dump, mode="json", by_alias=True, round_trip=True, warnings=False)
     for name, field in kind.model_fields.items():
         key = field.serialization_alias or name
         if field.exclude and name in model.model_fields_set:
-            raise ValueError(f"{kind.__name__}.{name} is excluded from serialization; send it as a separate argument")
+            if not may_exclude:
+                raise ExcludedField(f"{kind.__name__}.{name} is excluded from serialization; send it as a separate argument")
+            warn_once(f"a result is stored without {kind.__name__}.{name}, which is excluded from serialization")
+            given.remove(name)
         if field.exclude or name not in vars(model):
             continue
         dumped = ...
@@ -294,7 +302,7 @@ def _write_model(model: Any, inner: Callable[[Any], Noted]) -> tuple[Any, Note, 
             elif name in model.model_fields_set:
                 raise
     items.update({name: inner(one) for name, one in (model.model_extra or {}).items()})
-    return (*_write_items(items), sorted(model.model_fields_set))
+    return (*_write_items(items), given)
 
 
 def is_same(sent: Any, received: Any) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 from . import _key_limits
 from ._bulk import Group
 from ._definition import Definition
-from ._payloads import LABEL
+from ._payloads import requirements
 from ._values import to_json
 from .calls import ParentResult, SubmitExecution
 from .errors import Refused
@@ -98,7 +98,7 @@ class Enqueuer(Generic[P, R]):
         """Returns the call without sending it, for `App.enqueue_many`, `punctual.outbox.add` or a batch's follow-up."""
         options, body = self._options, self._body(args, kwargs)
         if options.get("unique_by_args") and "unique" not in body:
-            key = self._definition.unique_key(body)
+            key = self._definition.unique_key(args, kwargs)
             body["unique"] = {"key": key, "on_conflict": options.get("on_conflict", "return_existing")}
         hooks = self._app._before_enqueue
         # A hook may change nested fields, which must not be the task's defaults.
@@ -174,8 +174,7 @@ class Enqueuer(Generic[P, R]):
         body = {**self._fields, "payload": payload}
         if notes:
             body["payload_types"] = {"python": notes}
-            # "2?" keeps the job only from workers of version 0.3.0, whose programs expect the types but would get JSON.
-            body["requires"] = {**body.get("requires", {}), LABEL: "2" if needs_notes else "2?"}
+            body["requires"] = {**body.get("requires", {}), **requirements(needs_notes)}
         return body
 
     async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:

@@ -45,6 +45,9 @@ class TaskDefinition(Definition):
     def encode_result(self, value: Any) -> Any:
         return to_json(value)
 
+    def _canonical(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+        return to_json(kwargs)
+
 
 def add_hooks(app: App) -> None:
     def announce(job: Job, status: Any, error: BaseException | None = None, value: Any = None) -> None:
