@@ -5,8 +5,9 @@
 //! 1. A watermark is proposed only if a view of the store held no earlier timer. Any timer that the check finds is
 //!    loaded into memory, so a timer that the leader missed is late by at most one check.
 //! 2. Client-chosen execution ids are deleted with the rows that they point to, in limited steps. A failover can leave
-//!    an id that points to a deleted row, and such an id counts as unused.
+//!    an id that points to a deleted row. Such an id counts as unused until [`chosen_ids`] finds it.
 
+pub mod chosen_ids;
 pub mod dead_letters;
 pub mod hosts;
 pub mod logs;

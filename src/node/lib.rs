@@ -24,6 +24,7 @@ mod data_dir_lock;
 mod disk;
 mod disk_watchdog;
 mod environment;
+mod erasure;
 mod full_disk;
 mod http_calls;
 mod identity;

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use crate::boot_clock::BootClock;
 use crate::certificates::Certificates;
 use crate::disk_watchdog::DiskWatchdog;
+use crate::erasure::Eraser;
 use crate::http_calls::BuiltInHttpWorker;
 use crate::identity::{has_generated_id, identify, join_cluster, presence, restart_if_replaced};
 use crate::manual_clock::clock_of;
@@ -108,6 +109,7 @@ pub(super) async fn serve(
     let _tasks = start_tasks(&config, &api, first, background);
     let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
     start_watchdog(&config, &api, &raft, (&listener, &tls), pulse)?;
+    let _erasure = start_erasure(data, &api, &raft, &rocks);
     let _memory = memory::watch(&config, &api, store, rocks, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
     let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
@@ -210,6 +212,22 @@ fn start_watchdog(
         election_max: config.raft.election_max,
     };
     watchdog.start().map_err(failed)
+}
+
+fn start_erasure(
+    data: &DataDir,
+    api: &Arc<Api>,
+    raft: &RunningRaft,
+    state: &Weak<RocksStore>,
+) -> AbortOnDrop {
+    let eraser = Eraser {
+        api: Arc::clone(api),
+        raft: Arc::clone(&raft.node),
+        state: Weak::clone(state),
+        log: Weak::clone(&raft.log),
+        data_dir: data.path().to_owned(),
+    };
+    eraser.start()
 }
 
 /// Waits for a signal to stop, then stops accepting work and transfers leadership.

@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! 1. An entry is purged only if it is both durable in the state store and included in the current snapshot.
-//! 2. At least [`RaftSettings::log_tail_bytes`](super::RaftSettings) of the log remain, as well as the entries that
-//!    [snapshot receivers](super::snapshot_transfers) need.
+//! 2. The entries that [snapshot receivers](super::snapshot_transfers) need remain. So do the last
+//!    [`RaftSettings::log_tail_bytes`](super::RaftSettings), except for [`RaftNode::snapshot_and_purge`].
 //! 3. If a leader cannot finish a membership change, the next leader does.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::node::SharedRaftState;
+use super::node::{RaftNode, SharedRaftState};
 use super::runtime::NodeRuntime;
 use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
@@ -119,7 +119,8 @@ async fn step<R: NodeRuntime>(
         marks.at = Some(now);
         snapshot(shared).await?;
     }
-    purge(shared, shared.settings.log_tail_bytes).await
+    purge(shared, shared.settings.log_tail_bytes).await?;
+    Ok(())
 }
 
 /// Size of the log between indexes `from` and `to`. Starts at the oldest remaining entry if `from` is `None` or purged.
@@ -169,14 +170,38 @@ pub(super) async fn snapshot_now<R: NodeRuntime>(shared: &SharedRaftState<R>) ->
     Ok(())
 }
 
-/// Purges all but the last `tail` bytes of the log, keeping entries that are not yet flushed and in a snapshot.
+impl<R: NodeRuntime> RaftNode<R> {
+    /// Replaces the snapshot, and purges the entries up to `index` however short the log is. The last entry stays.
+    ///
+    /// # Errors
+    /// A [`Fault`] if the state cannot be flushed or the log cannot be read.
+    pub async fn snapshot_and_purge(&self, index: u64) -> Result<(), Fault> {
+        let shared = &*self.shared;
+        if shared.status().applied.is_none() {
+            return Ok(());
+        }
+        snapshot_now(shared).await?;
+        let last = shared.status().last_log.unwrap_or(0);
+        let newer = bytes_between(shared, Some(index.saturating_add(1)), last)?;
+        let wanted = purge(shared, newer).await?;
+        // A leader postpones the purge while it sends those entries.
+        let began = tokio::time::Instant::now();
+        while shared.status().purged < wanted && began.elapsed() < BUILD_TIMEOUT {
+            tokio::time::sleep(ASK_AGAIN).await;
+        }
+        Ok(())
+    }
+}
+
+/// Starts to purge all but the last `tail` bytes of the log, keeping entries that are not yet flushed and in a snapshot.
+/// Returns the last index that will be purged, if any.
 pub(super) async fn purge<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     tail: u64,
-) -> Result<(), Fault> {
+) -> Result<Option<u64>, Fault> {
     let status = shared.status();
     let (Some(image), Some(last)) = (status.snapshot, status.last_log) else {
-        return Ok(());
+        return Ok(None);
     };
     let after = |index| bytes_between(shared, Some(index), last);
     let needed = shared
@@ -190,7 +215,7 @@ pub(super) async fn purge<R: NodeRuntime>(
         .purged
         .map_or(0, |p| p.index.saturating_add(1));
     let Some(end) = shared.log.offset(last)? else {
-        return Ok(());
+        return Ok(None);
     };
     let keep_from = end.saturating_sub(tail);
     // Binary search for the highest index whose entry ends at or before `keep_from`.
@@ -205,6 +230,7 @@ pub(super) async fn purge<R: NodeRuntime>(
     if low > first {
         let upto = low.saturating_sub(1);
         let _stopped = shared.raft.trigger().purge_log(upto).await;
+        return Ok(Some(upto));
     }
-    Ok(())
+    Ok(None)
 }

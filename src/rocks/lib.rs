@@ -7,7 +7,7 @@
 //! 3. A database with unknown column families or an unknown format marker is not opened.
 //!
 //! Suggested reading order: `options` (memory and tuning), `directory` (layout on disk), `instance` (opening and
-//! reading), `checkpoints` and `file_list` (snapshots), then `statistics`.
+//! reading), `checkpoints` and `file_list` (snapshots), then `erasure` and `statistics`.
 
 #![cfg_attr(
     test,
@@ -22,6 +22,7 @@
 
 mod checkpoints;
 mod directory;
+mod erasure;
 mod file_list;
 mod instance;
 pub mod log;

@@ -23,6 +23,7 @@ use punctual_store::log::high_water_mark::{LogHighWaterMark, Witnessed};
 use punctual_store::log::record::{StoredEntry, decode_entry};
 use punctual_store::log::{LogRecord, LogStatus, LogStore, LogWrite, Position, SyncCallback};
 
+mod erasure;
 mod open;
 mod repair;
 mod torn_write;

@@ -21,6 +21,10 @@ const TINY_FILE_BYTES: usize = 8 * MIB;
 const SHARD_BYTES: usize = 8 * MIB;
 /// Rows are written in key order, so each insert starts its search at the previous one. This option has no setter.
 const INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
+/// Evicts the blocks of deleted files. They would otherwise fill the whole cache, however small the store is.
+const UNCACHE: &str = "uncache_aggressiveness=300";
+/// Every checkpoint copies the manifest. So replace it at 32 KiB, or at twice its initial size if that is more.
+const SMALL_MANIFEST: &str = "max_manifest_file_size=32768;max_manifest_space_amp_pct=100";
 
 /// The memory budgets that a process's RocksDB instances share, and each instance's limit on open files.
 ///
@@ -119,7 +123,9 @@ impl Default for RocksResourceLimits {
 
 /// Options of a whole instance.
 pub(super) fn instance(memory: &RocksResourceLimits) -> Options {
-    let mut options = Options::default();
+    let mut options = Options::default()
+        .get_options_from_string(SMALL_MANIFEST)
+        .unwrap_or_default();
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
     options.set_write_buffer_manager(&memory.memtables);
@@ -130,13 +136,17 @@ pub(super) fn instance(memory: &RocksResourceLimits) -> Options {
     options.set_bytes_per_sync(MIB as u64);
     // When a scan ends, let a background thread delete the obsolete files that it held.
     options.set_avoid_unnecessary_blocking_io(true);
-    options.set_max_manifest_file_size(16 * MIB);
+    limit_info_log(&mut options);
+    options
+}
+
+/// Keeps RocksDB's own `LOG` files small.
+pub(super) fn limit_info_log(options: &mut Options) {
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_log_level(LogLevel::Warn);
     options.set_max_log_file_size(4 * MIB);
     options.set_keep_log_file_num(2);
-    options
 }
 
 /// The descriptors of all column families, with their options.
@@ -182,7 +192,7 @@ pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
 fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     let kind = access_pattern(family);
     let mut options = Options::default()
-        .get_options_from_string(INSERT_HINT)
+        .get_options_from_string(format!("{INSERT_HINT};{UNCACHE}"))
         .unwrap_or_default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
@@ -287,10 +297,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rocksdb_accepts_the_insert_hint() {
+    fn rocksdb_accepts_the_options_without_setters() {
         assert!(
             Options::default()
-                .get_options_from_string(INSERT_HINT)
+                .get_options_from_string(format!("{INSERT_HINT};{UNCACHE};{SMALL_MANIFEST}"))
                 .is_ok()
         );
     }

@@ -1,6 +1,7 @@
 //! Runs the conformance suite on RocksDB, and tests disk-specific behaviour: directories, formats and corruption.
 
 mod crash;
+mod erasure;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

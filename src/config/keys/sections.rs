@@ -159,7 +159,7 @@ pub(super) const KEYS: &[Key] = &[
             "snapshot.log_tail_bytes",
             &[
                 "How much applied log to keep, so that a node that was down can catch up without a",
-                "snapshot.",
+                "snapshot. Entries are also purged after one to two days, to erase deleted data.",
             ],
         )
     },

@@ -16,7 +16,7 @@ use super::{
     ENTRIES, META, PURGED, RocksLog, RocksLogState, SharedLog, TAIL_BYTES, VOTE, family, fault,
     writer,
 };
-use crate::options::{RocksResourceLimits, size_files};
+use crate::options::{RocksResourceLimits, limit_info_log, size_files};
 use punctual_base::fault::Fault;
 use punctual_store::log::LogStatus;
 use punctual_store::log::contents::{LogContents, RecordWithOffset};
@@ -37,7 +37,8 @@ fn database_options(file_bytes: usize) -> Options {
     options.set_max_open_files(RocksLog::OPEN_FILES.into());
     options.set_bytes_per_sync(1 << 20);
     options.set_max_total_wal_size(4 * file_bytes.min(WRITE_BUFFER_BYTES) as u64);
-    options.set_keep_log_file_num(4);
+    options.set_max_manifest_file_size(1 << 20);
+    limit_info_log(&mut options);
     // Tolerate only a truncated or zeroed last record. RocksDB's default recovery mode silently drops everything after
     // the first damaged record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
