@@ -1,5 +1,5 @@
 # For a tag vVERSION: builds and tests the release on x86-64 and arm64, attaches it to a draft release, and publishes it to
-# each registry whose secret is set. `scripts/checks/release --workflow` runs these commands locally, except the "Set up" steps
+# each configured registry. `scripts/checks/release --workflow` runs these commands locally, except the "Set up" steps
 # and the tests that scripts/checks/binary starts.
 name: release
 
@@ -27,13 +27,13 @@ jobs:
       options: --privileged --init
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: 22
-      - uses: azure/setup-helm@b9e51907a09c216f16ebe8536097933489208112 # v4.3.0
+      - uses: azure/setup-helm@9bc31f4ebc9c6b171d7bfbaa5d006ae7abdb4310 # v5.0.1
       - name: Set up git and Rust
         # The checkout belongs to the runner's user, and the container runs as root.
         run: |
@@ -42,7 +42,7 @@ jobs:
       - run: scripts/release --out target/files
       - run: scripts/checks/release target/files
       - run: scripts/checks/binary target/files
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: build-${{ matrix.runner }}
           path: target/files
@@ -55,15 +55,15 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           pattern: build-*
           path: target/built
       - run: scripts/packaging/merge-release target/files target/built/*
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: release
           path: target/files
@@ -88,17 +88,32 @@ jobs:
           - { target: oci, secret: OCI_TOKEN }
     runs-on: ubuntu-24.04
     timeout-minutes: 30
+    permissions:
+      contents: read
+      # For trusted publishing. The repository variable TRUSTED_PUBLISHING lists the targets that use it instead of a secret.
+      id-token: write
     steps:
-      - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release
           path: target/files
       - name: Set up uv
         if: matrix.target == 'pypi'
         run: pipx install "$(grep '^uv==' scripts/packaging/tests/requirements.txt)"
+      - name: Set up npm
+        if: matrix.target == 'npm'
+        uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          # Trusted publishing needs npm 11.5.1 or later.
+          node-version: 24
+      - name: Set up a short-lived token for the crates
+        id: crates
+        if: matrix.target == 'crates' && contains(vars.TRUSTED_PUBLISHING, 'crates')
+        uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
       - run: scripts/packaging/publish ${{ matrix.target }} target/files
         env:
-          PUBLISH_TOKEN: ${{ secrets[matrix.secret] }}
+          PUBLISH_TOKEN: ${{ steps.crates.outputs.token || secrets[matrix.secret] }}
+          TRUSTED_PUBLISHING: ${{ vars.TRUSTED_PUBLISHING }}

@@ -28,6 +28,7 @@ class Release:
     folder: Path
     version: str
     repository: Repository
+    # Empty for trusted publishing, where the tool gets a token by itself.
     token: str
     # Empty for the public registry.
     registry: str
@@ -59,7 +60,9 @@ def github(release: Release) -> None:
 
 def pypi(release: Release) -> None:
     options = ["--publish-url", release.registry] if release.registry else []
-    run("uv", "publish", *options, *release.files("*.whl"), UV_PUBLISH_TOKEN=release.token)
+    options += ["--trusted-publishing", "never" if release.token else "always"]
+    variables = {"UV_PUBLISH_TOKEN": release.token} if release.token else {}
+    run("uv", "publish", *options, *release.files("*.whl"), **variables)
 
 
 def npm(release: Release) -> None:
@@ -68,7 +71,7 @@ def npm(release: Release) -> None:
     # The package is already built, and does not contain the build script.
     update_json(Path("package/package.json"), name=CLIENT_PACKAGE, scripts={})
     registry = (release.registry or run("npm", "config", "get", "registry")).rstrip("/")
-    Path("npmrc").write_text(f"{registry.partition(':')[2]}/:_authToken={release.token}\n")
+    Path("npmrc").write_text(f"{registry.partition(':')[2]}/:_authToken={release.token}\n" if release.token else "")
     run("npm", "publish", "./package", "--userconfig", "npmrc", "--registry", f"{registry}/")
 
 
@@ -166,7 +169,15 @@ def main() -> None:
     arguments = parser.parse_args()
     target, folder = arguments.target, arguments.folder.resolve()
     token = os.environ.pop("PUBLISH_TOKEN", "").strip()
-    if not token:
+    trusted = os.environ.get("TRUSTED_PUBLISHING", "").replace(",", " ").split()
+    if unknown := set(trusted) - {"pypi", "npm", "crates"}:
+        sys.exit(f"error: TRUSTED_PUBLISHING names {', '.join(sorted(unknown))}; it can list pypi, npm and crates")
+    if target in trusted and "ACTIONS_ID_TOKEN_REQUEST_URL" not in os.environ:
+        sys.exit("error: trusted publishing needs a GitHub Actions job with the permission `id-token: write`")
+    # Cargo cannot get a token by itself, so the workflow passes one in.
+    if target in trusted and target != "crates":
+        token = ""
+    elif not token:
         sys.stdout.write(f"skipped {target}, because no token is configured\n")
         return
     repository = configured_repository() or sys.exit(f"error: set RELEASE_REPOSITORY to the repository's address, {EXAMPLE}")

@@ -51,3 +51,23 @@ def test_a_bad_address_is_rejected(address: str) -> None:
 def test_an_address_may_be_copied_from_a_browser_or_from_git(ending: str) -> None:
     assert script("publish github one", RELEASE_REPOSITORY=REPOSITORY + ending).returncode == 0
     assert {REPOSITORY, "v1.2.3"} <= set(Path("gh.arguments").read_text().splitlines())
+
+
+@pytest.mark.parametrize(("trusted", "cause"), [("npm", "id-token: write"), ("pypi,nmp", "names nmp")])
+def test_misconfigured_trusted_publishing_is_not_skipped(trusted: str, cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("ACTIONS_ID_TOKEN_REQUEST_URL", raising=False)
+    done = script("publish npm one", PUBLISH_TOKEN="", TRUSTED_PUBLISHING=trusted)
+    assert done.returncode == 1 and cause in done.stderr
+
+
+@pytest.mark.parametrize("token", ["", "left-over"])
+@pytest.mark.parametrize(("target", "tool", "option"), [("pypi", "uv", "--trusted-publishing always"), ("npm", "npm", "npmrc")])
+def test_trusted_publishing_gives_the_tool_no_token(target: str, tool: str, option: str, token: str) -> None:
+    shell("mkdir package; echo {} >package/package.json; tar -czf one/punctual-npm-1.2.3.tgz package")
+    shell("cd one; touch punctual.whl; sha256sum punctual* >SHA256SUMS")
+    Path(tool).write_text('#!/bin/sh\necho "$* token:${UV_PUBLISH_TOKEN+set}$(cat npmrc)" >"$0.saw"\n')
+    Path(tool).chmod(0o755)
+    job = {"TRUSTED_PUBLISHING": "pypi npm", "ACTIONS_ID_TOKEN_REQUEST_URL": "unused", "PUBLISH_REGISTRY": "unused"}
+    assert script(f"publish {target} one", PUBLISH_TOKEN=token, **job).stdout == f"published 1.2.3 to {target}\n"
+    seen = Path(f"{tool}.saw").read_text()
+    assert option in seen and seen.endswith("token:\n")

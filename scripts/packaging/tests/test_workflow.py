@@ -68,7 +68,8 @@ def only_loopback(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 def publish(runner: Runner, target: str, registry: str, token: str = TOKEN) -> str:
     assert target in TARGETS and "127.0.0.1" in registry
-    return runner.run("publish", {"matrix.target": target, "secrets[matrix.secret]": token}, PUBLISH_REGISTRY=registry)
+    credentials = {"steps.crates.outputs.token || secrets[matrix.secret]": token, "vars.TRUSTED_PUBLISHING": ""}
+    return runner.run("publish", {"matrix.target": target, **credentials}, PUBLISH_REGISTRY=registry)
 
 
 def publish_after_a_wrong_token(runner: Runner, target: str, registry: str, token: str = TOKEN) -> None:
