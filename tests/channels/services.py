@@ -138,6 +138,8 @@ class Web(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
+    server: Web
+
     def do_POST(self):
         request = Request(self.path, self.headers, self.rfile.read(int(self.headers["content-length"])))
         try:

@@ -86,6 +86,15 @@ class Node:
         self.post("/v1/leases:fail" if error else "/v1/leases:complete", {"worker_id": "w", "leases": [report]})
 
 
+stack: contextlib.ExitStack
+root: Path
+web: services.Web
+starttls: services.Mail
+smtps: services.Mail
+relay: services.Mail
+node: Node
+
+
 def setUpModule():
     global stack, root, web, starttls, smtps, relay, node
     logging.getLogger("mail.log").disabled = True
@@ -233,7 +242,7 @@ class Messages(unittest.TestCase):
         first = Node("original", "--dev")
         first.run(f"channel put ops --type pagerduty --url {web.url}/pagerduty/guide --key {services.ROUTING_KEY}")
         self.assertIn("dead worker", first.run("tenant notify default --channel ops").stderr)
-        self.assertEqual(first.run(re.search(r"^punctual (tenant notify .*)", guide, re.MULTILINE)[1]).stderr, "")
+        self.assertEqual(first.run(re.findall(r"^punctual (tenant notify .*)", guide, re.MULTILINE)[0]).stderr, "")
         first.run("schedule put dump --cron '0 0 1 1 *' --queue old --overlap skip")
         first.run("schedule trigger dump")
         first.finish(first.claim("old"), "disk is full")

@@ -12,7 +12,7 @@ from pathlib import Path
 def replaced(source: str, start: str, instead: str) -> str:
     """Replaces the statement that begins with `start`, including its decorators and its indented and closing lines."""
     pattern = rf"^(?:@.*\n(?:[ )].*\n)*)*([ \t]*){re.escape(start)}.*\n(?:\n*\1[ \t)\]}}].*\n)*"
-    rest, count = re.subn(pattern, lambda found: f"{found[1]}{instead}\n", source, flags=re.MULTILINE)
+    rest, count = re.compile(pattern, re.MULTILINE).subn(lambda found: f"{found[1]}{instead}\n", source)
     if count != 1:
         sys.exit(f"error: {count} statements begin with {start!r}; correct its entry in excluded.toml")
     return rest

@@ -17,6 +17,7 @@ EVEN_SECONDS = {"cron": "*/2 * * * * *"}
 # A host's job sleeps for as many seconds as its payload says.
 ON_HOSTS = {"queue": "hosts", "each": "host", "max_parallel": 1, "timeouts": {"start": "1h"}}
 # The jobs of these kinds fail on purpose.
+assert logging.lastResort
 logging.lastResort.addFilter(lambda record: not record.getMessage().startswith(("breaks ", "job ")))
 
 

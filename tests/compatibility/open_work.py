@@ -34,7 +34,7 @@ def equal(got, wanted):
 @contextlib.contextmanager
 def webhook():
     """Yields a channel's definition, and a queue of the messages that it receives."""
-    messages = queue.Queue()
+    messages: queue.Queue = queue.Queue()
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):

@@ -69,8 +69,8 @@ class Comparison:
             name = old["$ref"].rsplit("/", 1)[1]
             if (name, is_request) not in self.compared:
                 self.compared.add((name, is_request))
-                schemas = (document["components"]["schemas"].get(name) for document in (self.old, self.new))
-                yield from self.schema(name, *schemas, is_request)
+                before, after = (document["components"]["schemas"].get(name) for document in (self.old, self.new))
+                yield from self.schema(name, before, after, is_request)
         else:
             yield from values(at, old, new, is_request)
             yield from self.parts(at, old, new, is_request)

@@ -26,7 +26,7 @@ RULES = {
 NOTIFY = {"on": ["dead_lettered"], "queue": "notices"}
 MANIFEST = {"kind": "Schedule", "name": "acme/managed", "spec": {"rule": {"every": "1d"}, "queue": "ticks"}}
 # Objects of feature level 2, each with the paths that read it back.
-LEVEL_2 = [
+LEVEL_2: list[tuple] = [
     ("PUT", f"{TENANT}/calendars/holidays", {"exclude_dates": ["2090-12-25"]}, f"{TENANT}/calendars"),
     ("PUT", f"{TENANT}/schedules/workdays", {"rule": {"cron": "0 9 * * *", "calendars": ["holidays"]}, "notify": NOTIFY}),
     ("PUT", f"{TENANT}/schedules/weekly", {"rule": {"rrule": "DTSTART:20900101T090000Z\nRRULE:FREQ=WEEKLY"}}),
@@ -79,7 +79,8 @@ def populate(node):
     ]:
         node.request("POST", f"/v1/leases:{action}", {"worker_id": "w", "leases": [report]})
     live = lease(node, "leased", concurrency_key="printer")
-    for name, fields in {"delayed": {"delay": "30d"}, "unique": {"unique": {"key": "u"}}, "cancelled": {}}.items():
+    later: dict[str, dict] = {"delayed": {"delay": "30d"}, "unique": {"unique": {"key": "u"}}, "cancelled": {}}
+    for name, fields in later.items():
         node.request("POST", EXECUTIONS, {"execution_id": name, "kind": "k", "queue": "later", **fields})
     node.request("POST", f"{EXECUTIONS}/cancelled:cancel", {})
     keyed = {"kind": "k", "queue": "later"}

@@ -120,7 +120,8 @@ class Writer:
         raise Unnameable(kind)
 
     def generics(self, *lists):
-        params, predicates = [], []
+        params: list[str] = []
+        predicates = []
         for generics in lists:
             for p in generics["params"]:
                 kind = p["kind"].get("type")

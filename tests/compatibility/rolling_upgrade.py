@@ -79,7 +79,8 @@ def upgrade(old, new, directory, cluster, cleanup):
     servers = [f"http://127.0.0.1:{BASE_PORT + node}" for node in NODES]
     token = (directory / "admin-token").read_text().strip()
     client = punctual.Client(servers, token=token, timeout=SECONDS_MAX)
-    loads, level = [Load(client)], client.get_cluster()["feature_level"]
+    loads: list[Load | GroupLoad] = [Load(client)]
+    level = client.get_cluster()["feature_level"]
     if level >= FIRST_LEVEL_WITH_GROUPS:
         loads.append(GroupLoad(client, token, [old, new], cleanup))
 
@@ -120,7 +121,7 @@ def main():
     with tempfile.TemporaryDirectory() as scratch:
 
         def cluster(binary, *words, **variables):
-            command = [DEV_CLUSTER, *map(str, words), "--dir", scratch, "--base-port", str(BASE_PORT)]
+            command = [str(DEV_CLUSTER), *map(str, words), "--dir", scratch, "--base-port", str(BASE_PORT)]
             env = {**os.environ, **variables, "PUNCTUAL_BIN": binary}
             subprocess.run(command, env=env, check=True, stdout=subprocess.DEVNULL)
 
