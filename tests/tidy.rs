@@ -222,6 +222,22 @@ fn manifests() -> Vec<(String, String)> {
     found
 }
 
+/// `cargo test -p CRATE` must not succeed without running anything.
+#[test]
+fn every_crate_has_tests_of_its_own() {
+    let sources = sources();
+    for (name, manifest) in manifests() {
+        let has_tests = sources.iter().any(|(path, text)| {
+            path.starts_with(&format!("src/{name}/"))
+                && (text.contains("#[test]") || text.contains("#[tokio::test"))
+        });
+        assert!(
+            has_tests && !manifest.contains("\ntest = false"),
+            "src/{name} runs no tests"
+        );
+    }
+}
+
 /// Looking for doc tests costs as much as checking the crate, so it is turned off in crates that have none.
 #[test]
 fn no_example_or_test_is_in_a_target_whose_tests_are_turned_off() {

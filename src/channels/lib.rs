@@ -13,6 +13,9 @@ mod message;
 mod service_formats;
 mod webhook;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Weak;
 use std::time::Duration;
 

@@ -34,6 +34,9 @@ mod stored_resources;
 mod summary;
 mod unhealthy_jobs;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use crate::endpoints::{plans, providers, resources};

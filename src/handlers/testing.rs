@@ -8,6 +8,7 @@
 )]
 
 pub mod schema_check;
+pub mod user;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -12,41 +12,13 @@ use serde_json::Value;
 use super::forwarding::following_with;
 use super::two_nodes::TwoNodeFixture;
 use crate::testing::schema_check::send_checked;
+pub(super) use crate::testing::user::{ask, created, guarded};
 use crate::testing::{TestNode, TestResponse, each, request};
 use matrix::MATRIX;
 use punctual_api::access::{AuthMode, BootstrapToken};
 use punctual_api::routes::Route;
 
 const ROLES: [&str; 5] = ["viewer", "producer", "worker", "operator", "admin"];
-
-/// Returns a node that requires tokens, and the secret of its admin token.
-pub(super) async fn guarded() -> (TestNode, String) {
-    let node = TestNode::with_login(AuthMode::Required);
-    let root = node.first_token().await;
-    for tenant in ["a-1", "b-1"] {
-        let path = format!("/v1/tenants/{tenant}");
-        ask(&node, &root, "PUT", &path, "{}").await.must(201);
-    }
-    (node, root)
-}
-
-pub(super) async fn ask(
-    node: &TestNode,
-    token: &str,
-    method: &str,
-    target: &str,
-    body: &str,
-) -> TestResponse {
-    let bearer = format!("Bearer {token}");
-    let headers = [("authorization", bearer.as_str())];
-    node.ask_with(method, target, body, &headers).await
-}
-
-/// Creates a token and returns its secret.
-pub(super) async fn created(node: &TestNode, root: &str, body: &str) -> String {
-    let made = ask(node, root, "POST", "/v1/tokens", body).await.must(201);
-    made.body["secret"].as_str().unwrap().to_owned()
-}
 
 fn target(route: &Route, tenant: &str, queue: &str) -> String {
     let filled = route

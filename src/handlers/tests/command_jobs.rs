@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::testing::user::TestUser;
 use crate::tests::access::created;
-use crate::tests::plans::TestUser;
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 const JOB: &str = "/v1/tenants/default/schedules/job";

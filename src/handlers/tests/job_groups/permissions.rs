@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{TENANT, text};
 use crate::testing::each;
+use crate::testing::user::TestUser;
 use crate::tests::access::created;
-use crate::tests::plans::TestUser;
 
 async fn limited(admin: &TestUser, name: &str, field: &str, allowed: &str) -> TestUser {
     let token = json!({"token": name, "roles": ["operator", "worker"], field: [allowed]});

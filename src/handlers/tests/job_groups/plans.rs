@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::text;
 use crate::testing::each;
-use crate::tests::plans::{JOBS, TestUser, job, with};
+use crate::testing::user::{JOBS, TestUser, job, with};
 
 fn after(name: &str, parent: &str) -> Value {
     json!({"kind": "Schedule", "name": format!("default/{name}"), "spec": {"after_schedules": [parent]}})

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{TENANT, reference, text};
 use crate::testing::each;
-use crate::tests::plans::TestUser;
+use crate::testing::user::TestUser;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 

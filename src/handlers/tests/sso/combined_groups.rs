@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::testing::each;
-use crate::tests::plans::TestUser;
+use crate::testing::user::TestUser;
 use punctual_api::access::{Credential, Permission, hash};
 
 fn of_team(role: Role, tenant: &str, payloads: bool) -> Grant {

@@ -2,107 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::access::{ask, created, guarded};
-use crate::testing::{TestNode, TestResponse, each};
 use punctual_base::time::Millis;
-
-pub(super) const JOBS: &str = "/v1/tenants/default/schedules";
-
-/// A node, and the token with which to send it requests.
-#[derive(Clone)]
-pub(super) struct TestUser(pub(super) std::sync::Arc<TestNode>, pub(super) String);
-
-pub(super) fn job(name: &str, hour: u32) -> Value {
-    json!({"kind": "Schedule", "name": format!("default/{name}"), "spec": {"rule": {"cron": format!("0 {hour} * * *")}}})
-}
-
-pub(super) fn jobs(count: usize, hour: u32) -> Value {
-    (0..count).map(|i| job(&format!("j{i:04}"), hour)).collect()
-}
-
-pub(super) fn with(mut object: Value, field: &str, value: Value) -> Value {
-    *field
-        .split('.')
-        .fold(&mut object, |inner, name| &mut inner[name]) = value;
-    object
-}
-
-impl TestUser {
-    pub(super) async fn admin() -> Self {
-        let (node, root) = guarded().await;
-        Self(node.into(), root)
-    }
-
-    pub(super) async fn add_user(&self, name: &str, role: &str) -> Self {
-        let body = json!({"token": name, "roles": [role]}).to_string();
-        Self(self.0.clone(), created(&self.0, &self.1, &body).await)
-    }
-
-    pub(super) async fn ask(&self, method: &str, target: &str, body: Value) -> TestResponse {
-        let body = if body.is_null() {
-            String::new()
-        } else {
-            body.to_string()
-        };
-        ask(&self.0, &self.1, method, target, &body).await
-    }
-
-    pub(super) async fn get(&self, target: &str) -> Value {
-        self.ask("GET", target, Value::Null).await.body
-    }
-
-    async fn schedule(&self, name: &str) -> Value {
-        self.get(&format!("{JOBS}/{name}")).await
-    }
-
-    async fn resource(&self, name: &str) -> Value {
-        self.get(&format!("/v1/resources/Schedule%2Fdefault%2F{name}"))
-            .await
-    }
-
-    /// Asks the API to plan the changes that `manifests` need. Returns the response body: the plan or an error.
-    pub(super) async fn plan(&self, manifests: Value, flags: &[&str]) -> Value {
-        let body = json!({"collection": "c", "manifests": manifests});
-        self.ask(
-            "POST",
-            "/v1/plans",
-            flags
-                .iter()
-                .fold(body, |body, flag| with(body, flag, json!(true))),
-        )
-        .await
-        .body
-    }
-
-    /// Requests an action on a plan, such as `approve` or `apply`. Returns the plan's new status, or the error code.
-    pub(super) async fn decide(&self, verb: &str, plan: &Value) -> String {
-        let id = plan["plan_id"]
-            .as_str()
-            .unwrap_or_else(|| panic!("{plan:#}"));
-        let answer = self
-            .ask(
-                "POST",
-                &format!("/v1/plans/{id}:{verb}"),
-                json!({"plan_hash": plan["plan_hash"]}),
-            )
-            .await;
-        answer.body["status"]
-            .as_str()
-            .unwrap_or(answer.code())
-            .to_owned()
-    }
-
-    pub(super) async fn apply(&self, manifests: Value, flags: &[&str]) -> Value {
-        let plan = self.plan(manifests, flags).await;
-        assert_eq!(self.decide("apply", &plan).await, "succeeded");
-        plan
-    }
-
-    pub(super) async fn roll_back(&self, body: Value) {
-        let plan = self.ask("POST", "/v1/plans:rollback", body).await.body;
-        assert_eq!(self.decide("apply", &plan).await, "succeeded");
-    }
-}
+use punctual_handlers::testing::user::{JOBS, TestUser, job, jobs, with};
+use punctual_handlers::testing::{TestNode, each};
 
 #[tokio::test]
 async fn applied_manifests_give_an_empty_plan_that_writes_nothing() {
@@ -505,7 +407,7 @@ async fn a_calendar_comes_before_the_schedule_that_names_it() {
 
 #[test]
 fn the_schema_for_editors_has_all_that_it_refers_to() {
-    let schema = crate::manifest_schema::json_schema();
+    let schema = punctual_handlers::manifest_schema::json_schema();
     for rest in schema.to_string().split("\"$ref\":\"#").skip(1) {
         assert!(
             schema.pointer(rest.split('"').next().unwrap()).is_some(),

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::plans::{JOBS, TestUser, job, jobs, with};
-use crate::testing::each;
 use punctual_base::time::Millis;
+use punctual_handlers::testing::each;
+use punctual_handlers::testing::user::{TestUser, job, jobs, with};
 
 async fn policy(admin: &TestUser, name: &str, spec: Value) -> Value {
     let body = json!({"collection": "policies", "manifests": [{"kind": "Policy", "name": name, "spec": spec}]});
@@ -309,27 +309,6 @@ async fn an_approval_outlives_a_moved_base_if_the_diff_is_the_same_and_is_spent_
         (&again["plan_hash"], &again["approvals"]),
         (&plan["plan_hash"], &json!([]))
     );
-}
-
-impl TestUser {
-    /// Waits until the new cluster has raised its feature level.
-    pub(super) async fn upgraded() -> Self {
-        let admin = Self::admin().await;
-        while admin.0.api.replica.memory().cluster.level() < punctual_base::record::LEVEL {
-            admin.0.cluster.pass(100).await;
-        }
-        admin
-    }
-
-    async fn switch(&self, name: &str, verb: &str) -> u16 {
-        self.ask("POST", &format!("{JOBS}/{name}:{verb}"), json!({}))
-            .await
-            .status
-    }
-
-    async fn state_of(&self, name: &str) -> Value {
-        self.get(&format!("{JOBS}/{name}")).await["status"]["state"].take()
-    }
 }
 
 const PRUNE: &[&str] = &["prune", "allow_mass_prune"];

@@ -2,7 +2,7 @@
 //! audit log names those policies.
 
 use super::*;
-use crate::tests::access::created;
+use punctual_handlers::testing::user::created;
 
 impl FakeProvider {
     pub(super) async fn token(&self, body: Value) -> TestUser {

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::plans::{TestUser, with};
-use crate::testing::each;
 use punctual_base::time::Millis;
+use punctual_handlers::testing::each;
+use punctual_handlers::testing::user::{TestUser, with};
 
 const A: &str = "/v1/resources/Schedule%2Fdefault%2Fa";
 
@@ -462,7 +462,7 @@ async fn step_audit_records_need_tenant_access_and_definitions_need_payload_acce
         let body = json!({"token": tenant, "roles": ["viewer"], "tenants": [tenant]}).to_string();
         let viewer = TestUser(
             site.admin.0.clone(),
-            super::access::created(&site.admin.0, &site.admin.1, &body).await,
+            punctual_handlers::testing::user::created(&site.admin.0, &site.admin.1, &body).await,
         );
         assert_eq!(
             each(

@@ -230,7 +230,7 @@ async fn a_plain_viewer_sees_exactly_the_problems_of_their_tenant() {
         let rights = api
             .rights_of(&punctual_api::access::hash(&viewer.1))
             .unwrap();
-        let all = punctual_control::concerns::concerns(api, &rights).unwrap();
+        let all = crate::concerns::concerns(api, &rights).unwrap();
         Vec::from_iter(all.into_iter().map(|it| {
             format!(
                 "{} {} {}",

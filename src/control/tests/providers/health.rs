@@ -315,7 +315,7 @@ async fn a_plan_leaves_a_quarantined_job_alone_unless_the_manifest_matches_it() 
 async fn a_half_applied_plan_is_reported_until_another_plan_finishes_it() {
     let site = FakeProvider::with(json!([job("a", "x")])).await;
     let admin = &site.admin;
-    let manifests = super::super::plans::jobs(3, 2);
+    let manifests = punctual_handlers::testing::user::jobs(3, 2);
     let plan = admin.plan(manifests.clone(), &[]).await;
     let quota = async |max: u64| {
         let body = json!({"schedules_max": max});

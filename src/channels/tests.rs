@@ -1,0 +1,61 @@
+//! Tests the content of notifications. `tests/channels` tests their delivery through a real node.
+
+use serde_json::{Value, json};
+
+use crate::message::{NotificationMessage, head, tail, tail_escaped};
+use crate::service_formats::dedup_key;
+
+fn message(event: &Value) -> NotificationMessage {
+    let payload = json!({"channel": "ops", "source": "schedule/invoices", "event": event});
+    let notification = serde_json::from_value(payload).unwrap();
+    NotificationMessage::new(
+        &notification,
+        "billing",
+        "https://jobs.example",
+        String::new(),
+    )
+}
+
+#[test]
+fn a_failure_says_whether_another_attempt_follows() {
+    let mut event =
+        json!({"event": "attempt_failed", "execution_id": "e", "attempts": 2, "error": "timeout"});
+    let retried = message(&event);
+    assert_eq!(retried.title, "billing/invoices failed an attempt");
+    assert_eq!(
+        retried.text,
+        "Attempt 2 of execution e failed, and will be retried."
+    );
+    event["reason"] = json!("attempts_exhausted");
+    let ended = message(&event);
+    assert_eq!(ended.title, "billing/invoices failed");
+    assert_eq!(
+        ended.text,
+        "Execution e failed after 2 attempts (attempts exhausted)."
+    );
+}
+
+#[test]
+fn text_from_a_job_adds_no_line_and_does_not_change_the_link() {
+    let message = message(&json!({"execution_id": "a/b?c", "error": "one\r\ntwo\u{202e}three"}));
+    assert_eq!(message.error, "one  two three");
+    assert_eq!(
+        message.link,
+        "https://jobs.example/t/billing/executions/a%2Fb%3Fc"
+    );
+}
+
+#[test]
+fn shortening_splits_no_character_and_no_escape() {
+    assert_eq!(head("äöüäöü", 8), "äö…");
+    assert_eq!(tail("äöüäöü", 8), "…öü");
+    assert_eq!(tail_escaped("<<<<", 14, |_| "&lt;".to_owned()), "…&lt;&lt;");
+}
+
+#[test]
+fn clusters_tenants_and_schedules_do_not_share_an_incident() {
+    let key = dedup_key(1, "a", "schedule/s");
+    assert_ne!(key, dedup_key(2, "a", "schedule/s"));
+    assert_ne!(key, dedup_key(1, "b", "schedule/s"));
+    assert_ne!(key, dedup_key(1, "a", "schedule/t"));
+}
