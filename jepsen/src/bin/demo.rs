@@ -1,8 +1,7 @@
-//! Implements `scripts/demo`, which imports a crontab into three nodes, runs it with two workers, and kills the leader
-//! at a random moment.
+//! Implements `scripts/demo`, which runs schedules on three nodes with two workers, and kills the leader meanwhile.
 //!
-//! The demo prints each run as it finishes, and stops its processes at the end. It exits with an error unless every due
-//! job ran exactly once.
+//! The verdict compares three sources: the times that the rules name, the cluster's history, and a file to which the
+//! jobs themselves write.
 
 #![allow(
     clippy::print_stdout,
@@ -11,35 +10,50 @@
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+use std::error::Error;
+use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, ExitCode, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
+use jepsen::api_requests::{EXECUTIONS, put_schedule};
 use jepsen::bench::load::{rfc3339, wall_ms};
-use jepsen::cluster::{Cluster, binary, command};
+use jepsen::cluster::{Cluster, TOKEN, command};
 use jepsen::http::Api;
 use jepsen::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-/// Demonstrates that a cluster keeps running a crontab's jobs when its leader is killed.
+const SCHEDULES: usize = 20;
+const QUEUE: &str = "demo";
+/// Each job appends its id to this file in the cluster's directory.
+const RUNS_FILE: &str = "runs";
+
+type Fallible<T = ()> = Result<T, Box<dyn Error>>;
+/// A schedule's id, and one of its scheduled times.
+type Occurrence = (String, String);
+
+/// Shows that a cluster keeps running jobs when its leader is killed.
 #[derive(Debug, Parser)]
+#[command(bin_name = "scripts/demo")]
 struct Options {
-    /// The crontab file to import and run.
-    #[arg(long, default_value = "config/examples/crontab")]
-    crontab: PathBuf,
-    /// How long the demo runs, in seconds. Allow at least two minutes, so that the cron jobs fire.
-    #[arg(long, default_value_t = 150)]
+    /// After the verdict, print the console's address and keep the cluster running until Ctrl-C.
+    #[arg(long)]
+    keep: bool,
+    /// About how long the jobs run, in seconds.
+    #[arg(long, default_value_t = 18, value_parser = clap::value_parser!(u64).range(3..=3600))]
     seconds: u64,
+    /// Also import this crontab and run its commands. Add `--seconds 120`, so that they become due.
+    #[arg(long)]
+    crontab: Option<PathBuf>,
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let options = Options::parse();
-    match run(&options).await {
+    match run_until_interrupted(&Options::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("\ndemo failed: {error}");
@@ -48,334 +62,265 @@ async fn main() -> ExitCode {
     }
 }
 
+/// Dropping the run, or its result, stops the processes and deletes their data.
+async fn run_until_interrupted(options: &Options) -> Fallible {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut stopped = Box::pin(async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    });
+    let (cluster, _workers) = tokio::select! {
+        biased;
+        () = &mut stopped => return Err("interrupted".into()),
+        running = Box::pin(run(options)) => running?,
+    };
+    if options.keep {
+        title("The cluster keeps running until you press Ctrl-C");
+        println!("Console: {}", cluster.url(0));
+        println!("Sign in with the token {TOKEN}");
+        stopped.await;
+    } else {
+        println!("\nTo look around in the console, run scripts/demo --keep");
+    }
+    Ok(())
+}
+
 fn title(text: &str) {
     println!("\n\x1b[1m== {text}\x1b[0m");
 }
 
-async fn run(options: &Options) -> Result<(), String> {
-    title("Starting three nodes on loopback");
+async fn run(options: &Options) -> Fallible<(Cluster, Vec<Worker>)> {
+    title("Starting three nodes and two workers");
     let mut cluster = Cluster::start(3, "").await?;
-    for i in 0..3 {
-        println!(
-            "node {}  {}  pid {}",
-            i + 1,
-            cluster.url(i),
-            cluster.pid(i).unwrap_or(0)
-        );
+    for i in 0..cluster.size() {
+        println!("node {}  {}", i + 1, cluster.url(i));
     }
     let api = cluster.api()?;
-    let urls = (0..3).map(|i| cluster.url(i)).collect::<Vec<_>>().join(",");
-    import(&urls, options)?;
-    let imported_ms = wall_ms();
-    let workers = Workers::start(&urls)?;
-    let mut show = FinishedRuns::default();
-    live(&mut cluster, &api, options, &mut show).await?;
-    title("Waiting for what is still open");
-    let until_ms = wall_ms();
-    let expected = expected(&api, imported_ms, until_ms).await?;
-    settle(&api, &expected, &mut show).await?;
-    drop(workers);
-    table(&show);
-    verdict(&expected, &show, imported_ms, until_ms)?;
-    title("Try it yourself");
-    println!("  {} serve --dev", binary().display());
-    println!("  then open http://127.0.0.1:7070 for the console, or follow README.md");
-    Ok(())
-}
-
-fn import(urls: &str, options: &Options) -> Result<(), String> {
-    title("Importing a crontab: first a dry run, then for real");
-    for apply in [false, true] {
-        let mut command = command();
-        command
-            .args(["--server", urls, "import", "crontab"])
-            .arg(&options.crontab);
-        command.args(["--queue", "cron"]);
-        if apply {
-            command.arg("--apply");
-        }
-        let status = command.status().map_err(|e| format!("import: {e}"))?;
+    fs::write(cluster.dir().join(RUNS_FILE), "")?;
+    let script = format!("echo \"$PUNCTUAL_EXECUTION_ID\" >>{RUNS_FILE}");
+    let job = ["--queue", QUEUE, "--", "sh", "-c", &script];
+    let mut workers = vec![
+        Worker::start(&cluster, &job)?,
+        Worker::start(&cluster, &job)?,
+    ];
+    if let Some(crontab) = &options.crontab {
+        let status = command()
+            .args(["--server", &cluster.url(0), "import", "crontab"])
+            .arg(crontab)
+            .args(["--queue", "cron", "--apply"])
+            .status()?;
         if !status.success() {
-            return Err(format!("the import ended with {status}"));
+            return Err(format!("the import ended with {status}").into());
         }
+        workers.push(Worker::start(
+            &cluster,
+            &["--queue", "cron", "--run-payload-commands"],
+        )?);
+    }
+
+    title(&format!(
+        "Running {SCHEDULES} schedules that are due every second"
+    ));
+    let schedule =
+        json!({"rule": {"every": "1s"}, "queue": QUEUE, "misfire": {"policy": "fire_all"}});
+    for i in 1..=SCHEDULES {
+        put_schedule(&api, &format!("tick-{i:02}"), &schedule).await?;
+    }
+    let from = rfc3339(wall_ms());
+    let failover = kill_the_leader(&mut cluster, options.seconds).await?;
+    let due = due_between(&api, &from, &rfc3339(wall_ms())).await?;
+    let runs = finished_runs(&api, &due).await?;
+    let written = fs::read_to_string(cluster.dir().join(RUNS_FILE))?;
+    verdict(&due, &runs, &written, failover)?;
+    Ok((cluster, workers))
+}
+
+/// A `punctual worker` process, which is killed when this is dropped.
+struct Worker(Child);
+
+impl Worker {
+    fn start(cluster: &Cluster, arguments: &[&str]) -> Fallible<Self> {
+        let urls: Vec<_> = (0..cluster.size()).map(|i| cluster.url(i)).collect();
+        let child = command()
+            .args(["--server", &urls.join(","), "worker", "--slots", "10"])
+            .args(arguments)
+            .current_dir(cluster.dir())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        Ok(Self(child))
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _gone_already = self.0.kill();
+        let _status = self.0.wait();
+    }
+}
+
+/// Kills the leader after a third of the time, and starts it again after two thirds. Returns how long the election took.
+async fn kill_the_leader(cluster: &mut Cluster, seconds: u64) -> Fallible<Duration> {
+    show_progress(cluster, seconds / 3).await?;
+    let leader = cluster.leader(TIMEOUT).await?;
+    cluster.kill(leader);
+    let killed_at = Instant::now();
+    println!(
+        "\x1b[31mKilled the leader, node {}, with SIGKILL.\x1b[0m",
+        leader + 1
+    );
+    let next = cluster.leader(TIMEOUT).await?;
+    let failover = killed_at.elapsed();
+    println!("\x1b[32mNode {} is the new leader.\x1b[0m", next + 1);
+    show_progress(cluster, seconds / 3).await?;
+    cluster.spawn(leader)?;
+    cluster.ready(TIMEOUT).await?;
+    println!("Node {} is back.", leader + 1);
+    show_progress(cluster, seconds / 3).await?;
+    Ok(failover)
+}
+
+async fn show_progress(cluster: &Cluster, seconds: u64) -> Fallible {
+    for _ in 0..seconds {
+        sleep(Duration::from_secs(1)).await;
+        let written = fs::read_to_string(cluster.dir().join(RUNS_FILE))?;
+        println!("{:>6} runs", written.lines().count());
     }
     Ok(())
 }
 
-/// Two `punctual worker` processes; killed when dropped.
-struct Workers(Vec<Child>);
-
-impl Workers {
-    fn start(urls: &str) -> Result<Self, String> {
-        title("Starting two workers that run the commands as processes");
-        let mut children = Vec::new();
-        for i in 1..=2 {
-            let child = command()
-                .args([
-                    "--server", urls, "worker", "--queue", "cron", "--slots", "4",
-                ])
-                .args(["--lease", "10s", "--run-payload-commands"])
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .map_err(|e| format!("worker: {e}"))?;
-            println!("worker {i}  pid {}", child.id());
-            children.push(child);
-        }
-        Ok(Self(children))
-    }
+fn text(object: &Value, field: &str) -> String {
+    object[field].as_str().unwrap_or_default().to_owned()
 }
 
-impl Drop for Workers {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _gone_already = child.kill();
-            let _status = child.wait();
-        }
-    }
-}
-
-/// Final executions seen so far, by id.
-#[derive(Default)]
-struct FinishedRuns {
-    done: BTreeMap<String, Value>,
-}
-
-impl FinishedRuns {
-    /// Prints the executions that have finished since the last call.
-    async fn print_new(&mut self, api: &Api) -> Result<(), String> {
-        let mut cursor = String::new();
-        loop {
-            let path = format!("/v1/tenants/default/executions?queue=cron&page_size=500{cursor}");
-            let answer = api
-                .retry(Method::GET, &path, None, TIMEOUT)
-                .await?
-                .success()?;
-            for item in answer["items"].as_array().into_iter().flatten() {
-                self.note(api, item).await?;
-            }
-            match answer["next_cursor"].as_str() {
-                Some(next) => cursor = format!("&cursor={next}"),
-                None => return Ok(()),
-            }
-        }
-    }
-
-    async fn note(&mut self, api: &Api, item: &Value) -> Result<(), String> {
-        let id = item["execution_id"].as_str().unwrap_or_default();
-        let open = matches!(
-            item["state"].as_str(),
-            Some("waiting" | "ready" | "leased" | "backing_off")
-        );
-        if open || self.done.contains_key(id) {
-            return Ok(());
-        }
-        let path = format!("/v1/tenants/default/executions/{id}");
-        let full = api
+async fn list(api: &Api, path: &str) -> Fallible<Vec<Value>> {
+    let mut items = Vec::new();
+    let mut cursor = String::new();
+    loop {
+        let path = format!("{path}?view=full&page_size=500{cursor}");
+        let page = api
             .retry(Method::GET, &path, None, TIMEOUT)
             .await?
             .success()?;
-        println!(
-            "  {}  {:<52} {:<13} late {:>5} ms",
-            full["nominal_at"].as_str().unwrap_or("by hand"),
-            full["schedule_id"].as_str().unwrap_or_default(),
-            full["state"].as_str().unwrap_or_default(),
-            full["lateness_ms"].as_u64().unwrap_or(0),
-        );
-        self.done.insert(id.to_owned(), full);
-        Ok(())
+        items.extend(page["items"].as_array().into_iter().flatten().cloned());
+        match page["next_cursor"].as_str() {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return Ok(items),
+        }
     }
 }
 
-/// Prints runs as they finish. Kills the leader at a random moment, and restarts it later.
-async fn live(
-    cluster: &mut Cluster,
-    api: &Api,
-    options: &Options,
-    show: &mut FinishedRuns,
-) -> Result<(), String> {
-    title("Live: what fires");
-    let started = Instant::now();
-    let end = Duration::from_secs(options.seconds.max(130));
-    // Kill the leader between 20 and 80 seconds into the run.
-    let kill_at = Duration::from_millis(20_000 + wall_ms() % 60_000);
-    let mut killed: Option<(usize, Instant)> = None;
-    let mut back = false;
-    while started.elapsed() < end {
-        show.print_new(api).await?;
-        if killed.is_none() && started.elapsed() >= kill_at {
-            let leader = cluster.leader(TIMEOUT).await?;
-            cluster.kill(leader);
-            killed = Some((leader, Instant::now()));
-            println!(
-                "\x1b[31m  ** node {} led; it is dead now (SIGKILL)\x1b[0m",
-                leader + 1
-            );
-            let next = cluster.leader(TIMEOUT).await?;
-            let took = killed.map(|(_, at)| at.elapsed()).unwrap_or_default();
-            println!(
-                "\x1b[32m  ** node {} leads after {} ms\x1b[0m",
-                next + 1,
-                took.as_millis()
-            );
-        }
-        let rested = |at: &Instant| at.elapsed() > Duration::from_secs(20);
-        if let Some((node, _)) = killed.filter(|(_, at)| !back && rested(at)) {
-            cluster.spawn(node)?;
-            let took = cluster.ready(TIMEOUT).await?;
-            println!(
-                "  ** node {} is back and ready after {} ms",
-                node + 1,
-                took.as_millis()
-            );
-            back = true;
-        }
-        let _shown_at_once = std::io::stdout().flush();
-        sleep(Duration::from_millis(500)).await;
-    }
-    Ok(())
-}
-
-/// Returns the (schedule, scheduled time) pairs that are due between the two instants, according to the preview
-/// endpoint.
-async fn expected(
-    api: &Api,
-    from_ms: u64,
-    to_ms: u64,
-) -> Result<BTreeSet<(String, String)>, String> {
-    let mut found = BTreeSet::new();
-    let path = "/v1/tenants/default/schedules?page_size=500&view=full";
-    let schedules = api
-        .retry(Method::GET, path, None, TIMEOUT)
-        .await?
-        .success()?;
-    for schedule in schedules["items"].as_array().into_iter().flatten() {
-        let id = schedule["schedule_id"].as_str().unwrap_or_default();
-        let body = json!({"rule": schedule["rule"], "after": rfc3339(from_ms), "count": 20});
-        let answer = api
-            .retry(Method::POST, "/v1/schedules:preview", Some(&body), TIMEOUT)
-            .await?;
-        for one in answer.success()?["occurrences"]
-            .as_array()
-            .into_iter()
-            .flatten()
-        {
-            let nominal = one["nominal_at"].as_str().unwrap_or_default();
-            if nominal <= rfc3339(to_ms).as_str() {
-                found.insert((id.to_owned(), nominal.to_owned()));
+/// Computes the scheduled times from the rules, without looking at what has run.
+async fn due_between(api: &Api, from: &str, to: &str) -> Fallible<BTreeSet<Occurrence>> {
+    let mut due = BTreeSet::new();
+    for schedule in list(api, "/v1/tenants/default/schedules").await? {
+        let mut next = Some(from.to_owned());
+        while let Some(after) = next.take() {
+            let body = json!({"rule": schedule["rule"], "after": after, "count": 20});
+            let preview = api
+                .retry(Method::POST, "/v1/schedules:preview", Some(&body), TIMEOUT)
+                .await?
+                .success()?;
+            for occurrence in preview["occurrences"].as_array().into_iter().flatten() {
+                let time = text(occurrence, "nominal_at");
+                next = (time.as_str() <= to).then_some(time);
+                due.extend(
+                    next.clone()
+                        .map(|time| (text(&schedule, "schedule_id"), time)),
+                );
             }
         }
     }
-    Ok(found)
+    Ok(due)
 }
 
-async fn settle(
+/// Returns the executions of the due times, once they have all finished or the wait has timed out.
+async fn finished_runs(
     api: &Api,
-    expected: &BTreeSet<(String, String)>,
-    show: &mut FinishedRuns,
-) -> Result<(), String> {
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(60) {
-        show.print_new(api).await?;
-        let ran = ran(show);
-        if expected.iter().all(|pair| ran.contains_key(pair)) {
-            return Ok(());
+    due: &BTreeSet<Occurrence>,
+) -> Fallible<BTreeMap<Occurrence, Vec<Value>>> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let mut runs: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for run in list(api, EXECUTIONS).await? {
+            let occurrence = (text(&run, "schedule_id"), text(&run, "nominal_at"));
+            if due.contains(&occurrence) {
+                runs.entry(occurrence).or_default().push(run);
+            }
         }
-        sleep(Duration::from_millis(500)).await;
-    }
-    Ok(())
-}
-
-/// Groups the finished executions by schedule and scheduled time.
-fn ran(show: &FinishedRuns) -> BTreeMap<(String, String), Vec<&Value>> {
-    let mut found: BTreeMap<_, Vec<&Value>> = BTreeMap::new();
-    for one in show.done.values() {
-        let (Some(schedule), Some(nominal)) =
-            (one["schedule_id"].as_str(), one["nominal_at"].as_str())
-        else {
-            continue;
+        let is_open = |run: &Value| {
+            matches!(
+                run["state"].as_str(),
+                Some("waiting" | "ready" | "leased" | "backing_off")
+            )
         };
-        found
-            .entry((schedule.to_owned(), nominal.to_owned()))
-            .or_default()
-            .push(one);
-    }
-    found
-}
-
-fn table(show: &FinishedRuns) {
-    title("Executions");
-    println!(
-        "{:<25} {:<52} {:>8} {:>7} {:>6} {:>14}  state",
-        "nominal time", "schedule", "late ms", "attempt", "exit", "fencing token"
-    );
-    let mut rows: Vec<&Value> = show.done.values().collect();
-    rows.sort_by_key(|r| (r["nominal_at"].to_string(), r["schedule_id"].to_string()));
-    for row in rows {
-        let attempts = row["attempts"].as_array().cloned().unwrap_or_default();
-        let last = attempts.last().cloned().unwrap_or_default();
-        let exit = row["result"]["exit_code"]
-            .as_i64()
-            .or(last["error"]["details"]["exit_code"].as_i64());
-        println!(
-            "{:<25} {:<52} {:>8} {:>7} {:>6} {:>14}  {}",
-            row["nominal_at"].as_str().unwrap_or("by hand"),
-            row["schedule_id"].as_str().unwrap_or_default(),
-            row["lateness_ms"].as_u64().unwrap_or(0),
-            last["attempt"].as_u64().unwrap_or(0),
-            exit.map_or("-".into(), |code| code.to_string()),
-            last["fencing_token"].as_u64().unwrap_or(0),
-            row["state"].as_str().unwrap_or_default(),
-        );
+        let is_done = runs.len() == due.len() && !runs.values().flatten().any(is_open);
+        if is_done || Instant::now() > deadline {
+            return Ok(runs);
+        }
+        sleep(Duration::from_secs(1)).await;
     }
 }
 
 fn verdict(
-    expected: &BTreeSet<(String, String)>,
-    show: &FinishedRuns,
-    from_ms: u64,
-    to_ms: u64,
-) -> Result<(), String> {
-    let ran = ran(show);
-    let missing: Vec<_> = expected
+    due: &BTreeSet<Occurrence>,
+    runs: &BTreeMap<Occurrence, Vec<Value>>,
+    written: &str,
+    failover: Duration,
+) -> Fallible {
+    let written: BTreeSet<_> = written.lines().collect();
+    // The commands of a crontab do not write to the file.
+    let has_succeeded = |run: &Value| {
+        run["state"] == "succeeded"
+            && (run["queue"] != QUEUE || written.contains(text(run, "execution_id").as_str()))
+    };
+    let lost: Vec<_> = due
         .iter()
-        .filter(|pair| !ran.contains_key(*pair))
+        .filter(|time| {
+            !runs
+                .get(*time)
+                .is_some_and(|runs| runs.iter().any(has_succeeded))
+        })
         .collect();
-    let doubled: Vec<_> = ran
+    let doubled: Vec<_> = due
         .iter()
-        .filter(|(_, all)| all.len() > 1)
-        .map(|(pair, _)| pair)
+        .filter(|time| runs.get(*time).is_some_and(|runs| runs.len() > 1))
         .collect();
-    let unfinished: Vec<_> = ran
-        .iter()
-        .filter(|(_, all)| all.iter().all(|e| e["state"] != "succeeded"))
-        .map(|(pair, all)| (pair, all.first().map(|e| e["attempts"].to_string())))
-        .collect();
-    let retried = show
-        .done
-        .values()
-        .filter(|e| e["attempts_started"].as_u64() > Some(1))
+    let all = || runs.values().flatten();
+    let retried = all()
+        .filter(|run| run["attempts_started"].as_u64() > Some(1))
         .count();
+    let mut lateness: Vec<_> = all()
+        .filter_map(|run| run["lateness_ms"].as_u64())
+        .collect();
+    lateness.sort_unstable();
+
     title("Verdict");
     println!(
-        "{} occurrences were due between {} and {}; {} ran, {} missing, {} created twice, {} did not succeed, {} run again after a lost lease",
-        expected.len(),
-        rfc3339(from_ms),
-        rfc3339(to_ms),
-        expected.len() - missing.len(),
-        missing.len(),
-        doubled.len(),
-        unfinished.len(),
-        retried,
+        "{} runs were due, and {} succeeded.",
+        due.len(),
+        due.len() - lost.len()
     );
-    if expected.is_empty() {
-        return Err("nothing was due: that proves nothing".into());
+    println!(
+        "{} were lost or failed, {} were created twice, and {retried} needed another attempt.",
+        lost.len(),
+        doubled.len()
+    );
+    println!("A new leader took over after {} ms.", failover.as_millis());
+    let (Some(median), Some(longest)) = (lateness.get(lateness.len() / 2), lateness.last()) else {
+        return Err("no job has run".into());
+    };
+    println!(
+        "Half of the runs started within {median} ms of their time, and all within {longest} ms."
+    );
+    match lost.first().or(doubled.first()) {
+        Some((schedule, time)) => {
+            Err(format!("{schedule} did not succeed exactly once for {time}").into())
+        }
+        None => Ok(()),
     }
-    if missing.is_empty() && doubled.is_empty() && unfinished.is_empty() {
-        return Ok(());
-    }
-    Err(format!(
-        "missing {missing:?}, created twice {doubled:?}, not succeeded {unfinished:?}"
-    ))
 }
