@@ -1,6 +1,6 @@
 //! The Rust driver of `clients/tests/test_releases.py`.
 //!
-//! `scripts/check-released-clients` points `PUNCTUAL_CLIENT_SOURCE` at the `lib.rs` of a release. That library then becomes
+//! `scripts/checks/released-clients` points `PUNCTUAL_CLIENT_SOURCE` at the `lib.rs` of a release. That library then becomes
 //! part of this program and uses today's dependencies, which are already compiled. The default is `current.in`.
 
 #![allow(
