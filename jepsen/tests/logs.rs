@@ -233,9 +233,10 @@ async fn the_cli_prints_both_streams_of_every_attempt_safely() {
 
 /// Starts a single nginx process with default buffering and body limit. Returns `None` if nginx is not installed.
 fn nginx(dir: &Path, port: &Port, upstream: &str) -> Option<Process> {
-    let program = ["/usr/sbin/nginx", "/usr/bin/nginx"]
-        .into_iter()
-        .find(|path| Path::new(path).exists())?;
+    let program = std::env::split_paths(&std::env::var_os("PATH")?)
+        .chain(["/usr/sbin".into()])
+        .map(|folder| folder.join("nginx"))
+        .find(|path| path.is_file())?;
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|name| format!("{name}_temp_path {name};"));
     let config = format!(

@@ -1,6 +1,5 @@
 //! Tests that the simulation is repeatable and finds deliberately inserted bugs, and runs each fault scenario once.
 
-use clap::ValueEnum;
 use raft_tests::sim::fault_scenarios::FaultScenario;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
@@ -185,39 +184,5 @@ fn chains_batches_and_hosts_keep_their_invariants() {
     assert_eq!(report.violations, [""; 0]);
     for name in ["chained_runs", "follow_ups", "hosts_run", "hosts_missed"] {
         assert!(report.counters.get(name) > 0, "no {name}");
-    }
-}
-
-/// Prints the first seed that detects a deliberately inserted bug. `scripts/checks/canaries` builds its table from this
-/// output.
-#[test]
-#[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]
-fn first_seed_that_fails() {
-    let faults = FaultScenario::value_variants()
-        .iter()
-        .map(|fault| (1, Some(*fault)));
-    for (seed, fault) in (0..10).map(|seed| (seed, None)).chain(faults) {
-        let overrides = Overrides {
-            scenario: fault,
-            ..Overrides::default()
-        };
-        let report = run_seed(Seed(seed), &overrides, &|seed, options| {
-            WorkloadKind::Scheduler.make(seed, options)
-        });
-        if !report.violations.is_empty() {
-            let fault = fault.and_then(|fault| fault.to_possible_value());
-            let fault = fault
-                .map(|fault| format!(", {}", fault.get_name()))
-                .unwrap_or_default();
-            return println!("found by {seed}{fault}");
-        }
-    }
-    for seed in 0..2 {
-        let report = run_seed(Seed(seed), &Overrides::default(), &|seed, options| {
-            WorkloadKind::Groups.make(seed, options)
-        });
-        if !report.violations.is_empty() {
-            return println!("found by {seed}, groups");
-        }
     }
 }
