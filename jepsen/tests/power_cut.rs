@@ -142,3 +142,33 @@ async fn nothing_is_lost_in_a_power_cut_of_the_leader_or_of_all() {
     cut_under_load(&mut cluster, &[leader]).await;
     cut_under_load(&mut cluster, &[0, 1, 2]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_syncs_hang_gives_way_and_returns() {
+    let cluster = watched(3).await;
+    let old = cluster.leader(TIMEOUT).await.expect("a leader");
+    let api = cluster
+        .api()
+        .expect("a client")
+        .with_timeout(Duration::from_secs(2));
+    let stall = cluster
+        .dir()
+        .join(format!("stall-{}", cluster.pid(old).expect("running")));
+    fs::write(&stall, "").expect("written");
+    let (other, job) = ((old + 1) % 3, json!({"kind": "k"}));
+    let gave_way = || async {
+        let submitted = api
+            .at(other, Method::POST, EXECUTIONS, Some(&job))
+            .await
+            .ok()?;
+        let status = api.at(other, Method::GET, "/v1/cluster", None).await.ok()?;
+        let ready = api.at(old, Method::GET, "/readyz", None).await.ok()?;
+        let is_replaced = status.body["leader"].as_u64()? != cluster.id(old);
+        (submitted.ok() && is_replaced && ready.body["status"] == "not ok: disk").then_some(())
+    };
+    wait::until("another leader", TIMEOUT, gave_way)
+        .await
+        .expect("progress");
+    fs::remove_file(stall).expect("removed");
+    cluster.ready(TIMEOUT).await.expect("ready again");
+}
