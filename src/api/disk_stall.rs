@@ -13,9 +13,6 @@ use crate::reply::Reply;
 use crate::request::Request;
 use punctual_validate::problem::{Code, Error};
 
-/// The endpoints whose handlers check for a stall first, and then need no disk.
-const STILL_SERVED: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
-
 /// Whether this node's disk hangs.
 #[derive(Debug, Default)]
 pub struct DiskStall {
@@ -53,7 +50,8 @@ impl Api {
     ) -> Reply {
         let id = request.request_id.clone();
         let result = async {
-            if !STILL_SERVED.contains(&request.path.as_str()) {
+            let route = self.routes.route(&request.method, &request.path);
+            if !route.is_some_and(|it| it.reports_health) {
                 // Released clients know this code, and try another node.
                 let detail =
                     "this node's disk is not responding, so use another node; nothing was done";

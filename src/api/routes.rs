@@ -187,6 +187,8 @@ pub struct Route {
     /// Whether a request with `consistency=stale` is served even before a restarted node has caught up. Used by routes
     /// that describe the node itself.
     pub any_time: bool,
+    /// Whether the route reports the health of the node. Its handler must work while the disk hangs.
+    pub reports_health: bool,
     /// Whether the route adds work, and is therefore rejected while the disk is nearly full.
     pub adds_work: bool,
     /// Whether the route supports `Idempotency-Key`.
@@ -234,6 +236,7 @@ impl Route {
                 _ => Vec::from_iter(may_change.then_some(DRY_RUN)),
             },
             any_time: false,
+            reports_health: false,
             adds_work: false,
             keyed: false,
             repeated_by: None,
@@ -310,6 +313,13 @@ impl Route {
         self.access = ServedBy::Leader;
         self.params.extend_from_slice(WRITE_PARAMS);
         self.keyed = true;
+        self
+    }
+
+    /// Serves the route even while the disk hangs. If it needs no token, it needs no `Host` header either.
+    #[must_use]
+    pub fn reports_health(mut self) -> Self {
+        self.reports_health = true;
         self
     }
 

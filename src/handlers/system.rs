@@ -37,14 +37,16 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new("GET", "/healthz", "health", handler!(health, Vital))
             .summary("system", "Liveness check: whether the process is working.")
             .needs(Permission::Open)
+            .reports_health()
             .response::<wire::Health>(200, "It does.")
             .response::<wire::Health>(503, "It does not."),
         Route::new("GET", "/readyz", "readiness", handler!(readiness, Vital))
             .summary("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
             .needs(Permission::Open)
+            .reports_health()
             .response::<wire::Health>(200, "It can.")
             .response::<wire::Health>(503, "It cannot."),
-        page("/metrics", "metrics", handler!(metrics, Small), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read),
+        page("/metrics", "metrics", handler!(metrics, Small), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read).reports_health(),
         page("/openapi.json", "openapi", handler!(openapi, Small), "application/json", "This document."),
         page("/", "home", handler!(home, Small), HTML, "Links to the main endpoints."),
         page("/docs", "docs", handler!(docs, Small), HTML, "Interactive API documentation."),

@@ -12,7 +12,7 @@ use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
 use crate::connections::ActiveRequest;
-use punctual_api::access::Credential;
+use punctual_api::access::{Credential, Permission};
 use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
@@ -106,7 +106,7 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
             return Err(Error::new(Code::NotImplemented, detail));
         }
     }
-    check_origin(api, head)?;
+    check_origin(api, head, route)?;
     let credential = api.read_credential(route, single(head, "authorization")?)?;
     if single(head, "content-encoding")?.is_some_and(|c| !c.eq_ignore_ascii_case("identity")) {
         return Err(Error::new(
@@ -123,7 +123,7 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
 
 /// Rejects requests from other sites' web pages. The `Host` must also be a name of this node. Otherwise a site could
 /// use DNS rebinding to appear as the same origin, and control a node that has no authentication.
-fn check_origin(api: &Api, head: &Parts) -> Result<(), Error> {
+fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Error> {
     let malformed = |detail: &str| Error::new(Code::MalformedRequest, detail);
     let of_target = head.uri.authority().map(|authority| authority.as_str());
     let host = match (single(head, "host")?, of_target) {
@@ -135,7 +135,8 @@ fn check_origin(api: &Api, head: &Parts) -> Result<(), Error> {
         (host, target) => host.or(target),
     };
     // Load balancers send health checks without a host, which browsers never do.
-    if host.is_none() && matches!(head.uri.path(), "/healthz" | "/readyz") {
+    if host.is_none() && route.is_some_and(|it| it.reports_health && it.right() == Permission::Open)
+    {
         return Ok(());
     }
     let host = host.ok_or_else(|| malformed("the Host header is required"))?;

@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -91,20 +90,13 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
 }
 
 /// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
-/// Each round increases `pulse`, which shows the disk watchdog that the API's threads are running.
-pub(super) async fn watch(
-    path: PathBuf,
-    reserve: u64,
-    consensus: Arc<dyn Consensus>,
-    pulse: Arc<AtomicU64>,
-) {
+pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
     let step = 2 * width::to_u64(file_bytes(&path));
     let (mut logged, mut logged_at) = (DiskSpace::Enough, Instant::now());
     let (mut released_at, mut most_free) = (Instant::now(), 0);
     let mut pause = LOOK_EVERY;
     loop {
         sleep(pause).await;
-        pulse.fetch_add(1, Ordering::Relaxed);
         let Some(free) = free_bytes(&path) else {
             continue;
         };

@@ -1,7 +1,8 @@
 //! Notices a disk that hangs, and takes the node out of service until the disk responds again.
 //!
 //! The disk hangs if a sync of the log, or a probe, does not finish in time. Other work can be slow for lack of CPU
-//! time, so a delay there only starts a probe.
+//! time, so a delay there starts a probe. It counts as a hang by itself only after much longer, because a disk can
+//! also hang on a single file.
 //!
 //! Invariants:
 //! 1. The watchdog has its own thread, which touches neither the disk nor the state's lock.
@@ -32,6 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const LAST_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A probe starts when other work has made no progress for this long.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
+/// Other work counts as hung when it has made no progress for this many timeouts.
+const STUCK_TIMEOUTS: u32 = 4;
 /// Interval between probes that only read. They find a hang that keeps the node from writing in the first place.
 const READ_EVERY: Duration = Duration::from_secs(5);
 
@@ -40,8 +43,6 @@ pub(super) struct DiskWatchdog {
     pub(super) raft: Arc<TokioNode>,
     pub(super) log: Weak<dyn LogStore>,
     pub(super) standby: StandbyServer,
-    /// A task on the API's threads increases this at least once per [`TICK`].
-    pub(super) api_pulse: Arc<AtomicU64>,
     pub(super) directory: PathBuf,
     pub(super) election_max: Duration,
 }
@@ -75,12 +76,14 @@ impl DiskWatchdog {
             file: OnceLock::new(),
         });
         let (mut detector, mut probe) = (StallDetector::default(), None::<JoinHandle<_>>);
+        let api_pulse = Arc::new(AtomicU64::new(0));
         let mut until_changed = async || {
             let before = detector.is_stalled;
             while detector.is_stalled == before {
+                self.send_pulse(&api_pulse);
                 tokio::time::sleep(TICK).await;
                 let is_probing = probe.as_ref().is_some_and(|it| !it.is_finished());
-                if let Some(kind) = detector.tick(&self.observe(is_probing)) {
+                if let Some(kind) = detector.tick(&self.observe(is_probing, &api_pulse)) {
                     let file = Arc::clone(&file);
                     // An error is a response too. The store reports the errors that matter.
                     probe = Some(spawn_blocking(move || file.probe(kind)));
@@ -100,6 +103,17 @@ impl DiskWatchdog {
         }
     }
 
+    /// Asks the API's threads to increase `pulse`, unless the previous request is still waiting.
+    fn send_pulse(&self, pulse: &Arc<AtomicU64>) {
+        if Arc::strong_count(pulse) == 1 {
+            let pulse = Arc::clone(pulse);
+            let task = async move {
+                pulse.fetch_add(1, Ordering::Relaxed);
+            };
+            let _detached = self.api.runtime.spawn("pulse", Box::pin(task));
+        }
+    }
+
     fn announce(&self, is_stalled: bool) {
         self.api.disk_stall.set(is_stalled);
         self.raft.set_disk_stalled(is_stalled);
@@ -113,7 +127,7 @@ impl DiskWatchdog {
         });
     }
 
-    fn observe(&self, is_probing: bool) -> Observation {
+    fn observe(&self, is_probing: bool, api_pulse: &AtomicU64) -> Observation {
         let status = self.api.consensus.status();
         let log = self
             .log
@@ -127,10 +141,17 @@ impl DiskWatchdog {
         } else {
             LAST_NODE_TIMEOUT
         };
+        // Raft reports the applied index only after a whole backlog, but these change with each entry.
+        let replica = &self.api.replica;
+        let applied = [
+            status.applied.unwrap_or(0),
+            replica.applied_time().millis().unsigned_abs(),
+            replica.unflushed_weight(),
+        ];
         Observation {
             syncing: (last > durable.last || written.vote > durable.vote).then_some(durable),
-            applying: (last > status.applied).then_some(status.applied.unwrap_or(0)),
-            api_pulse: self.api_pulse.load(Ordering::Relaxed),
+            applying: (status.committed > status.applied).then_some(applied),
+            api_pulse: api_pulse.load(Ordering::Relaxed),
             is_probing,
             is_dispensable,
             timeout: timeout.max(self.election_max * 2),
@@ -191,8 +212,8 @@ impl ProbeFile {
 struct Observation {
     /// The durable end of the log, if later writes are waiting.
     syncing: Option<Witnessed>,
-    /// The applied index, if later entries are waiting.
-    applying: Option<u64>,
+    /// The progress of the state machine, if committed entries are waiting.
+    applying: Option<[u64; 3]>,
     api_pulse: u64,
     is_probing: bool,
     is_dispensable: bool,
@@ -221,7 +242,7 @@ impl<T: PartialEq> Standstill<T> {
 #[derive(Default)]
 struct StallDetector {
     sync: Standstill<Witnessed>,
-    apply: Standstill<u64>,
+    apply: Standstill<[u64; 3]>,
     api: Standstill<u64>,
     since_probe_began: Duration,
     is_stalled: bool,
@@ -237,10 +258,11 @@ impl StallDetector {
             .max(self.api.tick(Some(seen.api_pulse)));
         self.since_probe_began += TICK;
         let is_probe_late = self.since_probe_began >= seen.timeout;
+        let waited = sync.max(other / STUCK_TIMEOUTS);
         self.is_stalled = match self.is_stalled {
             // Only a probe that is on time ends a stall, so that a very slow disk does not come and go.
-            true => sync >= TIMEOUT || seen.is_probing || is_probe_late,
-            false => sync >= seen.timeout || (seen.is_probing && is_probe_late),
+            true => waited >= TIMEOUT || seen.is_probing || is_probe_late,
+            false => waited >= seen.timeout || (seen.is_probing && is_probe_late),
         };
         let is_due = self.since_probe_began >= READ_EVERY;
         let probe = if seen.is_probing {
@@ -303,7 +325,7 @@ mod tests {
             |at| at + 5,
             |tick, seen| {
                 (seen.syncing, seen.applying, seen.api_pulse) =
-                    (Some(synced(tick / 5)), Some(1), 0);
+                    (Some(synced(tick / 5)), Some([tick / 20; 3]), tick / 20);
             },
         );
         assert_eq!(changes, [0_u64; 0]);
@@ -319,8 +341,18 @@ mod tests {
             .0,
             [6, 50]
         );
-        assert_eq!(run(|_| 50, |_, seen| seen.applying = Some(1)).0, [8, 51]);
-        assert_eq!(run(|_| 50, |_, seen| seen.api_pulse = 0).0, [8, 51]);
+        assert_eq!(
+            run(|_| 50, |tick, seen| seen.applying = Some([tick.max(50); 3])).0,
+            [8, 51]
+        );
+        assert_eq!(
+            run(|_| 50, |tick, seen| seen.api_pulse = tick.max(50)).0,
+            [8, 51]
+        );
+        assert_eq!(
+            run(|at| at, |tick, seen| seen.api_pulse = tick.max(50)).0,
+            [24, 51]
+        );
         assert_eq!(run(|_| 50, |_, _| {}).0, [15, 51]);
     }
 

@@ -1,7 +1,6 @@
 //! Starts and stops the components of a node in the right order.
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -89,7 +88,7 @@ pub(super) async fn serve(
         settings,
     });
     let reserve = config.disk_reserve.unwrap_or(0);
-    let (_upkeep, pulse) = start_maintenance(data, reserve, &replica, &raft, &rt);
+    let _upkeep = start_maintenance(data, reserve, &replica, &raft, &rt);
     let api = Api::new(ApiComponents {
         leader,
         consensus,
@@ -108,7 +107,7 @@ pub(super) async fn serve(
     let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
     let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
-    start_watchdog(&config, &api, &raft, (&listener, &tls), pulse)?;
+    start_watchdog(&config, &api, &raft, &listener, &tls)?;
     let _erasure = start_erasure(data, &api, &raft, &rocks);
     let _memory = memory::watch(&config, &api, store, rocks, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
@@ -168,29 +167,23 @@ fn start_maintenance(
     replica: &Arc<Replica>,
     raft: &RunningRaft,
     rt: &Arc<dyn Runtime>,
-) -> ([AbortOnDrop; 2], Arc<AtomicU64>) {
-    let pulse = Arc::new(AtomicU64::new(0));
+) -> [AbortOnDrop; 2] {
     let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process(fault));
     let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
-    let watching = disk::watch(
-        data.path().to_owned(),
-        reserve,
-        Arc::clone(&raft.node) as _,
-        Arc::clone(&pulse),
-    );
-    let tasks = [
+    let watching = disk::watch(data.path().to_owned(), reserve, Arc::clone(&raft.node) as _);
+    [
         rt.spawn("upkeep", keeping),
         rt.spawn("disk", Box::pin(watching)),
-    ];
-    (tasks.map(AbortOnDrop::from), pulse)
+    ]
+    .map(AbortOnDrop::from)
 }
 
 fn start_watchdog(
     config: &ServeConfig,
     api: &Arc<Api>,
     raft: &RunningRaft,
-    (listener, tls): (&TcpListener, &Certificates),
-    api_pulse: Arc<AtomicU64>,
+    listener: &TcpListener,
+    tls: &Certificates,
 ) -> Result<(), NodeError> {
     let failed = |source| NodeError::System {
         what: "to start the disk watchdog",
@@ -207,7 +200,6 @@ fn start_watchdog(
         raft: Arc::clone(&raft.node),
         log: Weak::clone(&raft.log) as _,
         standby: standby.map_err(failed)?,
-        api_pulse,
         directory: config.data_dir.clone(),
         election_max: config.raft.election_max,
     };
