@@ -79,6 +79,10 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
         // Avoid sending snapshots: one sent before the nodes next compare checksums could spread the corrupt row to a
         // majority.
         Some(FaultScenario::Rot) => options.raft.log_tail_bytes = 1 << 30,
+        // Their deadlines are for the default timeouts, and leave no time to copy a snapshot in tiny chunks.
+        Some(
+            FaultScenario::PartialPartition | FaultScenario::ClosedPort | FaultScenario::HungDisk,
+        ) => options.raft = punctual_raft::RaftSettings::default(),
         Some(FaultScenario::Upgrade) => options.raft.supported_level = FIRST_LEVEL,
         _ => {}
     }

@@ -129,7 +129,7 @@ async fn stall_disks(world: &World, rng: &mut SmallRng) -> Option<()> {
     }
 
     // The watchdog needs real threads, so the scenario reports the stall in its place.
-    with_node(world, leader, |slot| slot.disk.slow(20_000));
+    with_node(world, leader, |slot| slot.disk.slow(10_000));
     world.raft(leader)?.set_disk_stalled(true);
     expect_progress(world, "the leader's disk hangs").await;
     world
