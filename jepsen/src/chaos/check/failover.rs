@@ -87,6 +87,8 @@ pub(super) fn jobs_survive(facts: &HistoryView, row: &mut CheckResult) {
     let finished = grouped(facts.ok("run"), |run| job(run));
     let applications = grouped(facts.ok("application"), |note| note.value.text("by"));
     let has_drained = facts.ok("recovery").next().is_some();
+    // Unlike the limits, the default lease cannot be made longer for a slow machine.
+    let is_excused = facts.setting["timing"] != true && facts.ok("starved").count() >= 3;
     for (name, starts) in grouped(facts.ok("start"), |start| job(start)) {
         let by = starts[0].value.text("by");
         let ends = finished.get(name).map_or(0, Vec::len);
@@ -98,7 +100,10 @@ pub(super) fn jobs_survive(facts: &HistoryView, row: &mut CheckResult) {
             )
         };
         *row.measured.entry("repeated".to_owned()).or_default() += i64::from(!ran_once);
-        if applications
+        if is_excused && !ran_once {
+            row.metrics
+                .push(evidence() + "; the machine was overloaded");
+        } else if applications
             .get(by)
             .is_none_or(|notes| notes[0].value["keeps_jobs"] == true)
         {

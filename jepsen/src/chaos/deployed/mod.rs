@@ -30,7 +30,7 @@ use super::history::{HistoryOp, MS, Outcome};
 use super::nemesis::name;
 use super::run::ChaosRun;
 use super::workloads::WorkloadRunner;
-use super::{ChaosResult, JsonFields, require, sleep_ms, wait_for};
+use super::{ChaosResult, JsonFields, require, signed, sleep_ms, wait_for};
 
 /// The workers' default lease. A worker that cannot renew it has killed its job by then.
 const LEASE_MS: i64 = 30_000;
@@ -53,11 +53,12 @@ impl DeployedRun<'_> {
 
     /// Gets every worker into the middle of a job.
     async fn warm_up(&self) -> ChaosResult {
-        for application in &self.applications {
-            application.start_job("short").await?;
-        }
         let all = || self.applications.iter();
-        try_join_all(all().map(|one| one.start_job("long"))).await?;
+        for kind in ["short", "long"] {
+            for application in all() {
+                application.start_job(kind).await?;
+            }
+        }
         self.site.place_leader(self.case.on).await?;
         // These jobs finish as the fault begins. A slow failover would exceed their timeout of ten seconds.
         let quick = all().filter(|one| one.limit_ms < 10_000);
@@ -114,7 +115,10 @@ impl DeployedRun<'_> {
     async fn observe(&self) -> ChaosResult {
         let all = || self.applications.iter();
         let cutoff = Cell::new(None);
-        let submit = async |application: &Application<'_>| -> ChaosResult {
+        let submit = async |application: &Application<'_>, turn: i64| -> ChaosResult {
+            // All submit as the fault begins, and then in turns, which spreads the load.
+            application.submit_if_free().await?;
+            sleep_ms(self.case.interval_ms() * turn / signed(self.applications.len())).await;
             while !cutoff.get().is_some_and(|at| application.is_decided(at)) {
                 if !cutoff.get().is_some_and(|at| application.works_since(at)) {
                     application.submit_if_free().await?;
@@ -131,7 +135,8 @@ impl DeployedRun<'_> {
             self.reports().await;
             Ok(())
         };
-        tokio::try_join!(try_join_all(all().map(&submit)), finish_jobs).map(drop)
+        let submissions = all().zip(1..).map(|(one, turn)| submit(one, turn));
+        tokio::try_join!(try_join_all(submissions), finish_jobs).map(drop)
     }
 
     async fn fault(&self) -> ChaosResult {

@@ -173,8 +173,10 @@ impl<'a> Site<'a> {
             Route::Haproxy => (Machine::Outside, "https://haproxy.test".to_owned()),
             Route::Nginx => (Machine::Outside, "https://nginx.test".to_owned()),
         };
-        let mut command = self.command(machine, program);
+        // Real clients have their own machines, and take no CPU time from the nodes.
+        let mut command = self.command(machine, Path::new("nice"));
         command
+            .arg(program)
             .env("PUNCTUAL_SERVER", server)
             .env("PUNCTUAL_CA_FILE", self.nodes.scratch().join("ca.pem"))
             .env("PUNCTUAL_BIN", &self.binary);
