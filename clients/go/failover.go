@@ -60,6 +60,7 @@ type failover struct {
 	mu                   sync.Mutex
 	routes               map[string]*nodeRoute
 	checkFrom, hedgeFrom time.Time
+	alarms               int // rises with each check that probes the other addresses, and falls with each prompt probe
 }
 
 // nodeRoute has the connections to one address of a server. A failure replaces the route.
@@ -221,7 +222,7 @@ func (f *failover) hedge(ctx context.Context, q *quietRequest) {
 func (f *failover) postpone(at *time.Time, by time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	*at = time.Now().Add(by)
+	*at = time.Now().Add(greatest(by, time.Until(*at)))
 }
 
 func (f *failover) open(to *addresses) http.RoundTripper {

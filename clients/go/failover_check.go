@@ -13,6 +13,7 @@ const (
 	checkStep          = 300 * time.Millisecond
 	checkTimeMax       = 3 * time.Second
 	probedAddressesMax = 16
+	alarmsMax          = 5
 )
 
 type nodeHealth int
@@ -43,12 +44,27 @@ func (f *failover) checkIfDue(route *nodeRoute) time.Duration {
 	}
 	if now.After(f.checkFrom) && f.knowsSeveralNodes(route) {
 		route.checkAt = now.Add(checkTimeMax + checkInterval)
-		go (&nodeCheck{failover: f, route: route, others: map[endpoint]nodeHealth{}}).run(now)
+		if now.After(f.checkFrom.Add(slowTime)) {
+			f.alarms = 0
+		}
+		go (&nodeCheck{failover: f, route: route, others: map[endpoint]nodeHealth{}}).run(now, checkStep<<least(f.alarms, 2))
 	}
 	return checkInterval
 }
 
-func (c *nodeCheck) run(began time.Time) {
+// Probes on new connections cost TLS handshakes, which would keep an overloaded cluster overloaded.
+func (f *failover) backOff() {
+	f.mu.Lock()
+	alarms := f.alarms
+	f.alarms = least(alarms+1, alarmsMax)
+	f.mu.Unlock()
+	f.postpone(&f.checkFrom, checkInterval<<alarms)
+	if alarms >= 2 {
+		f.postpone(&f.hedgeFrom, checkInterval<<alarms)
+	}
+}
+
+func (c *nodeCheck) run(began time.Time, step time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeMax)
 	defer cancel()
 	f, responded := c.failover, make(chan nodeHealth, 1)
@@ -59,20 +75,26 @@ func (c *nodeCheck) run(began time.Time) {
 		case <-ctx.Done():
 			return
 		case own = <-responded:
-		case <-time.After(checkStep):
+		case <-time.After(step):
 			if isComparing {
 				hasActed = hasActed || c.act(own)
 				continue
 			}
 			isComparing = true
+			f.backOff()
 			for _, server := range append(filter(f.servers, func(one string) bool { return one != c.route.server }), c.route.server) {
 				go c.probeAll(ctx, server)
 			}
 		}
 	}
-	f.postpone(&c.route.checkAt, checkInterval-time.Since(began))
 	if hasActed { // the node was only slow, so it must not lose its requests again and again
 		f.postpone(&f.checkFrom, slowTime)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	c.route.checkAt = began.Add(checkInterval)
+	if time.Since(began) < checkStep {
+		f.alarms = greatest(f.alarms-1, 0)
 	}
 }
 

@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 SLOW_SECONDS = 2.0
+SLOW_PROBE_SECONDS = 0.45
 
 
 class Node(ThreadingHTTPServer):
@@ -25,6 +26,7 @@ class Node(ThreadingHTTPServer):
     - `old route cut off` is cut off on those connections, like a TCP balancer that has dropped a node.
     - `a third frozen` never responds to every third request of each kind, like a balancer with a frozen node.
     - `slow` delays each submission.
+    - `overloaded` delays each probe.
     """
 
     request_queue_size = 128
@@ -89,6 +91,8 @@ class Handler(BaseHTTPRequestHandler):
             return self.reply(503, json.dumps(problem).encode())
         if fault == "slow" and kind == "executions":
             time.sleep(SLOW_SECONDS)
+        if fault == "overloaded" and kind == "readyz":
+            time.sleep(SLOW_PROBE_SECONDS)
         with closing(http.client.HTTPConnection(node.real)) as real:
             headers = {name: value for name, value in self.headers.items() if name.lower() not in ("host", "authorization")}
             real.request(self.command, self.path, body, headers)

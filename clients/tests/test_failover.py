@@ -182,12 +182,23 @@ def a_slow_node_keeps_its_requests(site: Site) -> Iterator[None]:
     assert site.enqueued() == 2
 
 
+def checks_back_off_when_every_node_is_slow(site: Site) -> Iterator[None]:
+    site.start_worker(0)
+    yield
+    for node in site.nodes:
+        node.fault, node.seen = "overloaded", []
+    until(lambda: site.in_use().seen.count("readyz") >= 5)
+    # Without a backoff, every check probes the node in use twice, and each other node once.
+    expect_timely(min(node.seen.count("readyz") for node in site.nodes) <= 1)
+
+
 # Each case yields once its programs have started, so that no start takes CPU time from a failover.
 CASES: list[tuple[str, Callable[[Site], Iterator[None]]]] = [
     ("list", partial(work_continues, "frozen")),
     ("list", partial(work_continues, "forgetful")),
     ("list", a_new_client_finds_and_keeps_the_only_live_node),
     ("list", a_slow_node_keeps_its_requests),
+    ("list", checks_back_off_when_every_node_is_slow),
     ("name", partial(work_continues, "frozen")),
     ("name", partial(work_continues, "cut off")),
     ("name", a_new_client_finds_and_keeps_the_only_live_node),

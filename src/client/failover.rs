@@ -86,6 +86,8 @@ struct State {
     routes: BTreeMap<String, Arc<Route>>,
     check_from: Instant,
     hedge_from: Instant,
+    /// Rises with each check that probes the other addresses, and falls with each prompt probe.
+    alarms: u32,
 }
 
 struct Failover {
@@ -339,6 +341,7 @@ impl FailoverTransport {
                 routes: BTreeMap::new(),
                 check_from: Instant::now(),
                 hedge_from: Instant::now(),
+                alarms: 0,
             }),
         })))
     }

@@ -16,6 +16,7 @@ const HEDGE_MS = 1_500;
 const HEDGE_LENGTH_MAX = 256 << 10;
 /** How long checks or hedges pause after a false alarm. */
 const SLOW_MS = 10_000;
+const ALARMS_MAX = 5;
 const ADDRESSES_MAX = 16;
 const UNLISTED_MAX = 64;
 
@@ -74,6 +75,8 @@ export class Failover {
   hasSeveralNodes: boolean;
   #checkFrom = 0;
   #hedgeFrom = 0;
+  /** Rises with each check that probes the other addresses, and falls with each prompt probe. */
+  #alarms = 0;
 
   constructor(servers: readonly string[], open: (addresses: Addresses) => Sender, ownsConnections: boolean) {
     this.#servers = servers;
@@ -216,28 +219,39 @@ export class Failover {
     const now = performance.now();
     if (now < Math.max(route.checkAt, this.#checkFrom)) return;
     route.checkAt = now + CHECK_MS_MAX + CHECK_INTERVAL_MS;
+    if (now > this.#checkFrom + SLOW_MS) this.#alarms = 0;
     void this.#check(route, now);
+  }
+
+  /** Probes on new connections cost TLS handshakes, which would keep an overloaded cluster overloaded. */
+  #backOff(): void {
+    this.#checkFrom = Math.max(this.#checkFrom, performance.now() + (CHECK_INTERVAL_MS << this.#alarms));
+    if (this.#alarms >= 2) this.#hedgeFrom = Math.max(this.#hedgeFrom, this.#checkFrom);
+    this.#alarms = Math.min(this.#alarms + 1, ALARMS_MAX);
   }
 
   /** Probes the route's node, and all other addresses if that node is not ready at once. */
   async #check(route: Route, began: number): Promise<void> {
     const { origin } = route.addresses;
     const before = route.verdict;
+    const step = CHECK_STEP_MS << Math.min(this.#alarms, 2);
     let own = Health.silent;
     const probing = route.prober.send(get("/readyz"), CHECK_MS_MAX).catch(() => undefined);
     void probing.then((response) => {
       if ((own = healthOf(response)) !== Health.ready) return;
       route.checkAt = began + CHECK_INTERVAL_MS;
       // The node was only slow, so it must not lose its requests again and again.
-      if (route.verdict > before) this.#checkFrom = performance.now() + SLOW_MS;
+      if (route.verdict > before) this.#checkFrom = Math.max(this.#checkFrom, performance.now() + SLOW_MS);
+      else if (performance.now() < began + CHECK_STEP_MS) this.#alarms = Math.max(this.#alarms - 1, 0);
     });
     // The responses on new connections, by endpoint.
     const others = new Map<string, number>();
     do {
-      await pause(CHECK_STEP_MS);
+      await pause(step);
       if (own === Health.ready || performance.now() >= began + CHECK_MS_MAX) return;
-      if (others.size === 0)
-        for (const server of new Set([...this.#servers, origin])) void this.#probeAll(server, others);
+      if (others.size > 0) continue;
+      this.#backOff();
+      for (const server of new Set([...this.#servers, origin])) void this.#probeAll(server, others);
     } while (Math.max(...others.values()) <= own);
     const responds = own || others.get(endpointOf(origin, route.addresses.order[0]));
     const verdict = responds ? Verdict.impaired : Verdict.silent;

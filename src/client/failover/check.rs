@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::address::{Addresses, set_silent};
-use super::{Failover, Route, SLOW_FOR};
+use super::{Failover, Route, SLOW_FOR, State};
 
 /// The pause between two checks of a node.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -22,6 +22,7 @@ const STEP: Duration = Duration::from_millis(300);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of addresses that are probed for one server.
 const ADDRESSES_MAX: usize = 16;
+const ALARMS_MAX: u32 = 5;
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +78,24 @@ async fn probe(http: &reqwest::Client, server: &str) -> Health {
     }
 }
 
+/// Probes on new connections cost TLS handshakes. Without a backoff, they would keep an overloaded cluster overloaded.
+impl State {
+    fn step(&mut self, now: Instant) -> Duration {
+        if now > self.check_from + SLOW_FOR {
+            self.alarms = 0;
+        }
+        STEP * 2_u32.pow(self.alarms.min(2))
+    }
+
+    fn back_off(&mut self, now: Instant) {
+        self.check_from = self.check_from.max(now + INTERVAL * 2_u32.pow(self.alarms));
+        if self.alarms >= 2 {
+            self.hedge_from = self.hedge_from.max(self.check_from);
+        }
+        self.alarms = ALARMS_MAX.min(self.alarms + 1);
+    }
+}
+
 impl Failover {
     /// Starts a check of `route` if one is due. Returns when to ask again.
     pub(super) fn check_if_due(self: &Arc<Self>, route: &Arc<Route>) -> Instant {
@@ -109,6 +128,8 @@ impl Failover {
             others: Vec::new(),
         });
         let before = *route.verdict.borrow();
+        let began = Instant::now();
+        let step = self.state.lock().step(began);
         let own = async {
             let health = probe(&route.prober, &route.addresses.server).await;
             findings.lock().own = health;
@@ -116,14 +137,15 @@ impl Failover {
         };
         let compare = async {
             loop {
-                sleep(STEP).await;
+                sleep(step).await;
                 if self.act_on(&findings.lock(), route) {
                     break;
                 }
             }
         };
         let others = async {
-            sleep(STEP).await;
+            sleep(step).await;
+            self.state.lock().back_off(Instant::now());
             let own = &route.addresses.server;
             let servers = self.servers.iter().filter(|it| *it != own).chain([own]);
             let probes: Vec<_> = servers.map(|it| self.probe_all(it, &findings)).collect();
@@ -135,9 +157,13 @@ impl Failover {
             Health::Ready = own => {}
             () = others => {}
         }
-        // The node was only slow, so it must not lose its requests again and again.
-        if *route.verdict.borrow() > before {
-            self.state.lock().check_from = Instant::now() + SLOW_FOR;
+        let has_acted = *route.verdict.borrow() > before;
+        let mut state = self.state.lock();
+        if has_acted {
+            // The node was only slow, so it must not lose its requests again and again.
+            state.check_from = state.check_from.max(Instant::now() + SLOW_FOR);
+        } else if began.elapsed() < STEP {
+            state.alarms = state.alarms.saturating_sub(1);
         }
     }
 

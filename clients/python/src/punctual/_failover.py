@@ -28,6 +28,7 @@ _HEDGE_SECONDS = 1.5
 _HEDGE_BYTES_MAX = 256 << 10
 # How long checks or hedges pause after a false alarm.
 _SLOW_SECONDS = 10.0
+_ALARMS_MAX = 5
 _ADDRESSES_MAX = 16
 _UNLISTED_MAX = 64
 _HEALTHZ = b"GET /healthz HTTP/1.1\r\n"
@@ -92,6 +93,8 @@ class Failover:
     def __init__(self, servers: list[str], tls: ssl.SSLContext | None) -> None:
         self.servers, self.tls = servers, tls
         self.check_from = self.hedge_from = 0.0
+        #: Rises with each check that probes the other addresses, and falls with each prompt probe.
+        self.alarms = 0
         #: A forwarded response shows that a single address has several nodes behind it.
         self._has_several = len(servers) > 1
         self._routes: dict[str, _Route] = {}
@@ -148,7 +151,16 @@ class Failover:
         now = monotonic()
         if now >= max(route.check_at, self.check_from) and (self._has_several or len(route.addresses.order) > 1):
             route.check_at = now + _CHECK_SECONDS_MAX + _CHECK_INTERVAL_SECONDS
+            if now > self.check_from + _SLOW_SECONDS:
+                self.alarms = 0
             _in_background(_Check(self, route).run)
+
+    def back_off(self) -> None:
+        """Probes on new connections cost TLS handshakes, which would keep an overloaded cluster overloaded."""
+        self.check_from = max(self.check_from, monotonic() + _CHECK_INTERVAL_SECONDS * (1 << self.alarms))
+        if self.alarms >= 2:
+            self.hedge_from = max(self.hedge_from, self.check_from)
+        self.alarms = min(self.alarms + 1, _ALARMS_MAX)
 
     def _may_have_several_nodes(self, server: str) -> bool:
         """If so, a harmless request goes ahead of one that cannot be abandoned, to show that the node responds."""
@@ -234,7 +246,7 @@ class _Check(Wait):
 
     def __init__(self, failover: Failover, route: _Route) -> None:
         super().__init__(_CHECK_SECONDS_MAX)
-        self.interval = _CHECK_STEP_SECONDS
+        self.interval = self._step = _CHECK_STEP_SECONDS * (1 << min(failover.alarms, 2))
         self._failover, self._route = failover, route
         self._own = _Health.SILENT
         # The responses on new connections, by server and address. None stands for any address.
@@ -250,13 +262,16 @@ class _Check(Wait):
         self._route.check_at = began + _CHECK_INTERVAL_SECONDS
         # The node was only slow, so it must not lose its requests again and again.
         if self._has_acted:
-            self._failover.check_from = monotonic() + _SLOW_SECONDS
+            self._failover.check_from = max(self._failover.check_from, monotonic() + _SLOW_SECONDS)
+        elif monotonic() < began + _CHECK_STEP_SECONDS:
+            self._failover.alarms = max(self._failover.alarms - 1, 0)
 
     def tick(self) -> None:
         super().tick()
-        self.interval = _CHECK_STEP_SECONDS
+        self.interval = self._step
         others = self._others.copy()
         if not others:
+            self._failover.back_off()
             for server in {*self._failover.servers, self._route.addresses.server}:
                 self._others[server, None] = _Health.SILENT
                 _in_background(partial(self._probe_server, server))
