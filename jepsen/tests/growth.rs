@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../docs/guides/deploy.md");
 const PACKAGED: &str = include_str!("../../config/package/punctual.toml");
+/// A busy test machine must not cause elections.
+const RAFT: &str = "[raft]\nheartbeat = '200ms'\nelection_min = '700ms'\nelection_max = '1s'\n";
 const JOBS: &str = "/v1/tenants/default/executions";
 
 /// The first code block in `language` below a heading of the guide.
@@ -43,7 +45,7 @@ fn localised(text: &str, nodes: &Cluster, i: usize) -> String {
 }
 
 fn configure(nodes: &Cluster, i: usize, text: &str) {
-    fs::write(nodes.config(i), localised(text, nodes, i)).expect("written");
+    fs::write(nodes.config(i), localised(text, nodes, i) + RAFT).expect("written");
 }
 
 fn edit(nodes: &Cluster, i: usize, change: impl Fn(String) -> String) {
@@ -110,13 +112,22 @@ async fn wait_for_address(nodes: &Cluster, i: usize, peer: &str) {
 /// Restarts each running node in turn. After each restart, every node must accept a job.
 async fn restart_each(nodes: &mut Cluster, jobs: &mut usize) {
     let running = Vec::from_iter((0..nodes.size()).filter(|i| nodes.pid(*i).is_some()));
+    // Creating a client loads all system certificates, so the many submissions share one.
+    let api = nodes.api().expect("a client");
     for &i in &running {
         restart(nodes, i).await;
         nodes.ready(TIMEOUT).await.expect("ready again");
         for &through in &running {
             *jobs += 1;
             let job = json!({"kind": "k", "delay": "1d"});
-            wait_for(nodes, through, JOBS, Some(&job), |_| true).await;
+            let accepted = || async {
+                let response = api.at(through, Method::POST, JOBS, Some(&job)).await.ok()?;
+                response.ok().then_some(())
+            };
+            let what = format!("a job through node {}", nodes.id(through));
+            wait::until(&what, TIMEOUT, accepted)
+                .await
+                .expect("accepted");
         }
         let expected = running
             .iter()
