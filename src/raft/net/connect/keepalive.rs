@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{CONNECT, Connection, TransportState};
@@ -20,6 +21,8 @@ use punctual_base::width;
 const QUIET: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
+/// Handshake timeout of the second connection.
+const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// Runs until the connection is closed or no longer used.
 pub(super) async fn watch(
@@ -80,7 +83,14 @@ fn transfer_time(connection: &Connection) -> Duration {
 /// Resolves once it is clear that the other node is unreachable, or is not too busy to respond.
 async fn try_second_connection(transport: &TransportState, to: u64, address: &str) {
     let kind = ConnectionKind::Forward;
-    if let Ok(Ok(stream)) = timeout(CONNECT, transport.open(to, kind, address)).await {
+    // The kernel accepts a connection however busy the node is, so only that step must be quick.
+    let is_reachable = matches!(
+        timeout(CONNECT, TcpStream::connect(address)).await,
+        Ok(Ok(_))
+    );
+    if is_reachable
+        && let Ok(Ok(stream)) = timeout(HANDSHAKE, transport.open(to, kind, address)).await
+    {
         ping(Connection::start(stream, kind, transport.runtime(kind))).await;
     }
     sleep(PATIENCE).await;
