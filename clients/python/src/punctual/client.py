@@ -166,8 +166,9 @@ class Client(Settings, Calls):
         return request.result(server, response)
 
     def _submit(self, path: str, item: Item) -> Any:
-        # The reference keeps the queue alive between consecutive submissions.
-        queue = self._latest_queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
+        queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
+        if "?" not in path:
+            self._latest_queue = queue  # keeps it alive for the next submission
         outcome: Any = Next.QUEUE_AGAIN
         while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
             batch = queue.enter(item)
