@@ -480,7 +480,7 @@ def test_a_job_that_0_2_0_would_misread_still_goes_to_other_languages(app, clien
     job = app.task(announce).enqueue(Deleted(1))
     claim = {"worker_id": queue, "queues": [queue], "wait_ms": 300}
     assert not client.claim(claim)["leases"]
-    assert client.call("GET", f"/v1/workers/{queue}")["labels"] == {}
+    assert _payloads.UNTYPED not in str(client.call("GET", "/v1/workers"))
     assert "Python library 0.4.0" in str(client.call("GET", f"/v1/tenants/default/executions/{job.id}:explain"))
     [lease] = until(lambda: client.call("POST", "/v1/leases:claim", claim, None, {"User-Agent": "other"})["leases"])
     assert lease["payload"] == {"event": {"id": 1}}
