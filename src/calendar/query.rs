@@ -151,10 +151,10 @@ impl CompiledRule {
             return nominal;
         }
         let at = nominal.millis();
-        let space_left = self
+        let gap_ms = self
             .next(nominal)
             .map_or(i64::MAX, |f| f.nominal.millis() - at);
-        let window = self.jitter.min(space_left).max(1).unsigned_abs();
+        let window = self.jitter.min(gap_ms).max(1).unsigned_abs();
         let share = self.seed.for_instant(at) % window;
         Timestamp::from_millis(at.saturating_add_unsigned(share))
     }

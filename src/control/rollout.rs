@@ -119,10 +119,10 @@ fn next_of_waves(
         (waves.size as usize).max(1),
         started.len(),
     );
-    let space_left = count
+    let left_in_wave = count
         .checked_sub(first)
         .map_or_else(|| first - count, |later| size - later % size);
-    let is_between_waves = count >= first && space_left == size;
+    let is_between_waves = count >= first && left_in_wave == size;
     if is_between_waves && left.iter().any(PlannedChange::reaches_provider) {
         let (failed, is_running) = outcomes(registry, &started)?;
         if let Some(example) = failed.first()
@@ -144,7 +144,7 @@ fn next_of_waves(
         .filter(|(_, it)| it.reaches_provider());
     Ok(RolloutAction::Apply(
         external
-            .nth(space_left)
+            .nth(left_in_wave)
             .map_or(usize::MAX, |(place, _)| place),
     ))
 }

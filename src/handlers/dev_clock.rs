@@ -125,8 +125,8 @@ async fn workers_are_busy(api: &Api, patience: &mut Duration) -> Result<bool, Er
         let state = api.replica.memory();
         let names = |no| state.queues.get(no).is_some_and(|q| served.contains(&q.id));
         let is_served = |no| serves_all || names(no);
-        let mut lines = state.counts.iter();
-        let ready = lines.any(|((queue, _), counts)| counts.ready > 0 && is_served(queue));
+        let mut all_counts = state.counts.iter();
+        let ready = all_counts.any(|((queue, _), counts)| counts.ready > 0 && is_served(queue));
         (
             state.leases.values().map(|lease| lease.duration).min(),
             ready,

@@ -191,20 +191,20 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     let mut tenants = memory.tenant_numbers.clone();
     tenants.retain(|_, no| memory.usage.get(no).is_some_and(|u| u.schedules > 0));
     drop(memory);
-    let mut space_left = SCHEDULES_MAX;
+    let mut schedules_left = SCHEDULES_MAX;
     for (tenant, no) in tenants {
-        if space_left == 0 {
+        if schedules_left == 0 {
             break;
         }
         for (row, status) in listing
-            .schedules(no, "", None, PageLimits::of(space_left), |_, _| true)?
+            .schedules(no, "", None, PageLimits::of(schedules_left), |_, _| true)?
             .items
         {
             let at = Value::Real(seconds(
                 status.succeeded_at.map_or(0, |at| at.shown().millis()),
             ));
             all.push(NodeMetric::LastSuccess.sample(&[tenant.as_str(), row.id.as_str()], at));
-            space_left = space_left.saturating_sub(1);
+            schedules_left = schedules_left.saturating_sub(1);
         }
     }
     Ok(())

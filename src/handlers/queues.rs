@@ -209,9 +209,10 @@ async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error,
         let (no, tenant) = {
             let memory = api.replica.memory();
             let no = queue_no(&memory, &queue)?;
-            let mut lines = memory.tenant_counts(no);
-            let line = lines.find(|(_, counts)| counts.schedules > 0);
-            let row = line.and_then(|(tenant, _)| Some((tenant, memory.tenants.get(&tenant)?)));
+            let mut by_tenant = memory.tenant_counts(no);
+            let scheduled = by_tenant.find(|(_, counts)| counts.schedules > 0);
+            let row =
+                scheduled.and_then(|(tenant, _)| Some((tenant, memory.tenants.get(&tenant)?)));
             (no, row.map(|(tenant, row)| (tenant, row.id.clone())))
         };
         let Some((tenant, name)) = tenant else {

@@ -101,10 +101,10 @@ fn shared_workers(api: &Api, rights: &CallerPermissions) -> Vec<KnownWorker> {
     found.retain(|seen| !own.contains(&(seen.worker.clone(), seen.owner.clone())));
     let (mut used, memory) = (Vec::new(), api.replica.memory());
     for (queue, no) in &memory.queue_numbers {
-        let lines = memory.tenant_counts(*no).filter(|(tenant, counts)| {
+        let by_tenant = memory.tenant_counts(*no).filter(|(tenant, counts)| {
             (counts.schedules > 0 || counts.open() > 0) && sees_jobs(&memory, rights, *no, *tenant)
         });
-        let tenants: BTreeSet<_> = lines.map(|(tenant, _)| tenant).collect();
+        let tenants: BTreeSet<_> = by_tenant.map(|(tenant, _)| tenant).collect();
         if !tenants.is_empty() {
             used.push((queue.clone(), tenants));
         }

@@ -151,32 +151,32 @@ impl Admission {
         memory: &MemoryState,
         queue: QueueNo,
         tenant: TenantNo,
-        mut line: ReadyQueue,
+        mut ready: ReadyQueue,
     ) {
-        line.age_by(ageing(memory, queue));
+        ready.age_by(ageing(memory, queue));
         if let Some(bytes) = self.bytes_max {
-            line.allow(bytes / 4);
+            ready.allow(bytes / 4);
             // Its first job takes as much again.
             self.bytes_added += 2 * unloading::QUEUE_BYTES;
             self.picks += 1;
         }
-        let lines = self.queues.entry(queue).or_insert_with(|| QueueAdmission {
+        let state = self.queues.entry(queue).or_insert_with(|| QueueAdmission {
             priority_first: is_priority_first(memory, queue),
             ..QueueAdmission::default()
         });
         let counts = memory.counts.get(&(queue, tenant));
         let sharer = TenantQueueState {
-            ready: line,
+            ready,
             last_used: self.picks,
             leased: counts.map_or(0, |c| c.leased),
-            virtual_time: lines.virtual_time,
+            virtual_time: state.virtual_time,
             weight: weight(memory, queue, tenant),
             ..TenantQueueState::default()
         };
         if sharer.ready.wants_page() {
-            lines.needs_page.insert(tenant);
+            state.needs_page.insert(tenant);
         }
-        lines.tenants.insert(tenant, Box::new(sharer));
+        state.tenants.insert(tenant, Box::new(sharer));
     }
 
     /// Adds a job that became ready.
@@ -341,21 +341,21 @@ impl Admission {
     }
 
     fn count_pick(&mut self, memory: &MemoryState, now: Timestamp, item: &ReadyItem) {
-        let Some(lines) = self.queues.get_mut(&item.queue) else {
+        let Some(state) = self.queues.get_mut(&item.queue) else {
             return;
         };
-        lines.granting += 1;
+        state.granting += 1;
         self.picks += 1;
-        lines.last_pick = self.picks;
+        state.last_pick = self.picks;
         self.picked.add(memory, now, item);
         self.under_way.add(memory, item);
         // Advance the queue's virtual time, its fair queueing clock. A tenant that has jobs again starts from this
         // time, and so gets no credit for being idle.
-        let spent = lines
+        let spent = state
             .tenants
             .get(&item.tenant)
             .map_or(0, |s| s.virtual_time);
-        lines.virtual_time = lines.virtual_time.max(spent.saturating_sub(UNIT));
+        state.virtual_time = state.virtual_time.max(spent.saturating_sub(UNIT));
         *self.tenant_granting.entry(item.tenant).or_default() += 1;
     }
 
@@ -369,20 +369,20 @@ impl Admission {
             self.wakes.insert((Timestamp::EPOCH, WakeTarget::Turns));
         }
         self.picked = CircuitBreakerUsage::default();
-        for (queue, lines) in &mut self.queues {
-            lines.blocked_until = None;
-            lines.priority_first = is_priority_first(memory, *queue);
-            lines.tenant_order.clear();
-            for (tenant, sharer) in &mut lines.tenants {
+        for (queue, state) in &mut self.queues {
+            state.blocked_until = None;
+            state.priority_first = is_priority_first(memory, *queue);
+            state.tenant_order.clear();
+            for (tenant, sharer) in &mut state.tenants {
                 sharer.blocked = false;
                 sharer.sort_key = None;
                 sharer.weight = weight(memory, *queue, *tenant);
                 sharer.ready.release_all();
                 sharer.ready.age_by(ageing(memory, *queue));
                 if sharer.ready.wants_page() {
-                    lines.needs_page.insert(*tenant);
+                    state.needs_page.insert(*tenant);
                 }
-                sharer.update_order(*tenant, lines.priority_first, &mut lines.tenant_order);
+                sharer.update_order(*tenant, state.priority_first, &mut state.tenant_order);
             }
         }
         self.queues.keys().copied().collect()
@@ -413,8 +413,8 @@ impl Admission {
     /// Asserts that the leader's lease counts match the state machine's, in every queue without a grant in flight.
     #[cfg(any(test, feature = "testing"))]
     pub fn check_leased(&self, memory: &MemoryState) {
-        for (queue, lines) in self.queues.iter().filter(|(_, lines)| lines.granting == 0) {
-            for (tenant, sharer) in &lines.tenants {
+        for (queue, state) in self.queues.iter().filter(|(_, state)| state.granting == 0) {
+            for (tenant, sharer) in &state.tenants {
                 let counts = memory.counts.get(&(*queue, *tenant));
                 let leased = counts.map_or(0, |c| c.leased);
                 assert_eq!(
@@ -438,19 +438,19 @@ impl Admission {
         queue: QueueNo,
         max: usize,
     ) -> Vec<(TenantNo, ReadyPageRequest)> {
-        let Some(lines) = self.queues.get_mut(&queue) else {
+        let Some(state) = self.queues.get_mut(&queue) else {
             return Vec::new();
         };
         let mut wanted = Vec::new();
         while wanted.len() < max {
-            let Some(tenant) = lines.needs_page.pop_first() else {
+            let Some(tenant) = state.needs_page.pop_first() else {
                 break;
             };
-            let sharer = lines.tenants.get_mut(&tenant);
+            let sharer = state.tenants.get_mut(&tenant);
             let sharer = sharer.filter(|s| s.ready.wants_page());
             if let Some(page) = sharer.and_then(|s| s.ready.begin_page()) {
                 wanted.push((tenant, page));
-                lines.reading += 1;
+                state.reading += 1;
             }
         }
         wanted
@@ -475,8 +475,8 @@ impl Admission {
         for item in &mut page.items {
             item.is_limited = is_limited(memory, tenant, &item.value);
         }
-        if let Some(lines) = self.queues.get_mut(&queue) {
-            lines.reading = lines.reading.saturating_sub(1);
+        if let Some(state) = self.queues.get_mut(&queue) {
+            state.reading = state.reading.saturating_sub(1);
         }
         let mut added = 0;
         self.with(queue, tenant, |sharer| {
@@ -513,8 +513,8 @@ impl Admission {
     /// Returns the number of jobs and the number of ready queues in memory.
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
-        let lines = self.queues.values().flat_map(|q| q.tenants.values());
-        lines.fold((0, 0), |(items, count), s| {
+        let all = self.queues.values().flat_map(|q| q.tenants.values());
+        all.fold((0, 0), |(items, count), s| {
             (items + s.ready.len(), count + 1)
         })
     }

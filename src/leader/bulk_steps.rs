@@ -368,13 +368,13 @@ impl<'a> BulkStepBuilder<'a> {
     fn batch_size(&self) -> usize {
         use OperationAction::{Cancel, Discard, Replay};
         let by_rate = width::to_usize(self.row.rate_at(self.now).div_ceil(10).into());
-        let space_left = usize::try_from(self.row.remaining_capacity()).unwrap_or(usize::MAX);
+        let capacity = usize::try_from(self.row.remaining_capacity()).unwrap_or(usize::MAX);
         let most = match self.row.spec.action {
             // These actions allow more items, because each is small and `STEP_BYTES` covers all that they write.
             Cancel | Discard | Replay => items_max(self.replica.memory().cluster.level()),
             _ => ITEMS_MAX,
         };
-        by_rate.min(space_left).clamp(1, most)
+        by_rate.min(capacity).clamp(1, most)
     }
 
     fn rule(&self, schedule: &Schedule, status: &ScheduleStatus) -> Option<Arc<CompiledRule>> {

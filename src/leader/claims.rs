@@ -240,8 +240,8 @@ impl Claims {
     /// For each distinct job filter, returns the oldest claim that waits on `queue`. The result is in order of arrival.
     #[must_use]
     pub fn first_per_filter(&self, queue: &QueueId) -> Vec<u64> {
-        let lines = self.lists_for(queue).flat_map(BTreeMap::values);
-        let mut ids: Vec<u64> = lines.filter_map(|line| line.first().copied()).collect();
+        let lists = self.lists_for(queue).flat_map(BTreeMap::values);
+        let mut ids: Vec<u64> = lists.filter_map(|list| list.first().copied()).collect();
         ids.sort_unstable();
         ids
     }
@@ -256,9 +256,9 @@ impl Claims {
     #[must_use]
     pub fn next_after(&self, queue: &QueueId, id: u64, filter: &ClaimFilter) -> Option<u64> {
         let (no, _) = self.filters.get(filter)?;
-        let lines = self.lists_for(queue).filter_map(|lines| lines.get(no));
-        lines
-            .filter_map(|line| line.range(id + 1..).next().copied())
+        let lists = self.lists_for(queue).filter_map(|lists| lists.get(no));
+        lists
+            .filter_map(|list| list.range(id + 1..).next().copied())
             .min()
     }
 
@@ -303,9 +303,9 @@ impl Claims {
 }
 
 fn take_out(filters: &mut ClaimsByFilter, no: u32, id: u64) {
-    if let Some(line) = filters.get_mut(&no) {
-        line.remove(&id);
-        if line.is_empty() {
+    if let Some(list) = filters.get_mut(&no) {
+        list.remove(&id);
+        if list.is_empty() {
             filters.remove(&no);
         }
     }

@@ -194,8 +194,8 @@ impl FiringQueue {
             };
             tasks.push(task);
         }
-        let space_left = (SCHEDULES_IN_FLIGHT + paced).saturating_sub(self.busy.len());
-        let more = JOB_MAX.saturating_sub(tasks.len()).min(space_left);
+        let free_slots = (SCHEDULES_IN_FLIGHT + paced).saturating_sub(self.busy.len());
+        let more = JOB_MAX.saturating_sub(tasks.len()).min(free_slots);
         let must_wait = |tenant| paced >= SCHEDULES_IN_FLIGHT && is_paced(tenant);
         for task in self.schedules.take_except(more, must_wait) {
             if let Some(busy) = self.busy.get_mut(&task.owner) {

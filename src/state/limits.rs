@@ -170,11 +170,11 @@ pub(super) fn take_behind(
         .saturating_mul(NANOS_PER_MILLI);
     let per_ns = rate.per.0.max(1).saturating_mul(NANOS_PER_MILLI);
     let interval = per_ns.div_ceil(u64::from(rate.count.max(1)));
-    let space_left = interval.saturating_mul(u64::from(rate.burst.max(1)));
+    let burst_ns = interval.saturating_mul(u64::from(rate.burst.max(1)));
     let is_late = tat_ns < now_ns && now_ns - tat_ns <= LATENESS_NS;
     let from = if is_late { tat_ns } else { tat_ns.max(now_ns) };
     let next = from.saturating_add(interval.saturating_mul(under_way.saturating_add(1)));
-    let admitted_from = next.saturating_sub(space_left);
+    let admitted_from = next.saturating_sub(burst_ns);
     if admitted_from <= now_ns {
         return Ok(next);
     }

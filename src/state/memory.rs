@@ -161,10 +161,10 @@ impl MemoryState {
             Ok(())
         })?;
         each(view, Family::Meta, keys::COUNTS, |key, row: LineCounts| {
-            let line = (QueueNo(number(key, 0)?), TenantNo(number(key, 4)?));
-            state.add_to_totals(line.0, &row);
-            state.counts.insert(line, row);
-            *state.queues_in_use.entry(line.1).or_default() += 1;
+            let pair = (QueueNo(number(key, 0)?), TenantNo(number(key, 4)?));
+            state.add_to_totals(pair.0, &row);
+            state.counts.insert(pair, row);
+            *state.queues_in_use.entry(pair.1).or_default() += 1;
             Ok(())
         })?;
         each(view, Family::Meta, keys::FOLLOWERS, |_, row: Followers| {

@@ -272,12 +272,12 @@ impl<'a> StateReader<'a> {
         let waiting = self
             .tenant_counts(queue)
             .filter(|(tenant, counts)| counts.ready > 0 && is_wanted(*tenant));
-        let lines = waiting.flat_map(|(tenant, _)| {
-            let line = keys::ready_prefix(queue, tenant);
-            (0..=9_u8).map(move |rank| [line.as_slice(), &[rank]].concat())
+        let ranges = waiting.flat_map(|(tenant, _)| {
+            let prefix = keys::ready_prefix(queue, tenant);
+            (0..=9_u8).map(move |rank| [prefix.as_slice(), &[rank]].concat())
         });
         let mut oldest: Option<Timestamp> = None;
-        for prefix in lines.take(HEADS_READ) {
+        for prefix in ranges.take(HEADS_READ) {
             let order = prefix.len() - 1;
             let mut head = None;
             let range = KeyRange::prefix(&prefix);

@@ -262,22 +262,22 @@ impl StateVerifier<'_> {
         }
         let memory = self.memory;
         let none = LineCounts::default();
-        let lines: Vec<_> = memory
+        let pairs: Vec<_> = memory
             .counts
             .keys()
             .chain(self.counts.keys())
             .copied()
             .collect();
-        for line in lines {
-            let kept = memory.counts.get(&line).unwrap_or(&none);
-            let found = *self.counts.entry(line).or_default();
+        for pair in pairs {
+            let kept = memory.counts.get(&pair).unwrap_or(&none);
+            let found = *self.counts.entry(pair).or_default();
             if *kept != found {
-                let name = || format!("counts of queue {} tenant {}", line.0.0, line.1.0);
+                let name = || format!("counts of queue {} tenant {}", pair.0.0, pair.1.0);
                 self.problem(
                     name,
                     format!("the stored counters are {kept:?}, but a recount gives {found:?}"),
                 );
-                self.counts.insert(line, *kept);
+                self.counts.insert(pair, *kept);
             }
         }
         let tenants: Vec<_> = memory

@@ -111,17 +111,17 @@ impl QueueScan<'_> {
     /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
     fn groups(&self) -> Result<Vec<wire::WaitingWork>, Fault> {
         let reader = &self.sight.reader;
-        let lines = reader.tenant_counts(self.queue);
-        let reached = lines.filter(|(tenant, counts)| {
+        let by_tenant = reader.tenant_counts(self.queue);
+        let reached = by_tenant.filter(|(tenant, counts)| {
             let name = tenant_name(reader, Some(*tenant));
             counts.ready + counts.parked > 0 && self.sight.rights.allows_tenant(&name)
         });
-        let lines: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
-        let share = limits::EXPLAIN_READY.longest() / lines.len().max(1);
-        let parked_share = limits::EXPLAIN_PARKED.longest() / lines.len().max(1);
+        let by_tenant: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
+        let share = limits::EXPLAIN_READY.longest() / by_tenant.len().max(1);
+        let parked_share = limits::EXPLAIN_PARKED.longest() / by_tenant.len().max(1);
         let mut groups: BTreeMap<JobRequirements, WaitingJobGroup> = BTreeMap::new();
         let mut unseen = Vec::new();
-        for (tenant, counts) in lines {
+        for (tenant, counts) in by_tenant {
             if counts.ready > 0 {
                 self.ready(tenant, counts.ready, share, &mut groups)?;
             }

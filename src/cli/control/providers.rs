@@ -137,8 +137,8 @@ fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
         true => c.to_ascii_lowercase(),
         false => '-',
     };
-    let space_left = limits::NAME_CHARACTERS.longest() - "-10000".len();
-    let stem: String = text.chars().map(letter).take(space_left).collect();
+    let stem_max = limits::NAME_CHARACTERS.longest() - "-10000".len();
+    let stem: String = text.chars().map(letter).take(stem_max).collect();
     let (mut name, mut number) = (format!("{tenant}/{stem}"), 1);
     while !taken.insert(format!("Schedule/{name}")) {
         number += 1;

@@ -138,9 +138,9 @@ impl Finder<'_> {
     /// Finds ready jobs that have waited for too long.
     pub(super) fn late_jobs(&mut self) -> Result<(), Fault> {
         let replica = &self.api.replica;
-        let (mut lines, keys): (Vec<_>, Vec<_>) = {
+        let (mut waiting, keys): (Vec<_>, Vec<_>) = {
             let memory = replica.memory();
-            let lines = memory.counts.iter().filter(|((queue, tenant), counts)| {
+            let waiting = memory.counts.iter().filter(|((queue, tenant), counts)| {
                 counts.ready > 0 && self.sees(&memory, *tenant, *queue)
             });
             let keys = memory
@@ -148,16 +148,16 @@ impl Finder<'_> {
                 .iter()
                 .filter(|((tenant, _), key)| key.parked > 0 && self.tenants.contains_key(tenant));
             (
-                lines.map(|(line, counts)| (*line, counts.ready)).collect(),
+                waiting.map(|(key, counts)| (*key, counts.ready)).collect(),
                 keys.map(|(name, _)| name.clone()).collect(),
             )
         };
-        lines.sort_by_key(|(_, ready)| std::cmp::Reverse(*ready));
+        waiting.sort_by_key(|(_, ready)| std::cmp::Reverse(*ready));
         // Many queues share the work. Each is examined, longest first, until its tenant's list is full.
         let share = |parts: usize| (EXAMINED_MAX / parts.max(1)).clamp(1, EXPLAIN_READY.longest());
-        for ((queue, tenant), ready) in &lines {
+        for ((queue, tenant), ready) in &waiting {
             if !self.full_tenants.contains(tenant) {
-                self.late_in_queue(*queue, *tenant, *ready, share(lines.len()))?;
+                self.late_in_queue(*queue, *tenant, *ready, share(waiting.len()))?;
             }
         }
         for (tenant, key) in &keys {

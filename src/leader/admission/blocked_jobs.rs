@@ -127,9 +127,9 @@ impl Admission {
         for name in counted(item.tenant, &item.hint) {
             let mut picks = self.under_way.0.remove(&name).unwrap_or_default();
             picks.items.remove(&(item.tenant, item.execution.clone()));
-            for line in std::mem::take(&mut picks.blocked_queues) {
-                self.end_hold(line, name.1.clone());
-                queues.insert(line.0);
+            for blocked in std::mem::take(&mut picks.blocked_queues) {
+                self.end_hold(blocked, name.1.clone());
+                queues.insert(blocked.0);
             }
             if !picks.items.is_empty() {
                 self.under_way.0.insert(name, picks);

@@ -33,14 +33,14 @@ impl Admission {
         now: Timestamp,
         queue: QueueNo,
     ) -> GrantCheck {
-        let Some(lines) = self.queues.get_mut(&queue) else {
+        let Some(state) = self.queues.get_mut(&queue) else {
             return GrantCheck::Blocked;
         };
-        if let Some(until) = lines.blocked_until {
+        if let Some(until) = state.blocked_until {
             if until > now {
                 return GrantCheck::BlockedUntil(until);
             }
-            lines.blocked_until = None;
+            state.blocked_until = None;
         }
         if !memory.queues.contains_key(&queue) {
             return GrantCheck::Blocked;
@@ -63,7 +63,7 @@ impl Admission {
             memory,
             now,
             subject,
-            lines.granting,
+            state.granting,
         )
     }
 

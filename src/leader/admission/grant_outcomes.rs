@@ -86,8 +86,8 @@ impl Admission {
     }
 
     fn settle_one(&mut self, queue: QueueNo, tenant: TenantNo) -> BTreeSet<QueueNo> {
-        if let Some(lines) = self.queues.get_mut(&queue) {
-            lines.granting = lines.granting.saturating_sub(1);
+        if let Some(state) = self.queues.get_mut(&queue) {
+            state.granting = state.granting.saturating_sub(1);
         }
         if let Some(granting) = self.tenant_granting.get_mut(&tenant) {
             *granting = granting.saturating_sub(1);

@@ -12,7 +12,7 @@ impl Admission {
     /// Sequence number of the last pick from `queue`. The least recently served queue has the lowest.
     #[must_use]
     pub fn last_pick(&self, queue: QueueNo) -> u64 {
-        self.queues.get(&queue).map_or(0, |lines| lines.last_pick)
+        self.queues.get(&queue).map_or(0, |state| state.last_pick)
     }
 
     /// Applies `change` to a tenant's entry and updates its place in the serving order. Removes the entry once it is
@@ -23,20 +23,20 @@ impl Admission {
         tenant: TenantNo,
         change: impl FnOnce(&mut TenantQueueState),
     ) {
-        let Some(lines) = self.queues.get_mut(&queue) else {
+        let Some(state) = self.queues.get_mut(&queue) else {
             return;
         };
-        let Some(sharer) = lines.tenants.get_mut(&tenant) else {
+        let Some(sharer) = state.tenants.get_mut(&tenant) else {
             return;
         };
         change(sharer);
-        sharer.update_order(tenant, lines.priority_first, &mut lines.tenant_order);
+        sharer.update_order(tenant, state.priority_first, &mut state.tenant_order);
         if sharer.ready.wants_page() {
-            lines.needs_page.insert(tenant);
+            state.needs_page.insert(tenant);
         }
-        let unused = sharer.ready.is_idle() && !sharer.blocked && lines.granting == 0;
+        let unused = sharer.ready.is_idle() && !sharer.blocked && state.granting == 0;
         if unused && sharer.leased == 0 {
-            lines.tenants.remove(&tenant);
+            state.tenants.remove(&tenant);
         }
     }
 
@@ -57,8 +57,8 @@ impl Admission {
     }
 
     pub(super) fn block_queue_until(&mut self, queue: QueueNo, until: Timestamp) {
-        if let Some(lines) = self.queues.get_mut(&queue) {
-            lines.blocked_until = Some(until);
+        if let Some(state) = self.queues.get_mut(&queue) {
+            state.blocked_until = Some(until);
         }
         self.wakes.insert((until, WakeTarget::Queue(queue)));
     }

@@ -341,7 +341,7 @@ fn a_rejected_job_is_put_back_if_still_ready() {
     assert_eq!(
         bench.admission.size(),
         (0, 0),
-        "nothing is kept of an empty line"
+        "nothing is kept of an empty queue"
     );
 }
 

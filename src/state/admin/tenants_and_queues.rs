@@ -129,10 +129,10 @@ impl Apply for DeleteQueue {
             context
                 .state
                 .tenant_counts(no)
-                .fold((0, 0), |(open, named), (_, line)| {
+                .fold((0, 0), |(open, named), (_, counts)| {
                     (
-                        line.open().saturating_add(open),
-                        line.schedules.saturating_add(named),
+                        counts.open().saturating_add(open),
+                        counts.schedules.saturating_add(named),
                     )
                 });
         if open > 0 || schedules > 0 {

@@ -140,9 +140,8 @@ fn may_run_again(
     let Some(queue) = context.state.queue_name(dead.queue) else {
         return Ok(Err(Refusal::QueueNotFound));
     };
-    let space_left = context.check_queue_use(queue, dead.tenant);
-    Ok(space_left
-        .and_then(|()| super::check_quota(context, dead.tenant, context.queue(queue), None)))
+    let allowed = context.check_queue_use(queue, dead.tenant);
+    Ok(allowed.and_then(|()| super::check_quota(context, dead.tenant, context.queue(queue), None)))
 }
 
 fn run_again(

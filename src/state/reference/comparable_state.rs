@@ -167,8 +167,8 @@ pub(super) fn of_model(model: &Model) -> ComparableState {
     seen.keys.retain(|_, key| *key != KeyState::default());
     for (name, planned) in &model.schedules {
         let pair = (planned.row.clone(), planned.status.clone());
-        let line = (planned.row.queue.0, name.0);
-        seen.counts.entry(line).or_default().schedules += 1;
+        let queue = (planned.row.queue.0, name.0);
+        seen.counts.entry(queue).or_default().schedules += 1;
         seen.usage.entry(name.0).or_default().schedules += 1;
         for (generation, row) in &planned.former {
             let key = (name.0, name.1.clone(), row.incarnation, *generation);
@@ -488,7 +488,7 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
 
 fn read_queued(seen: &mut ComparableState, view: &dyn View) {
     for (key, bytes) in rows(view, Family::Queues, &[]) {
-        let (line, tenant, order) = match key[0] {
+        let (queue, tenant, order) = match key[0] {
             b'R' => (Ok(u32_at(&key, 1)), u32_at(&key, 5), &key[9..]),
             b'P' => {
                 let end = key[5..].iter().position(|b| *b == 0).expect("a zero") + 5;
@@ -498,9 +498,11 @@ fn read_queued(seen: &mut ComparableState, view: &dyn View) {
         };
         let at = i64::try_from(u64_at(order, 1)).expect("fits") - super::BEFORE_EPOCH;
         let at = Timestamp::from_millis(at);
-        let hint = line.is_ok().then(|| value::decode(&bytes).expect("a hint"));
+        let hint = queue
+            .is_ok()
+            .then(|| value::decode(&bytes).expect("a hint"));
         seen.queued
-            .insert((line, tenant, order[0], at, text(&order[9..])), hint);
+            .insert((queue, tenant, order[0], at, text(&order[9..])), hint);
     }
 }
 

@@ -109,8 +109,8 @@ impl StateVerifier<'_> {
     /// Checks that a leased execution has no timer and is in no queue.
     fn leased(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
-        let line = (execution.queue, execution.tenant);
-        self.counts.entry(line).or_default().leased += 1;
+        let pair = (execution.queue, execution.tenant);
+        self.counts.entry(pair).or_default().leased += 1;
         self.usage.entry(execution.tenant).or_default().leased += 1;
         if let Some(entry) = due_of(execution)
             && self.has_due(&entry)?
@@ -165,8 +165,8 @@ impl StateVerifier<'_> {
                     .unwrap_or_default();
                 *self.parked.entry((execution.tenant, key)).or_default() += 1;
             }
-            let line = queue_key_of(execution);
-            let there = match line {
+            let queue_key = queue_key_of(execution);
+            let there = match queue_key {
                 Some(key) => self.view.get(Family::Queues, &key)?.is_some(),
                 None => false,
             };

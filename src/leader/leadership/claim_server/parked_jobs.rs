@@ -193,14 +193,15 @@ fn waiting_filters(
     let mut takers = FiltersByQueue::new();
     for (no, row) in &memory.queues {
         let counts = memory.counts.get(&(*no, tenant));
-        let line = GrantSubject {
+        let of_queue = GrantSubject {
             tenant: Some(tenant),
             queue: Some(*no),
             ..GrantSubject::default()
         };
         if counts.is_some_and(|counts| counts.parked > 0)
             && claims.is_awaited(&row.id)
-            && grant_conditions::first_blocking(LASTING_CONDITIONS, memory, now, line, 0).is_none()
+            && grant_conditions::first_blocking(LASTING_CONDITIONS, memory, now, of_queue, 0)
+                .is_none()
         {
             let firsts = claims.first_per_filter(&row.id).into_iter();
             let filters = firsts.filter_map(|id| Some(Arc::clone(&claims.get(id)?.filter)));

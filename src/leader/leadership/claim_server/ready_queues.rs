@@ -202,10 +202,10 @@ impl ClaimServer {
     }
 
     pub(crate) fn set_queue_gauges(&self, term: &TermContext) {
-        let (items, lines) = self.admission.size();
+        let (items, queues) = self.admission.size();
         let board = &term.shared.metrics;
         board.set(LeaderMetric::LineItems, items);
-        board.set(LeaderMetric::Lines, lines);
+        board.set(LeaderMetric::Lines, queues);
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
         let budget = &term.shared.budget;
         if budget.is_limited() {

@@ -16,49 +16,49 @@ fn host(shown: &str) -> ClaimFilter {
     }
 }
 
-fn small(classes: usize, found: usize, line: ReadyQueue) -> ReadyQueue {
+fn small(classes: usize, found: usize, ready: ReadyQueue) -> ReadyQueue {
     let bounds = overflow::JobClassLimits { classes, found };
     ReadyQueue {
         limits: bounds,
-        ..line
+        ..ready
     }
 }
 
-fn put(line: &mut ReadyQueue, stored: &mut FakeStoredQueue, n: u64, value: LineValue) {
+fn put(ready: &mut ReadyQueue, stored: &mut FakeStoredQueue, n: u64, value: LineValue) {
     stored.0.insert(order(n), value.clone());
-    line.offer(offer(order(n), value));
+    ready.offer(offer(order(n), value));
 }
 
 /// Adds one job for each host in `0..hosts`.
-fn one_job_per_host(mut line: ReadyQueue, hosts: u64) -> (ReadyQueue, FakeStoredQueue) {
+fn one_job_per_host(mut ready: ReadyQueue, hosts: u64) -> (ReadyQueue, FakeStoredQueue) {
     let mut stored = FakeStoredQueue::default();
     for n in 0..hosts {
-        put(&mut line, &mut stored, n, on_host("a", n));
+        put(&mut ready, &mut stored, n, on_host("a", n));
     }
-    (line, stored)
+    (ready, stored)
 }
 
-fn grant(line: &mut ReadyQueue, stored: &mut FakeStoredQueue, n: u64) {
-    line.take(&order(n)).expect("the first of its class");
+fn grant(ready: &mut ReadyQueue, stored: &mut FakeStoredQueue, n: u64) {
+    ready.take(&order(n)).expect("the first of its class");
     stored.0.remove(&order(n));
 }
 
 #[test]
 fn with_too_many_classes_a_worker_scans_the_queue_once() {
     let hosts = 3 * CLASSES_MAX as u64;
-    let (mut line, mut stored) = one_job_per_host(ReadyQueue::empty(), hosts);
-    assert_eq!(line.len(), CLASSES_MAX);
+    let (mut ready, mut stored) = one_job_per_host(ReadyQueue::empty(), hosts);
+    assert_eq!(ready.len(), CLASSES_MAX);
     let last = host(&(hosts - 1).to_string());
-    let (first, rows) = find_with_reads(&mut line, &stored, &last);
+    let (first, rows) = find_with_reads(&mut ready, &stored, &last);
     assert_eq!((first, rows), (Some(hosts - 1), 2 * CLASSES_MAX));
-    grant(&mut line, &mut stored, hosts - 1);
-    assert_eq!(find_with_reads(&mut line, &stored, &last), (None, 0));
-    put(&mut line, &mut stored, hosts, on_host("a", 0));
-    put(&mut line, &mut stored, hosts + 1, on_host("b", hosts - 2));
-    assert_eq!(find_with_reads(&mut line, &stored, &last), (None, 0));
-    put(&mut line, &mut stored, hosts + 2, on_host("a", hosts - 1));
+    grant(&mut ready, &mut stored, hosts - 1);
+    assert_eq!(find_with_reads(&mut ready, &stored, &last), (None, 0));
+    put(&mut ready, &mut stored, hosts, on_host("a", 0));
+    put(&mut ready, &mut stored, hosts + 1, on_host("b", hosts - 2));
+    assert_eq!(find_with_reads(&mut ready, &stored, &last), (None, 0));
+    put(&mut ready, &mut stored, hosts + 2, on_host("a", hosts - 1));
     assert_eq!(
-        find_with_reads(&mut line, &stored, &last),
+        find_with_reads(&mut ready, &stored, &last),
         (Some(hosts + 2), 1)
     );
 }
@@ -67,29 +67,29 @@ fn with_too_many_classes_a_worker_scans_the_queue_once() {
 /// asked.
 #[test]
 fn a_paused_kind_of_too_many_classes_is_passed_by() {
-    let (mut line, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 1_000);
+    let (mut ready, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 1_000);
     for n in 0..10 {
-        line.hold(JobClassBlocker::Kind(value("a").kind), 4, &on_host("a", n));
+        ready.hold(JobClassBlocker::Kind(value("a").kind), 4, &on_host("a", n));
     }
-    read_all(&mut line, &stored);
-    put(&mut line, &mut stored, 1_000, on_host("b", 5));
-    read_all(&mut line, &stored);
-    assert_eq!(found(&line, &host("*")), Some(1_000));
-    assert_eq!(line.len(), 11);
+    read_all(&mut ready, &stored);
+    put(&mut ready, &mut stored, 1_000, on_host("b", 5));
+    read_all(&mut ready, &stored);
+    assert_eq!(found(&ready, &host("*")), Some(1_000));
+    assert_eq!(ready.len(), 11);
 }
 
 #[test]
 fn a_busy_worker_gets_older_jobs_of_an_uncached_class() {
-    let (mut line, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 100);
+    let (mut ready, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 100);
     for n in 100..110 {
-        put(&mut line, &mut stored, n, on_host("a", 0));
+        put(&mut ready, &mut stored, n, on_host("a", 0));
     }
     let both = host("0,70");
     let mut granted = Vec::new();
-    while let (Some(n), _) = find_with_reads(&mut line, &stored, &both) {
-        grant(&mut line, &mut stored, n);
-        line.look_before(&both, &order(n));
-        read_all(&mut line, &stored);
+    while let (Some(n), _) = find_with_reads(&mut ready, &stored, &both) {
+        grant(&mut ready, &mut stored, n);
+        ready.look_before(&both, &order(n));
+        read_all(&mut ready, &stored);
         granted.push(n);
     }
     assert_eq!(granted[..4], [0, 100, 70, 101]);
@@ -97,29 +97,29 @@ fn a_busy_worker_gets_older_jobs_of_an_uncached_class() {
 
 #[test]
 fn unused_classes_from_searches_are_evicted() {
-    let (mut line, stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 300);
+    let (mut ready, stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 300);
     for n in 0..300 {
         assert_eq!(
-            find_with_reads(&mut line, &stored, &host(&n.to_string())).0,
+            find_with_reads(&mut ready, &stored, &host(&n.to_string())).0,
             Some(n)
         );
-        assert!(line.classes.len() <= 21 && line.searched.len() <= 65);
+        assert!(ready.classes.len() <= 21 && ready.searched.len() <= 65);
     }
 }
 
 #[test]
 fn an_older_page_does_not_skip_an_uncached_job() {
-    let (mut line, mut stored) = one_job_per_host(small(2, 4, ReadyQueue::empty()), 3);
-    line.look_deeper(&host("7"));
-    let page = stored.read(&line.begin_page().expect("it wants one"));
-    put(&mut line, &mut stored, 7, on_host("a", 7));
-    line.end_page(page);
-    assert_eq!(find_with_reads(&mut line, &stored, &host("7")).0, Some(7));
+    let (mut ready, mut stored) = one_job_per_host(small(2, 4, ReadyQueue::empty()), 3);
+    ready.look_deeper(&host("7"));
+    let page = stored.read(&ready.begin_page().expect("it wants one"));
+    put(&mut ready, &mut stored, 7, on_host("a", 7));
+    ready.end_page(page);
+    assert_eq!(find_with_reads(&mut ready, &stored, &host("7")).0, Some(7));
 }
 
 #[test]
 fn jobs_reserved_for_other_workers_are_scanned_once() {
-    let (mut line, mut stored) = (
+    let (mut ready, mut stored) = (
         small(10, 4, ReadyQueue::empty()),
         FakeStoredQueue::default(),
     );
@@ -127,7 +127,7 @@ fn jobs_reserved_for_other_workers_are_scanned_once() {
         let (labels, wait) = (on_host("a", n).requires, Millis(60_000));
         let prefers = Some(Box::new(Preference { labels, wait }));
         put(
-            &mut line,
+            &mut ready,
             &mut stored,
             n,
             LineValue {
@@ -136,9 +136,9 @@ fn jobs_reserved_for_other_workers_are_scanned_once() {
             },
         );
     }
-    put(&mut line, &mut stored, 100, value("a"));
+    put(&mut ready, &mut stored, 100, value("a"));
     assert_eq!(
-        find_with_reads(&mut line, &stored, &ClaimFilter::default()),
+        find_with_reads(&mut ready, &stored, &ClaimFilter::default()),
         (Some(100), 91)
     );
 }
@@ -163,21 +163,21 @@ struct QueueFixture(ReadyQueue, FakeStoredQueue, BTreeSet<Kind>);
 impl QueueFixture {
     /// Grants one job in the same way as `Admission`. Returns whether there was one.
     fn ask(&mut self, filter: &ClaimFilter) -> bool {
-        let Self(line, stored, paused) = self;
-        while let Some((place, value)) = line.find(filter, Timestamp::EPOCH) {
+        let Self(ready, stored, paused) = self;
+        while let Some((place, value)) = ready.find(filter, Timestamp::EPOCH) {
             let (place, value) = (place.clone(), value.clone());
             if paused.contains(&value.kind) {
-                line.hold(JobClassBlocker::Kind(value.kind.clone()), 4, &value);
+                ready.hold(JobClassBlocker::Kind(value.kind.clone()), 4, &value);
                 continue;
             }
             let first = stored.0.iter().find(|(_, v)| **v == value);
             assert_eq!(first.map(|(o, _)| o), Some(&place), "first of its class");
-            line.take(&place);
-            line.look_before(filter, &place);
+            ready.take(&place);
+            ready.look_before(filter, &place);
             return stored.0.remove(&place).is_some();
         }
-        if !line.is_empty() {
-            line.look_deeper(filter);
+        if !ready.is_empty() {
+            ready.look_deeper(filter);
         }
         false
     }
@@ -221,8 +221,8 @@ proptest! {
         ops in proptest::collection::vec(op(), 1..300),
         classes in 2..6_usize, found in 1..3_usize, unread in any::<bool>(),
     ) {
-        let line = if unread { ReadyQueue::unread() } else { ReadyQueue::empty() };
-        let mut world = QueueFixture(small(classes, found, line), FakeStoredQueue::default(), BTreeSet::new());
+        let ready = if unread { ReadyQueue::unread() } else { ReadyQueue::empty() };
+        let mut world = QueueFixture(small(classes, found, ready), FakeStoredQueue::default(), BTreeSet::new());
         let mut reading = None;
         for op in ops.iter().chain([&QueueAction::End]) {
             world.step(op, &mut reading);
