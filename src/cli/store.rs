@@ -16,7 +16,7 @@ use punctual_node::DataDir;
 use punctual_rocks::log::{RocksLog, read_status};
 use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::digest::compare::{REPLAY_BYTES_MAX, StateAndLog, compare};
-use punctual_state::verify::{Problem, VerifyReport, verify};
+use punctual_state::verify::{Inconsistency, VerifyReport, verify};
 use punctual_store::StateStore;
 use punctual_store::log::{LogStatus, LogStore};
 
@@ -120,7 +120,7 @@ fn compare_with(
         |family, key, how| {
             report.problem_count += 1;
             if report.problems.len() < DIFFERENCES_MAX {
-                report.problems.push(Problem {
+                report.problems.push(Inconsistency {
                     object: format!("{} {}", family.name(), key.escape_ascii()),
                     what: how.to_owned(),
                 });
@@ -135,7 +135,7 @@ fn check(data_dir: &Path) -> Result<(VerifyReport, Option<LogStatus>), Fault> {
     // Report a damaged Raft log as one problem and continue, because the stored state may still be valid.
     let log = read_status(data_dir).unwrap_or_else(|fault| {
         report.problem_count += 1;
-        report.problems.push(Problem {
+        report.problems.push(Inconsistency {
             object: "log".to_owned(),
             what: fault.to_string(),
         });

@@ -44,7 +44,7 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// One violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct Inconsistency {
     /// The affected object's kind and name, such as `schedule 1/daily`.
     pub object: String,
     /// A description of the problem.
@@ -61,7 +61,7 @@ pub struct VerifyReport {
     /// Number of rows checked, by kind.
     pub checked: BTreeMap<&'static str, u64>,
     /// The first [`PROBLEMS_MAX`] problems, in the order in which they were found.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<Inconsistency>,
     /// Total number of problems, including those not listed.
     pub problem_count: u64,
 }
@@ -129,7 +129,7 @@ impl StateVerifier<'_> {
     fn problem(&mut self, object: impl FnOnce() -> String, what: impl Into<String>) {
         self.report.problem_count += 1;
         if self.report.problems.len() < PROBLEMS_MAX {
-            self.report.problems.push(Problem {
+            self.report.problems.push(Inconsistency {
                 object: object(),
                 what: what.into(),
             });

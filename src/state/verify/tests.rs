@@ -62,7 +62,7 @@ fn populated_state() -> StateFixture {
 fn problems(world: &StateFixture) -> Vec<String> {
     let report = verify(&world.store).expect("verifies");
     assert_eq!(report.problem_count, report.problems.len() as u64);
-    let told = |p: Problem| format!("{}: {}", p.object, p.what);
+    let told = |p: Inconsistency| format!("{}: {}", p.object, p.what);
     report.problems.into_iter().map(told).collect()
 }
 
