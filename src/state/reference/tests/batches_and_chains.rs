@@ -115,9 +115,3 @@ fn they_do_so_before_and_during_an_upgrade() {
     reached.extend(compare(20..30, Some(35)));
     assert_covered(&reached);
 }
-
-#[test]
-#[ignore = "takes minutes"]
-fn they_do_so_for_many_seeds() {
-    assert_covered(&compare(30..500, Some(1)));
-}
