@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Problem;
+use super::BadSetting;
 use super::keys::{Key, Scope, key};
 use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
 use punctual_base::rule::{RuleSpec, When};
@@ -51,8 +51,8 @@ impl BackupConfig {
         compile(self.schedule.as_ref()?).ok()
     }
 
-    pub(super) fn check(&self, found: &mut Vec<Problem>) {
-        let mut add = |key, why: &str| found.push(Problem::of_key(key, why));
+    pub(super) fn check(&self, found: &mut Vec<BadSetting>) {
+        let mut add = |key, why: &str| found.push(BadSetting::of_key(key, why));
         match (&self.schedule, &self.directory) {
             (Some(_), None) => add(
                 "backup.directory",

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use punctual_raft::net::PeerSecrets;
 
 use super::keys::EXAMPLE_SECRET;
-use super::read::Problem;
+use super::read::BadSetting;
 use super::{ClockMode, ServeConfig};
 
 /// Whether `address` (`host:port`) is a loopback address. Host names other than `localhost` count as remote.
@@ -20,7 +20,7 @@ fn is_on_loopback(address: &str) -> bool {
 impl ServeConfig {
     /// Every contradiction between keys; empty when the configuration can be used.
     #[must_use]
-    pub fn check(&self) -> Vec<Problem> {
+    pub fn check(&self) -> Vec<BadSetting> {
         let mut found = Vec::new();
         self.check_dev(&mut found);
         self.check_tls(&mut found);
@@ -34,28 +34,28 @@ impl ServeConfig {
         found
     }
 
-    fn check_dev(&self, found: &mut Vec<Problem>) {
+    fn check_dev(&self, found: &mut Vec<BadSetting>) {
         if self.clock == ClockMode::Manual && !self.dev {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "clock",
                 "the manual clock exists only in development; add --dev or write clock = \"system\"",
             ));
         }
         if self.dev && !self.peers.is_empty() {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "dev",
                 "development mode runs a single node; remove either [[peers]] or dev",
             ));
         }
         if self.dev && !self.listen.ip().is_loopback() {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "listen",
                 "in development mode, the node listens only on loopback; write \"127.0.0.1:7070\", or start it without --dev",
             ));
         }
     }
 
-    fn check_tls(&self, found: &mut Vec<Problem>) {
+    fn check_tls(&self, found: &mut Vec<BadSetting>) {
         let missing = match (&self.tls.certificate_file, &self.tls.key_file) {
             (Some(_), None) => Some(("tls.key_file", "tls.certificate_file")),
             (None, Some(_)) => Some(("tls.certificate_file", "tls.key_file")),
@@ -63,13 +63,13 @@ impl ServeConfig {
         };
         if let Some((missing, given)) = missing {
             let what = format!("is missing; {given} needs it");
-            found.push(Problem::of_key(missing, what));
+            found.push(BadSetting::of_key(missing, what));
         }
         let url = self.own_api_url();
         if self.tls.certificate_file.is_some() && url.starts_with("http://") {
             let what =
                 format!("{url}: [tls] is set, so this node accepts only HTTPS; write https://");
-            found.push(Problem::of_key("api_url", what));
+            found.push(BadSetting::of_key("api_url", what));
         }
     }
 
@@ -82,16 +82,16 @@ impl ServeConfig {
         ]
     }
 
-    fn check_peer_port(&self, found: &mut Vec<Problem>) {
+    fn check_peer_port(&self, found: &mut Vec<BadSetting>) {
         let secrets = &self.peer_secrets;
         if PeerSecrets::read(EXAMPLE_SECRET).is_ok_and(|example| example == *secrets) {
             let what = "is the publicly known example secret; generate your own with: openssl rand -hex 32";
-            found.push(Problem::of_key("peer_secret", what));
+            found.push(BadSetting::of_key("peer_secret", what));
         }
         let files = self.peer_tls_files();
         let has_tls = files.iter().any(|(_, file)| file.is_some());
         for (key, _) in files.iter().filter(|(_, file)| has_tls && file.is_none()) {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 key,
                 "is missing; [peer_tls] needs all three files",
             ));
@@ -99,7 +99,7 @@ impl ServeConfig {
         let has_secret = secrets.are_set() || self.peer_secret_file.is_some();
         if self.auto_join && !has_tls && !has_secret {
             let what = "needs a peer secret or [peer_tls], so that only your own nodes can join";
-            found.push(Problem::of_key("auto_join", what));
+            found.push(BadSetting::of_key("auto_join", what));
         }
         if has_tls || has_secret || self.peer_port_unprotected {
             return;
@@ -117,13 +117,13 @@ impl ServeConfig {
                  peer_secret_file = \"peer-secret\". Alternatively, set [peer_tls], or set peer_port_unprotected = true \
                  if only the nodes can reach that network"
             );
-            found.push(Problem::of_key(key, what));
+            found.push(BadSetting::of_key(key, what));
         }
     }
 
-    fn check_peers(&self, found: &mut Vec<Problem>) {
+    fn check_peers(&self, found: &mut Vec<BadSetting>) {
         if self.join && self.peer_listen.is_none() {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "join",
                 "a node that joins a cluster needs peer_listen, the address on which it listens for the other nodes",
             ));
@@ -132,13 +132,13 @@ impl ServeConfig {
             return;
         }
         if self.peer_listen.is_none() {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "peer_listen",
                 "is missing; with [[peers]], set it to the address on which this node listens for the other nodes",
             ));
         }
         if self.accept_data_loss && self.peers.len() > 1 {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "--accept-data-loss",
                 "is only for a single node; in a cluster, remove this node, empty its data_dir and add it again under a \
                  new node_id",
@@ -146,12 +146,12 @@ impl ServeConfig {
         }
         let listed = self.peers.iter().any(|p| p.id == self.node_id);
         if !listed && self.join {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "peers",
                 "cannot be combined with join; remove [[peers]], because a joining node learns the other nodes from the cluster",
             ));
         } else if !listed {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "node_id",
                 format!(
                     "{} is not among [[peers]]; list every node, including this one",
@@ -162,7 +162,7 @@ impl ServeConfig {
         self.check_unique_peers(found);
     }
 
-    fn check_peer_addr(&self, found: &mut Vec<Problem>) {
+    fn check_peer_addr(&self, found: &mut Vec<BadSetting>) {
         let Some(address) = &self.peer_addr else {
             return;
         };
@@ -176,16 +176,16 @@ impl ServeConfig {
         } else {
             return;
         };
-        found.push(Problem::of_key("peer_addr", what));
+        found.push(BadSetting::of_key("peer_addr", what));
     }
 
-    fn check_unique_peers(&self, found: &mut Vec<Problem>) {
+    fn check_unique_peers(&self, found: &mut Vec<BadSetting>) {
         let mut ids = BTreeSet::new();
         let mut places = BTreeSet::new();
         for peer in &self.peers {
             if !ids.insert(peer.id) {
                 let what = format!("id {} appears twice; give every node its own id", peer.id);
-                found.push(Problem::of_key("peers.id", what));
+                found.push(BadSetting::of_key("peers.id", what));
             }
             for (key, place) in [
                 ("peers.peer_addr", &peer.peer_addr),
@@ -193,47 +193,47 @@ impl ServeConfig {
             ] {
                 if !places.insert(place.as_str()) {
                     let what = format!("{place} appears twice; give every node its own address");
-                    found.push(Problem::of_key(key, what));
+                    found.push(BadSetting::of_key(key, what));
                 }
             }
         }
         if self.peers.len() > 9 {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "peers",
                 "a cluster has at most nine nodes; three or five are usual",
             ));
         }
     }
 
-    fn check_raft(&self, found: &mut Vec<Problem>) {
+    fn check_raft(&self, found: &mut Vec<BadSetting>) {
         let raft = &self.raft;
         if raft.election_max <= raft.election_min {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "raft.election_max",
                 "must be above raft.election_min, or nodes keep starting elections at the same moment",
             ));
         }
         if raft.heartbeat.saturating_mul(2) >= raft.election_min {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "raft.heartbeat",
                 "must be below half of raft.election_min, or a single lost heartbeat causes an election",
             ));
         }
     }
 
-    fn check_oidc(&self, found: &mut Vec<Problem>) {
+    fn check_oidc(&self, found: &mut Vec<BadSetting>) {
         let wrong = self.oidc.check().into_iter();
-        found.extend(wrong.map(|(key, why)| Problem::of_key(key, why)));
+        found.extend(wrong.map(|(key, why)| BadSetting::of_key(key, why)));
         if self.dev && self.oidc.is_enabled() {
             let why = "a development node has no authentication; remove [oidc] or dev";
-            found.push(Problem::of_key("dev", why));
+            found.push(BadSetting::of_key("dev", why));
         }
     }
 
-    fn check_log(&self, found: &mut Vec<Problem>) {
+    fn check_log(&self, found: &mut Vec<BadSetting>) {
         let directives = &self.log.level;
         if let Err(error) = directives.parse::<tracing_subscriber::filter::Targets>() {
-            found.push(Problem::of_key(
+            found.push(BadSetting::of_key(
                 "log.level",
                 format!("{directives:?}: {error}; write \"info\" or \"info,punctual_raft=debug\""),
             ));

@@ -7,7 +7,7 @@ use toml::de::DeValue;
 
 use super::keys::{Key, keys};
 use super::read::{self, PEERS};
-use super::{PeerConfig, Problem, ServeConfig};
+use super::{BadSetting, PeerConfig, ServeConfig};
 
 const PREFIX: &str = "PUNCTUAL_";
 /// This module does not read this key's environment variable. [`super::Overrides::peer_secrets`] handles it, because it
@@ -86,7 +86,7 @@ impl Environment {
     }
 
     /// Stores the value of every variable in `config`.
-    pub(super) fn apply(&self, config: &mut ServeConfig) -> Result<KeySources, Vec<Problem>> {
+    pub(super) fn apply(&self, config: &mut ServeConfig) -> Result<KeySources, Vec<BadSetting>> {
         let (mut sources, mut problems) = (KeySources::new(), Vec::new());
         for path in paths().filter(|path| *path != PEER_SECRET) {
             let Some(text) = self.value(path) else {
@@ -98,7 +98,7 @@ impl Environment {
             });
             match stored {
                 Ok(()) => sources.push((path, variable_of(path))),
-                Err(why) => problems.push(Problem::of_key(&variable_of(path), why)),
+                Err(why) => problems.push(BadSetting::of_key(&variable_of(path), why)),
             }
         }
         match problems.is_empty() {
@@ -109,12 +109,12 @@ impl Environment {
 
     /// Derives the node id from the number at the end of the host name's first label. It adds one, because StatefulSets
     /// count from 0 and node ids from 1.
-    pub(super) fn node_id(&self) -> Result<u64, Problem> {
+    pub(super) fn node_id(&self) -> Result<u64, BadSetting> {
         let label = self.host_name.split('.').next().unwrap_or_default();
         let ordinal = label.rsplit_once('-').map(|(_, digits)| digits);
         match ordinal.and_then(|digits| digits.parse::<u64>().ok()) {
             Some(ordinal) if ordinal < 1_000_000 => Ok(ordinal + 1),
-            _ => Err(Problem::of_key(
+            _ => Err(BadSetting::of_key(
                 "node_id_from_hostname",
                 format!(
                     "the host name {:?} does not end in a number below 1,000,000, as \"punctual-0\" does; rename the \

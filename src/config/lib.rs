@@ -37,7 +37,9 @@ pub mod value;
 pub use backup::BackupConfig;
 pub use environment::{Environment, MEMORY_MIN, variable_of};
 pub use load::{Loaded, Setting};
-pub use read::{ConfigError, Problem};
+/// The earlier name of [`BadSetting`].
+pub use read::BadSetting as Problem;
+pub use read::{BadSetting, ConfigError};
 
 /// The complete configuration of one node.
 ///
@@ -413,7 +415,7 @@ impl ServeConfig {
     ///
     /// # Errors
     /// Every mistake found, with line and column.
-    pub fn parse(text: &str) -> Result<Self, Vec<Problem>> {
+    pub fn parse(text: &str) -> Result<Self, Vec<BadSetting>> {
         read::parse(text).map(|(config, _)| config)
     }
 
@@ -443,7 +445,7 @@ impl ServeConfig {
         }
     }
 
-    fn read_secret_file(&mut self) -> Vec<Problem> {
+    fn read_secret_file(&mut self) -> Vec<BadSetting> {
         let Some(path) = &self.peer_secret_file else {
             return Vec::new();
         };
@@ -453,7 +455,7 @@ impl ServeConfig {
         };
         match read {
             Ok(secrets) => self.peer_secrets = secrets,
-            Err(why) => return vec![Problem::of_key("peer_secret_file", why)],
+            Err(why) => return vec![BadSetting::of_key("peer_secret_file", why)],
         }
         Vec::new()
     }

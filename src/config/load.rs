@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::environment::{KeySources, variable_of};
 use super::keys::keys;
 use super::read::{self, KeyPositions, PEERS};
-use super::{ConfigError, Overrides, Problem, ServeConfig};
+use super::{BadSetting, ConfigError, Overrides, ServeConfig};
 
 /// The configuration key whose value is never printed.
 const SECRET: &str = "peer_secret";
@@ -130,11 +130,11 @@ impl Loaded {
     ///
     /// # Errors
     /// If `problems` is not empty.
-    pub fn refuse(&self, problems: Vec<Problem>) -> Result<(), ConfigError> {
+    pub fn refuse(&self, problems: Vec<BadSetting>) -> Result<(), ConfigError> {
         if problems.is_empty() {
             return Ok(());
         }
-        let placed = problems.into_iter().map(|problem| Problem {
+        let placed = problems.into_iter().map(|problem| BadSetting {
             place: problem.place.or_else(|| self.place(&problem.key)),
             ..problem
         });

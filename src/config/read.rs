@@ -17,7 +17,7 @@ pub(super) const PEERS: &str = "peers";
 
 /// One configuration error, with its position and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct BadSetting {
     /// Line and column in the file, both from 1; `None` when the mistake has no single place.
     pub place: Option<(usize, usize)>,
     /// The key concerned, such as `raft.heartbeat`; empty for a syntax error.
@@ -26,7 +26,7 @@ pub struct Problem {
     pub message: String,
 }
 
-impl Problem {
+impl BadSetting {
     /// Creates a problem about a key, without a position in the file.
     pub fn of_key(key: &str, message: impl Into<String>) -> Self {
         Self {
@@ -43,7 +43,7 @@ pub struct ConfigError {
     /// The file, if one was read.
     pub file: Option<PathBuf>,
     /// The problems found. Never empty.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<BadSetting>,
 }
 
 impl ConfigError {
@@ -52,17 +52,17 @@ impl ConfigError {
             std::io::ErrorKind::InvalidData => format!("cannot be read: {error}"),
             _ => format!("cannot be read: {error}; give the path of a TOML file to --config"),
         };
-        Self::in_file(path, vec![Problem::of_key("", message)])
+        Self::in_file(path, vec![BadSetting::of_key("", message)])
     }
 
-    pub(super) fn in_file(path: &Path, problems: Vec<Problem>) -> Self {
+    pub(super) fn in_file(path: &Path, problems: Vec<BadSetting>) -> Self {
         Self {
             file: Some(path.to_path_buf()),
             problems,
         }
     }
 
-    pub(super) const fn in_flags(problems: Vec<Problem>) -> Self {
+    pub(super) const fn in_flags(problems: Vec<BadSetting>) -> Self {
         Self {
             file: None,
             problems,
@@ -98,7 +98,7 @@ impl std::error::Error for ConfigError {}
 pub(super) type KeyPositions = BTreeMap<&'static str, (usize, usize)>;
 
 /// Parses a configuration file, without checking that its keys are consistent with each other.
-pub(super) fn parse(text: &str) -> Result<(ServeConfig, KeyPositions), Vec<Problem>> {
+pub(super) fn parse(text: &str) -> Result<(ServeConfig, KeyPositions), Vec<BadSetting>> {
     let mut reader = ConfigParser {
         text,
         places: KeyPositions::new(),
@@ -123,14 +123,14 @@ pub(super) fn parse(text: &str) -> Result<(ServeConfig, KeyPositions), Vec<Probl
 struct ConfigParser<'t> {
     text: &'t str,
     places: KeyPositions,
-    problems: Vec<Problem>,
+    problems: Vec<BadSetting>,
     config: ServeConfig,
 }
 
 impl ConfigParser<'_> {
     fn syntax(&mut self, error: &toml::de::Error) {
         let place = error.span().map(|span| self.place(span.start));
-        self.problems.push(Problem {
+        self.problems.push(BadSetting {
             place,
             key: String::new(),
             message: format!("not TOML: {}", error.message().replace('\n', "; ")),
@@ -139,7 +139,7 @@ impl ConfigParser<'_> {
 
     fn wrong(&mut self, at: usize, key: &str, message: impl Into<String>) {
         let place = Some(self.place(at));
-        self.problems.push(Problem {
+        self.problems.push(BadSetting {
             place,
             key: key.into(),
             message: message.into(),

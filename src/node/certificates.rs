@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::Timestamp;
-use punctual_config::{Problem, ServeConfig, TlsConfig};
+use punctual_config::{BadSetting, ServeConfig, TlsConfig};
 use punctual_http::tls::{CertificateFiles, Tls};
 
 /// The TLS certificates of the API port and the peer port. `None` means that the port does not use TLS.
@@ -15,7 +15,7 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    pub(super) fn open(config: &ServeConfig) -> Result<Self, Problem> {
+    pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
         let authority = config.peer_ca_file.clone();
         Ok(Self {
             clients: open("tls.certificate_file", &config.tls, None)?,
@@ -48,7 +48,7 @@ fn open(
     name: &str,
     own: &TlsConfig,
     authority: Option<PathBuf>,
-) -> Result<Option<Arc<Tls>>, Problem> {
+) -> Result<Option<Arc<Tls>>, BadSetting> {
     let Some((certificate, key)) = own.certificate_file.clone().zip(own.key_file.clone()) else {
         return Ok(None);
     };
@@ -57,6 +57,6 @@ fn open(
         key,
         authority,
     });
-    let tls = opened.map_err(|why| Problem::of_key(name, why))?;
+    let tls = opened.map_err(|why| BadSetting::of_key(name, why))?;
     Ok(Some(Arc::new(tls)))
 }

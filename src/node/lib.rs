@@ -50,7 +50,7 @@ use punctual_api::access::{BootstrapToken, Credential};
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
-use punctual_config::{Problem, ServeConfig};
+use punctual_config::{BadSetting, ServeConfig};
 use punctual_store::log::identity::DirectoryClaimError;
 
 /// Why a node did not start, or stopped by itself. The text says what to do.
@@ -205,12 +205,12 @@ fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
 
 /// Checks the files that a configuration refers to, and returns the problems that would stop [`run`] from starting.
 #[must_use]
-pub fn wrong_files(config: &ServeConfig) -> Vec<Problem> {
+pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
     let token = given_token(config).err();
-    let token = token.map(|why| Problem::of_key("admin_token_file", why));
+    let token = token.map(|why| BadSetting::of_key("admin_token_file", why));
     let shown = Certificates::open(config).err();
     let issuers = punctual_oidc::Sso::new(&config.oidc).err();
-    let issuers = issuers.map(|(key, why)| Problem::of_key(key, why));
+    let issuers = issuers.map(|(key, why)| BadSetting::of_key(key, why));
     token.into_iter().chain(shown).chain(issuers).collect()
 }
 
