@@ -143,7 +143,8 @@ async fn key_limits() {
 
 #[tokio::test]
 async fn managed_resources_and_parents() {
-    let both = Neighbours::start("").await;
+    // With less memory, the part `definitions` is full before the pool of parents is.
+    let both = Neighbours::start_with("memory_limit = '2GiB'", "").await;
     let apply = async |tenant: &Tenant, number, schedules| {
         let plan = tenant.plan(number, schedules).await;
         let body = json!({"plan_hash": plan.rsplit('/').next()});
