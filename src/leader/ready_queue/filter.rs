@@ -47,7 +47,7 @@ impl ClaimFilter {
 
     pub(super) fn admits_class(&self, class: &JobClass) -> bool {
         self.admits(&class.kind, &class.requires)
-            && !Suspicion::separates(self.holds, class.suspicion)
+            && (self.holds.is_none() || !Suspicion::separates(self.holds, class.suspicion))
             && !(self.skips_isolated && class.suspicion == Some(Suspicion::Isolated))
     }
 }

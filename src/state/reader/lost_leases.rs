@@ -6,6 +6,7 @@ use crate::worker_reports::tenants_with_id;
 use punctual_base::fault::Fault;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::execution::{ExecutionState, FinalReason};
+use punctual_model::suspicion::Suspicion;
 
 impl StateReader<'_> {
     /// Returns the final state and reason if `lost`, a lease that is no longer valid, was its execution's last.
@@ -35,8 +36,12 @@ impl StateReader<'_> {
                     let (at, outcome) = lease.earliest_deadline(self.cluster.took_office_at);
                     retries::count_attempt(&mut job, &lease, outcome);
                     // The draw 0 gives the shortest backoff, so `max_elapsed` is never predicted wrongly.
+                    let mut hint = RetryHint::policy(0);
+                    hint.is_inconclusive = lease.suspicion == Some(Suspicion::Inconclusive)
+                        || lease.suspicion == Some(Suspicion::LastChance)
+                            && self.leases_of_process(&lease.worker).nth(1).is_some();
                     if let RetryDecision::Final(state, reason) =
-                        retries::next(&job, outcome, RetryHint::policy(0), at)
+                        retries::next(&job, outcome, hint, at)
                     {
                         return Ok(Some((state, reason)));
                     }
