@@ -1,5 +1,5 @@
 //! Switches on deliberate bugs ("canaries") to check that the tests detect them. Canaries disable the most important
-//! safety checks; `scripts/canaries` finds their names in the source and tries each one.
+//! safety checks; `scripts/checks/canaries` finds their names in the source and tries each one.
 //!
 //! Invariant: only test builds have the feature `testing`. Other builds contain no canaries, whatever the environment
 //! says.
