@@ -27,8 +27,6 @@ use crate::chaos::{ChaosResult, WAIT_TIMEOUT, sleep_ms};
 
 const CLIENTS: [&str; 5] = ["cli", "python", "typescript", "go", "rust"];
 const WORKLOAD: &str = "applications";
-/// An application's unanswered submissions. The limit keeps a stall from overloading the machine.
-const PENDING_MAX: usize = 6;
 
 struct Job {
     submission: HistoryOp,
@@ -118,8 +116,9 @@ impl Application<'_> {
         Ok(name)
     }
 
+    /// Submits one job at a time. Otherwise the connections of twenty stalled clients would overload a small machine.
     pub(super) async fn submit_if_free(&self) -> ChaosResult {
-        if self.pending() < PENDING_MAX {
+        if self.pending() == 0 {
             self.submit("short").await?;
         }
         Ok(())

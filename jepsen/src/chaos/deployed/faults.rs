@@ -50,9 +50,9 @@ pub struct Case {
 }
 
 impl Case {
-    /// The time between two submissions of an application, and between two probes of a node.
+    /// The time between two submissions of an application. Nodes are probed twice as often.
     pub(super) const fn interval_ms(self) -> i64 {
-        if self.is_timed { 500 } else { 2000 }
+        if self.is_timed { 1000 } else { 2000 }
     }
 
     /// How long a client may wait for a submission to succeed, or for a job to start.

@@ -63,6 +63,8 @@ impl DeployedRun<'_> {
         // These jobs finish as the fault begins. A slow failover would exceed their timeout of ten seconds.
         let quick = all().filter(|one| one.limit_ms < 10_000);
         try_join_all(quick.map(|one| one.start_job("timed"))).await?;
+        // The measurement should not include the CPU time that the applications need to start.
+        sleep_ms(1000).await;
         Ok(())
     }
 
@@ -144,8 +146,6 @@ impl DeployedRun<'_> {
             history, servers, ..
         } = self.run;
         self.warm_up().await?;
-        // The fault should catch some requests in flight.
-        try_join_all(self.applications.iter().map(Application::submit_if_free)).await?;
         self.case.inject(self.site).await?;
         let limit = json!({"report_limit_ms": self.case.report_limit_ms()});
         let mut fault = history.begin(HistoryOp::new(

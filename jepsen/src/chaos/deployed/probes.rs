@@ -22,7 +22,7 @@ async fn repeat(site: &Site<'_>, case: Case, f: &str, probe: impl AsyncFn() -> V
         call.response = probe().await;
         call.outcome = Outcome::Ok;
         history.end(call);
-        sleep_ms(case.interval_ms()).await;
+        sleep_ms(case.interval_ms() / 2).await;
     }
 }
 
