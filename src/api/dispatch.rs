@@ -237,7 +237,7 @@ impl Api {
                 if let Some(index) = fresh.min_index {
                     self.wait_for_index(index).await?;
                 }
-                if route.adds_work && !call.is_dry_run()? {
+                if route.handler.cost.adds_work() && !call.is_dry_run()? {
                     self.check_disk()?;
                 }
                 let share = call.rights.share.as_ref().filter(|_| waits);

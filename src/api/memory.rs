@@ -143,7 +143,7 @@ impl Api {
                 permit => return Ok([permit, None]),
             }
         }
-        if route.adds_work {
+        if route.handler.cost.adds_work() {
             admit_write(budget, call, call.request.body.len()).await?;
         }
         self.memory_to_handle(route, call).await
@@ -217,12 +217,12 @@ impl Api {
     /// Memory for the body of a request, and for the stored data that it loads.
     fn request_bytes(&self, route: &Route, call: &Call) -> Result<usize, Error> {
         let (stored, copies_state) = match route.handler.cost {
-            Cost::Small | Cost::Cpu | Cost::Token => (0, false),
-            Cost::Vital | Cost::Claim | Cost::Repair => (0, false),
+            Cost::Small | Cost::Cpu | Cost::NewWork | Cost::NewWorkWithCpu => (0, false),
+            Cost::Token | Cost::Vital | Cost::Claim | Cost::Repair => (0, false),
             Cost::List | Cost::LargeRead => (PAGE_MEMORY, false),
-            Cost::StateCopy => (0, true),
+            Cost::SmallPlan => (0, true),
             Cost::NewPlan => (PAGE_MEMORY, true),
-            Cost::PlanCheck => (self.plan_bytes(call)?, true),
+            Cost::PlanCheck | Cost::PlanApply => (self.plan_bytes(call)?, true),
             Cost::PlanScan => (PAGE_MEMORY + self.plan_bytes(call)?, false),
         };
         let copy = (call.is_dry_run()? || copies_state).then(|| self.budget().state_bytes());

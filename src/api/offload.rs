@@ -91,9 +91,10 @@ pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
     };
     let is_long = call.request.body.len() > long;
     match route.handler.cost {
-        Cost::Small | Cost::Token | Cost::Vital | Cost::Claim | Cost::Repair => is_long,
-        Cost::Cpu | Cost::List | Cost::LargeRead => true,
-        Cost::StateCopy | Cost::NewPlan | Cost::PlanCheck | Cost::PlanScan => true,
+        Cost::Small | Cost::NewWork | Cost::Token => is_long,
+        Cost::Vital | Cost::Claim | Cost::Repair => is_long,
+        Cost::Cpu | Cost::NewWorkWithCpu | Cost::List | Cost::LargeRead | Cost::SmallPlan => true,
+        Cost::NewPlan | Cost::PlanCheck | Cost::PlanApply | Cost::PlanScan => true,
     }
 }
 

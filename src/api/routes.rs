@@ -34,16 +34,22 @@ pub enum Cost {
     Small,
     /// One of its caller's threads, for example to compile a rule.
     Cpu,
+    /// Disk space for new jobs.
+    NewWork,
+    /// Disk space for new jobs or schedules, and a thread.
+    NewWorkWithCpu,
     /// A thread, and memory for a page of a list. The route gets the parameters [`LIST_PARAMS`].
     List,
     /// A thread, and as much memory as a page.
     LargeRead,
-    /// A thread, and a copy of the in-memory state.
-    StateCopy,
-    /// A thread, a page, and a copy of the in-memory state.
+    /// Disk space, a thread, and a copy of the in-memory state.
+    SmallPlan,
+    /// Disk space, a thread, a page, and a copy of the in-memory state.
     NewPlan,
     /// A thread, the stored plan in the path, and a copy of the in-memory state.
     PlanCheck,
+    /// The same as `PlanCheck`, and disk space.
+    PlanApply,
     /// A thread, a page, and the largest stored plan.
     PlanScan,
     /// Room for one more token among the definitions.
@@ -54,6 +60,20 @@ pub enum Cost {
     Claim,
     /// No memory at all, so that an operator can always repair the cluster.
     Repair,
+}
+
+impl Cost {
+    /// Whether the request needs disk space, so that a nearly full or slow disk holds it back.
+    #[must_use]
+    pub const fn adds_work(self) -> bool {
+        match self {
+            Self::NewWork | Self::NewWorkWithCpu => true,
+            Self::SmallPlan | Self::NewPlan | Self::PlanApply => true,
+            Self::Small | Self::Cpu | Self::List | Self::LargeRead => false,
+            Self::PlanCheck | Self::PlanScan | Self::Token => false,
+            Self::Vital | Self::Claim | Self::Repair => false,
+        }
+    }
 }
 
 /// A check that can reject a request before its handler runs.
@@ -189,8 +209,6 @@ pub struct Route {
     pub any_time: bool,
     /// Whether the route reports the health of the node. Its handler must work while the disk hangs.
     pub reports_health: bool,
-    /// Whether the route adds work, and is therefore rejected while the disk is nearly full.
-    pub adds_work: bool,
     /// Whether the route supports `Idempotency-Key`.
     pub keyed: bool,
     /// The body field that identifies retries. If set, the `Idempotency-Key` header is rejected.
@@ -217,7 +235,7 @@ impl Route {
         id: &'static str,
         handler: Handler,
     ) -> Self {
-        let may_change = method != "GET" && !pattern.ends_with(":preview");
+        let may_change = method != "GET";
         Self {
             method,
             pattern,
@@ -237,7 +255,6 @@ impl Route {
             },
             any_time: false,
             reports_health: false,
-            adds_work: false,
             keyed: false,
             repeated_by: None,
             conditional: false,
@@ -330,10 +347,10 @@ impl Route {
         self
     }
 
-    /// Marks the route as adding work, so that it is rejected while the disk is nearly full.
+    /// Marks a `POST` that changes nothing, and therefore has no `dry_run`.
     #[must_use]
-    pub fn adds_work(mut self) -> Self {
-        self.adds_work = true;
+    pub fn previews(mut self) -> Self {
+        self.params.retain(|param| *param != DRY_RUN);
         self
     }
 

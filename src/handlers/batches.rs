@@ -35,10 +35,9 @@ pub(super) fn routes() -> Vec<Route> {
         write(
             COLLECTION,
             "createBatch",
-            handler!(create, Small),
+            handler!(create, NewWork),
             "Creates a batch: a group of executions with counters, and follow-ups that are submitted when it ends. Add members by submitting executions with `?batch=ID`.",
         )
-        .adds_work()
         .optional_request::<wire::CreateBatch>()
         .response::<wire::Batch>(201, "The new batch.")
         .response::<wire::Batch>(200, "The result of a dry run.")
@@ -61,10 +60,9 @@ pub(super) fn routes() -> Vec<Route> {
         write(
             "/v1/tenants/{tenant}/batches/{batch}:retry",
             "retryBatch",
-            handler!(retry, Small),
+            handler!(retry, NewWork),
             "Replays the failed members of a batch. For a schedule with `each: host`, this creates a new batch that skips the hosts that succeeded.",
         )
-        .adds_work()
         .response::<wire::Batch>(200, "The batch in which the members run again."),
     ];
     rows.extend(read::routes());

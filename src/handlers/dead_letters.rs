@@ -36,10 +36,9 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/dead-letters:replay",
             "replayDeadLetters",
-            handler!(replay, Small),
+            handler!(replay, NewWork),
             "Replays dead letters: up to 1,000 by id, or all that match a filter.",
-        )
-        .adds_work(),
+        ),
         act(
             "/v1/tenants/{tenant}/dead-letters:discard",
             "discardDeadLetters",

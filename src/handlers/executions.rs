@@ -66,14 +66,13 @@ fn writes() -> Vec<Route> {
             "POST",
             COLLECTION,
             "submitExecution",
-            handler!(submit, Small),
+            handler!(submit, NewWork),
         )
         .summary("executions", "Submits work, to run now or later.")
         .writes()
         .param("keep_latest", "boolean", KEEP_LATEST)
         .param("batch", "string", BATCH)
         .param("added_by", "string", ADDED_BY)
-        .adds_work()
         .request::<wire::SubmitExecution>()
         .response::<v1::Execution>(
             201,

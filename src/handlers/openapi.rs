@@ -256,7 +256,7 @@ fn description(route: &Route) -> String {
         ServedBy::Read => "Served by any node; linearizable by default.",
         ServedBy::Leader => "Served by the leader; other nodes forward the request.",
     };
-    let full = route.adds_work.then_some(&Code::DiskReserve);
+    let full = route.handler.cost.adds_work().then_some(&Code::DiskReserve);
     let codes: BTreeSet<String> = route
         .problems
         .iter()

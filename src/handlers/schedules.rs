@@ -49,10 +49,9 @@ const CREATE_ERRORS: &[Code] = &[
 ];
 
 fn puts() -> Vec<Route> {
-    let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put, Cpu))
+    let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put, NewWorkWithCpu))
         .summary("schedules", "Creates or replaces a schedule; sending the same content again changes nothing.")
         .writes()
-        .adds_work()
         .conditional()
         .param(
             "pending",
@@ -81,14 +80,13 @@ fn puts() -> Vec<Route> {
             "POST",
             COLLECTION,
             "createSchedule",
-            handler!(write::create, Cpu),
+            handler!(write::create, NewWorkWithCpu),
         )
         .summary(
             "schedules",
             "Creates a schedule. Its name is generated if omitted.",
         )
         .writes()
-        .adds_work()
         .request::<v1::Schedule>()
         .response::<v1::Schedule>(201, "Created.")
         .response::<v1::Schedule>(
@@ -100,14 +98,13 @@ fn puts() -> Vec<Route> {
             "POST",
             "/v1/tenants/{tenant}/schedules:batch",
             "putSchedules",
-            handler!(write::batch, Cpu),
+            handler!(write::batch, NewWorkWithCpu),
         )
         .summary(
             "schedules",
             "Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own.",
         )
         .writes()
-        .adds_work()
         .request::<v1::ScheduleBatch>()
         .response::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
         .errors(&[Code::TenantNotFound]),
@@ -167,20 +164,18 @@ fn actions() -> Vec<Route> {
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:trigger",
             "triggerSchedule",
-            handler!(lifecycle::trigger, Cpu),
+            handler!(lifecycle::trigger, NewWorkWithCpu),
             "Runs a schedule now, in addition to its regular occurrences.",
         )
-        .adds_work()
         .optional_request::<v1::TriggerSchedule>()
         .response::<wire::TriggerResult>(201, "The execution that was created.")
         .response::<wire::TriggerResult>(200, "The result of a dry run: the object that would be created."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
-            handler!(backfill::start, Cpu),
+            handler!(backfill::start, NewWorkWithCpu),
             "Starts a backfill operation that runs the occurrences of a past time range.",
         )
-        .adds_work()
         .param(
             "skip_succeeded",
             "boolean",
@@ -339,6 +334,7 @@ fn times() -> Vec<Route> {
             handler!(read::preview, Cpu),
         )
         .summary("schedules", "Previews a rule without storing it.")
+        .previews()
         .needs(Permission::AnyToken)
         .request::<wire::Preview>()
         .response::<wire::PreviewResult>(200, "The occurrences and any warnings.")

@@ -64,6 +64,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .response::<limits::Limits>(200, "The bounds."),
         Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries, Small))
             .summary("executions", "Previews the delays of a retry policy.")
+            .previews()
             .needs(Permission::AnyToken)
             .request::<wire::RetryPreview>()
             .response::<wire::RetryPreviewResult>(200, "The delays."),

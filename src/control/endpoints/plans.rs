@@ -41,7 +41,6 @@ fn write(
 pub(crate) fn routes() -> Vec<Route> {
     let plans = |route: Route| {
         route
-            .adds_work()
             .response::<v1::Plan>(201, "The plan was stored; no object has changed.")
             .response::<v1::Plan>(
                 200,
@@ -60,7 +59,7 @@ pub(crate) fn routes() -> Vec<Route> {
         plans(write("/v1/plans:rollback", "createRollback", handler!(rollback, NewPlan), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
             .request::<wire::CreateRollback>()
             .errors(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
-        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept, StateCopy), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept, SmallPlan), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
             .errors(&[Code::ResourceNotFound, Code::ResourceBusy]),
         plans(write("/v1/drift:fix", "fixDrift", handler!(fix, NewPlan), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
             .request::<wire::FixDrift>()
@@ -124,10 +123,9 @@ fn decisions() -> [Route; 4] {
         write(
             "/v1/plans/{plan}:apply",
             "applyPlan",
-            handler!(apply, PlanCheck),
+            handler!(apply, PlanApply),
             "Applies changes for up to five seconds. Repeat the request while the status is `applying`.",
         )
-        .adds_work()
         .errors(&[
             PlanNotFound,
             PlanHashMismatch,

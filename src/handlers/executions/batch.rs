@@ -46,14 +46,13 @@ pub(super) fn route() -> Route {
         "POST",
         "/v1/tenants/{tenant}/executions:batch",
         "submitExecutions",
-        handler!(submit, Small),
+        handler!(submit, NewWork),
     )
     .summary(
         "executions",
         "Submits up to 1,000 executions. Each is accepted or rejected on its own.",
     )
     .writes()
-    .adds_work()
     .request::<v1::SubmitBatch>()
     .response::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
     .errors(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])

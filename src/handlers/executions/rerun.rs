@@ -45,10 +45,9 @@ pub(super) fn routes() -> Vec<Route> {
         act(
             "/v1/tenants/{tenant}/executions/{execution}:replay",
             "replayExecution",
-            handler!(replay, Small),
+            handler!(replay, NewWork),
             "Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any finished execution again.",
         )
-        .adds_work()
         .optional_request::<wire::Replay>()
         .response::<v1::Execution>(201, "The new execution; `replay_of` names the original.")
         .response::<v1::Execution>(200, "The existing replay, or the result of a dry run.")
