@@ -75,7 +75,10 @@ class Site:
         (box / "hosts").write_text("".join(f"{ip} {NAME}\n" for ip in IPS))
         prefix = [*WITH_HOSTS, str(box / "hosts")]
         if sys.platform != "linux" or subprocess.run([*prefix, "true"], check=False).returncode:
-            raise unittest.SkipTest("a name with several addresses needs user namespaces")
+            reason = "failover between the addresses of one name, because it needs user namespaces"
+            with Path(os.environ.get("PUNCTUAL_SKIPPED", os.devnull)).open("a") as skipped:
+                skipped.write(reason + "\n")
+            raise unittest.SkipTest(reason)
         request = (
             f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={NAME} -keyout key -out certificate"
             f" -addext subjectAltName=DNS:{NAME} -addext basicConstraints=critical,CA:FALSE"

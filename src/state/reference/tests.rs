@@ -399,7 +399,7 @@ fn dead_letter_maintenance_does_what_the_model_does() {
             let mut batch = generate::limits::batch(&model, &mut dice);
             if index > 25 {
                 let raise = RaiseLevel {
-                    to: 3,
+                    to: punctual_base::record::LEVEL,
                     cluster_id: 1,
                 };
                 let maintain = generate::dead_letters::command(&model, &mut dice);
@@ -431,7 +431,7 @@ fn logs_do_what_the_model_does() {
         for index in 1..=40 {
             let mut batch = generate::limits::batch(&model, &mut dice);
             let raise = RaiseLevel {
-                to: 3,
+                to: punctual_base::record::LEVEL,
                 cluster_id: 1,
             };
             batch.commands.push(Envelope::leader(raise.into()));
