@@ -1,5 +1,7 @@
 //! Searches the files of the state and the log for the bytes of deleted data.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::*;
@@ -12,13 +14,29 @@ fn noise(seed: u64, len: u64) -> Vec<u8> {
     (0..len / 8).flat_map(word).collect()
 }
 
-fn is_on_disk(path: &Path, seed: u64) -> bool {
-    if let Ok(entries) = fs::read_dir(path) {
-        return entries.flatten().any(|it| is_on_disk(&it.path(), seed));
+fn files_under(path: &Path) -> BTreeSet<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flatten()
+            .flat_map(|it| files_under(&it.path()))
+            .collect(),
+        Err(_) => BTreeSet::from([path.to_owned()]),
     }
+}
+
+/// A compaction can move the marker to a new file during a search, so a miss counts only if the files stayed the same.
+fn is_on_disk(path: &Path, seed: u64) -> bool {
     let marker = &noise(seed, 32)[16..];
-    let bytes = fs::read(path).unwrap_or_default();
-    bytes.windows(marker.len()).any(|found| found == marker)
+    loop {
+        let files = files_under(path);
+        let is_found = files.iter().any(|file| {
+            let bytes = fs::read(file).unwrap_or_default();
+            bytes.windows(marker.len()).any(|found| found == marker)
+        });
+        if is_found || files == files_under(path) {
+            return is_found;
+        }
+    }
 }
 
 #[allow(
