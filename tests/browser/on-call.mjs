@@ -5,10 +5,11 @@ import { smtpServer } from './smtp.mjs';
 
 const path = '/t/billing/schedules/ledger.sync';
 // The first run prints more than two pages of log. The sixth and later runs fail.
+// The error goes to standard output too, because a busy worker can read two pipes in either order.
 const job = `echo >>"$0"; run=$(wc -l <"$0")
   printf '\\033[32mconnected\\033[0m to <ledger-db>\\n'
   seq -f 'copied entry %g' $((run == 1 ? 30000 : 8))
-  [ "$run" -lt 6 ] || { echo 'could not write to ledger-db: permission denied' >&2; exit 1; }`;
+  [ "$run" -lt 6 ] || { echo 'could not write to ledger-db: permission denied'; exit 1; }`;
 
 // Returns the pages that are worth looking at afterwards.
 export async function onCall({ base, api, punctual, visitor, says, press, token }) {
