@@ -187,7 +187,8 @@ func (f *failover) watch(ctx context.Context, q *quietRequest) {
 		abandoned = q.route.silent
 	}
 	if q.kind == hedgedKind && f.isDefault && q.ContentLength <= hedgeBytesMax {
-		defer time.AfterFunc(hedgeTime-time.Since(q.sentAt), func() { f.hedge(ctx, q) }).Stop()
+		timer := time.AfterFunc(hedgeTime-time.Since(q.sentAt), func() { f.hedge(ctx, q) })
+		defer timer.Stop()
 	}
 	for ctx.Err() == nil {
 		select {
