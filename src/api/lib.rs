@@ -47,7 +47,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use crate::access::{AuthMode, CallerPermissions, Credential};
 use crate::idempotency::ActiveIdempotencyKeys;
@@ -57,11 +57,13 @@ use crate::pages::WebPages;
 use crate::routes::{Route, Routes};
 use punctual_base::rt::Runtime;
 use punctual_base::time::Timestamp;
+use punctual_budget::{Pool, Sharing};
 use punctual_leader::Leader;
 use punctual_leader::rule_compiler::RuleCompiler;
 use punctual_oidc::{Sso, UserSignIn};
 use punctual_raft::{Consensus, RequestForwarder};
 use punctual_state::replica::Replica;
+use punctual_wire::limits::BACKUPS_AT_ONCE;
 
 #[derive(Clone, Debug)]
 pub struct ApiConfig {
@@ -123,10 +125,10 @@ pub struct Api {
     pub access: access::AccessRecorder,
     pub problems: problems::ProblemWatch,
     /// Limits the number of concurrent backup downloads.
-    pub backups: Arc<Semaphore>,
+    pub backups: Arc<Pool>,
     pub shares: tenant_shares::TenantRequestLimits,
     /// Limits the number of threads that run expensive requests.
-    threads: Arc<Semaphore>,
+    threads: Arc<Pool>,
     pages: OnceLock<Arc<dyn WebPages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
     pub sso: parking_lot::RwLock<Sso>,
@@ -161,10 +163,8 @@ impl Api {
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),
             problems: problems::ProblemWatch::default(),
-            backups: Arc::new(Semaphore::new(
-                punctual_wire::limits::BACKUPS_AT_ONCE.longest(),
-            )),
-            threads: Arc::new(Semaphore::new(offload::THREADS)),
+            backups: Pool::new(BACKUPS_AT_ONCE.longest(), 0, Sharing::Separate),
+            threads: Pool::new(offload::THREADS, 0, Sharing::Separate),
             pages: OnceLock::new(),
             http_worker: OnceLock::new(),
             sso: parking_lot::RwLock::default(),

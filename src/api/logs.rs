@@ -6,10 +6,12 @@ pub mod rates;
 pub mod read;
 pub mod write;
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::tenant_shares::RequestLimit;
+use punctual_budget::{Pool, Sharing};
 use punctual_wire::limits;
 
 /// A node's limits on writing and reading job logs.
@@ -17,7 +19,7 @@ use punctual_wire::limits;
 pub struct JobLogLimits {
     rates: Mutex<rates::LogRateLimiter>,
     /// Limits the bytes of job output that can be queued ahead of other writes.
-    in_flight: Semaphore,
+    in_flight: Arc<Pool>,
     pub readers: RequestLimit,
 }
 
@@ -25,7 +27,7 @@ impl Default for JobLogLimits {
     fn default() -> Self {
         Self {
             rates: Mutex::default(),
-            in_flight: Semaphore::new(write::IN_FLIGHT_BYTES),
+            in_flight: Pool::new(write::IN_FLIGHT_BYTES, 0, Sharing::Separate),
             readers: RequestLimit::shared("log readers", limits::LOG_READERS.longest()),
         }
     }

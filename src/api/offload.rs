@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Api;
 use crate::access::Permission;
@@ -20,16 +19,13 @@ use crate::routes::{Cost, Route};
 use punctual_base::rt::blocking;
 use punctual_base::time::corrections::Corrections;
 use punctual_budget::Permit;
+use punctual_budget::thresholds::{SMALL_BODY, SMALL_TENANT_BODY};
 use punctual_validate::deadline::ComputeTimeGuard;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum number of threads that run expensive requests, for all callers together. It is well below the size of the
 /// blocking thread pool, because the leader also reads the store on that pool.
 pub(crate) const THREADS: usize = 64;
-/// Requests with bodies longer than this count as expensive, because parsing takes a while.
-const LONG_BODY: usize = 64 * 1024;
-/// Like [`LONG_BODY`], for a token that is limited to some tenants, whose requests compete with those of other tenants.
-const LONG_TENANT_BODY: usize = 8 * 1024;
 
 tokio::task_local! {
     /// The caller whose thread limit applies to this task's [`Api::long_read`] calls.
@@ -86,8 +82,8 @@ impl Caller {
 /// Whether the cost of a request grows with its input or with stored data.
 pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
     let long = match call.rights.share {
-        Some(_) => LONG_TENANT_BODY,
-        None => LONG_BODY,
+        Some(_) => SMALL_TENANT_BODY,
+        None => SMALL_BODY,
     };
     let is_long = call.request.body.len() > long;
     match route.handler.cost {
@@ -108,17 +104,12 @@ fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 
 impl Api {
     /// Waits until both the caller's and the node's thread limits allow another thread, and returns the two permits.
-    async fn thread_for(
-        &self,
-        caller: &str,
-        may_reject: bool,
-    ) -> Result<(Permit, Option<OwnedSemaphorePermit>), Error> {
+    async fn thread_for(&self, caller: &str, may_reject: bool) -> Result<[Permit; 2], Error> {
         let own = match may_reject {
             true => self.shares.threads.take(caller, 1).await?,
             false => self.shares.threads.wait_for(caller, 1).await,
         };
-        let shared = Semaphore::acquire_owned(Arc::clone(&self.threads)).await;
-        Ok((own, shared.ok()))
+        Ok([own, self.threads.take(&None, 1).await])
     }
 
     /// Runs the future `work` so that polling it never blocks the async threads that serve other requests.

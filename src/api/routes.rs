@@ -215,6 +215,8 @@ pub struct Route {
     pub repeated_by: Option<&'static str>,
     /// Whether the route supports `If-Match` and `If-None-Match`.
     pub conditional: bool,
+    /// The description of the `Prefer` header, if the route supports it.
+    pub prefer: Option<&'static str>,
     /// The schema of the request body, and whether the body is required.
     pub body: Option<(BodySchema, bool)>,
     /// The successful responses: status, description and body schema.
@@ -258,6 +260,7 @@ impl Route {
             keyed: false,
             repeated_by: None,
             conditional: false,
+            prefer: None,
             body: None,
             responses: Vec::new(),
             media: crate::reply::JSON,
@@ -396,6 +399,27 @@ impl Route {
     pub fn conditional(mut self) -> Self {
         self.conditional = true;
         self
+    }
+
+    /// Declares support for the `Prefer` header.
+    #[must_use]
+    pub fn prefer(mut self, about: &'static str) -> Self {
+        self.prefer = Some(about);
+        self
+    }
+
+    /// Declares that the handler limits itself to the collections and providers that a token was granted.
+    #[must_use]
+    pub fn takes_grants(mut self) -> Self {
+        self.takes_grants = true;
+        self
+    }
+
+    /// Adds the parameter `force` to a route that edits objects which a manifest may manage.
+    #[must_use]
+    pub fn takes_force(self) -> Self {
+        let about = "For admins: changes the object even if a manifest manages it, and records the change as drift. Without it, the response is 409 `managed_by_manifest`.";
+        self.param("force", "boolean", about)
     }
 
     /// Declares a query parameter.

@@ -1,8 +1,7 @@
 //! Checks the control plane permissions of tokens that are limited to some tenants. Such a token can use the schedules,
 //! calendars and channels of its tenants and queues, within the collections and providers that it was granted.
 //!
-//! Invariant: only the routes in [`SCOPED_TOKEN_ROUTES`] accept such a token, so a new route rejects it until the route
-//! filters its results and is added there.
+//! Invariant: only routes that declare [`Route::takes_grants()`] accept such a token, so a new route rejects it by default.
 
 use serde_json::Value;
 
@@ -20,33 +19,9 @@ use punctual_state::control::ResourceRegistry;
 use punctual_state::desired_state::plan::PlannerInput;
 use punctual_validate::problem::{Code, Error};
 
-const SCOPED_TOKEN_ROUTES: &[&str] = &[
-    "acceptDrift",
-    "applyPlan",
-    "approvePlan",
-    "createPlan",
-    "createRollback",
-    "fixDrift",
-    "getPlan",
-    "getResource",
-    "getResourceHealth",
-    "listDrift",
-    "listPlanChanges",
-    "listPlans",
-    "listProviders",
-    "listResourceOperations",
-    "listResourceVersions",
-    "listResources",
-    "rejectPlan",
-    "reopenPlan",
-    "steerResource",
-];
-
-/// Lets tokens that are limited to some tenants use the route if it is in [`SCOPED_TOKEN_ROUTES`], and checks their
-/// access to the plan or resource in its path.
+/// Makes the route check a token's access to the plan or resource in its path.
 pub(crate) fn guarded(route: Route) -> Route {
     Route {
-        takes_grants: SCOPED_TOKEN_ROUTES.contains(&route.id),
         guard: Some(check_granted),
         ..route
     }

@@ -91,31 +91,6 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Ids of the routes that edit objects which a manifest may manage.
-const EDITS: &[&str] = &[
-    "putSchedule",
-    "patchSchedule",
-    "deleteSchedule",
-    "putQueue",
-    "deleteQueue",
-    "putTenant",
-    "putCalendar",
-    "deleteCalendar",
-    "putChannel",
-    "deleteChannel",
-    "putTenantNotify",
-    "putQueueNotify",
-];
-
-/// Adds the parameter `force` to a route that edits objects which a manifest may manage.
-pub fn with_force(route: Route) -> Route {
-    let about = "For admins: changes the object even if a manifest manages it, and records the change as drift. Without it, the response is 409 `managed_by_manifest`.";
-    match EDITS.contains(&route.id) {
-        true => route.param("force", "boolean", about),
-        false => route,
-    }
-}
-
 /// The endpoints of the control plane.
 #[must_use]
 pub fn routes() -> Vec<Route> {

@@ -112,7 +112,7 @@ pub(super) fn request(
         let row = row?;
         let is_native = row.desired.foreign.is_none();
         // One of Punctual's own objects differs from its manifest only after a forced edit.
-        if allowance.is_limited() && is_native && row.drift.is_none() {
+        if allowance.skips_unchanged && is_native && row.drift.is_none() {
             continue;
         }
         let is_there = fix

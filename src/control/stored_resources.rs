@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use punctual_api::Api;
 use punctual_base::fault::Fault;
-use punctual_budget::Part;
+use punctual_budget::{Part, thresholds::SMALL_SPEC};
 use punctual_manifest::field_error;
 use punctual_model::control::{
     ChangePlan, DesiredState, PlannedChange, ResourceName, ResourceSpec,
@@ -15,8 +15,6 @@ use punctual_validate::problem::Error;
 
 /// Number of resources that are read at once.
 const PAGE: usize = 32;
-/// [`shorten`] leaves a definition of this size as it is.
-const SMALL_SPEC_BYTES: usize = 512;
 /// A small definition counts as this much, because its row takes memory too. The largest plan of them still fits.
 const COUNTED_BYTES_MIN: usize = 300;
 
@@ -61,7 +59,7 @@ pub(crate) fn changes<'a>(
 
 /// Reduces a large definition to its labels, by which policies count resources.
 fn shorten(state: &mut DesiredState) {
-    if state.spec.len() > SMALL_SPEC_BYTES
+    if state.spec.len() > SMALL_SPEC
         && let Ok(Value::Object(spec)) = serde_json::from_str(&state.spec)
     {
         state.spec = json!({"labels": spec.get("labels")}).to_string();
@@ -80,37 +78,38 @@ pub(crate) fn outlines<'a>(
     each(registry, Some(collection), None).map(move |row| row.map(outline))
 }
 
-/// Limits the stored definitions that one plan loads, on a node with a memory limit.
+/// Limits the stored definitions that one plan loads.
 #[derive(Clone, Copy)]
 pub(crate) struct SpecAllowance {
-    max: Option<usize>,
+    max: usize,
     used: usize,
+    /// Whether a repair leaves out objects without drift, instead of comparing them.
+    pub(crate) skips_unchanged: bool,
 }
 
 impl SpecAllowance {
     pub(crate) fn of(api: &Api) -> Self {
         // At the smallest supported limit, this is half as much again as the largest request.
-        let size = api.budget().pool(Part::Requests).size();
-        let max = api.budget().is_limited().then_some(size / 8 * 3);
-        Self { max, used: 0 }
-    }
-
-    pub(crate) const fn is_limited(self) -> bool {
-        self.max.is_some()
+        let max = api.budget().pool(Part::Requests).size() / 8 * 3;
+        Self {
+            max,
+            used: 0,
+            skips_unchanged: api.budget().is_limited(),
+        }
     }
 
     pub(crate) fn count(&mut self, spec: &str) -> Result<(), Error> {
         self.used += spec
             .len()
             .max(COUNTED_BYTES_MIN * usize::from(!spec.is_empty()));
-        let Some(max) = self.max.filter(|max| self.used > *max) else {
+        if self.used <= self.max {
             return Ok(());
-        };
+        }
         let detail = format!(
             "the stored definitions that this plan compares, deletes or restores exceed {} MiB, which is too large for \
              this node's memory; change fewer resources in one plan, make their specs smaller before you prune them, \
              or raise memory_limit",
-            max >> 20
+            self.max >> 20
         );
         Err(field_error("/manifests", "too_long", detail))
     }

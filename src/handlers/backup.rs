@@ -63,7 +63,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let place = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
+    let place = api.backups.try_take(&None, 1).ok_or_else(|| {
         let detail = "this node is already sending the maximum number of backups; use another node or retry later";
         Error::new(Code::TooManyRequests, detail).after(RETRY_AFTER)
     })?;

@@ -31,6 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
             .summary("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
                 that would change.")
             .writes().conditional().param("cursor", "string", moved_times::CURSOR)
+            .takes_force()
             .request::<wire::Calendar>()
             .response::<wire::Calendar>(201, "Created.")
             .response::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
@@ -49,6 +50,7 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete, Small))
             .summary("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
+            .takes_force()
             .raw_response(204, "Deleted.", "")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
     ]

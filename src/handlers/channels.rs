@@ -45,6 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .writes()
             .conditional()
+            .takes_force()
             .request::<wire::Channel>()
             .response::<wire::Channel>(201, "Created.")
             .response::<wire::Channel>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
@@ -70,6 +71,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .writes()
             .conditional()
+            .takes_force()
             .raw_response(204, "Deleted.", "")
             .errors(&[
                 Code::TenantNotFound,

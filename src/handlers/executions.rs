@@ -73,6 +73,7 @@ fn writes() -> Vec<Route> {
         .param("keep_latest", "boolean", KEEP_LATEST)
         .param("batch", "string", BATCH)
         .param("added_by", "string", ADDED_BY)
+        .prefer("`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.")
         .request::<wire::SubmitExecution>()
         .response::<v1::Execution>(
             201,

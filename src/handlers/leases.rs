@@ -19,6 +19,7 @@ use punctual_api::{Api, leases as lease};
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
 use punctual_base::time::Millis;
+use punctual_budget::thresholds::SMALL_PAYLOADS;
 use punctual_leader::{Claim, ClaimOutcome};
 use punctual_model::cluster_errors::Unavailable;
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
@@ -32,12 +33,9 @@ use punctual_wire::{self as wire, limits, v1};
 /// A worker's request for jobs may carry reports on earlier jobs. These count against the limit `tenant_writes` for at
 /// most this long.
 const REPORT_PERMIT_TIME: Duration = Duration::from_millis(250);
-/// A response with more payload bytes than this is encoded on a blocking thread, so that it does not delay other
-/// requests.
-const LARGE_PAYLOADS: usize = 512 * 1024;
 /// A lease includes the results of the jobs that it depends on (its parents). A response with more such results than
 /// this may be large, so it is encoded on a blocking thread.
-const INLINE_PARENTS: usize = LARGE_PAYLOADS / limits::RESULT_BYTES.longest();
+const INLINE_PARENTS: usize = SMALL_PAYLOADS / limits::RESULT_BYTES.longest();
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
@@ -239,7 +237,7 @@ async fn respond_to_claim(
         }
         Ok(reply)
     };
-    match bytes > LARGE_PAYLOADS || parents > INLINE_PARENTS {
+    match bytes > SMALL_PAYLOADS || parents > INLINE_PARENTS {
         true => api.long_read(reply).await,
         false => reply(api),
     }

@@ -116,7 +116,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(backup::routes());
     rows.push(backup_status::route());
     rows.extend(system::routes());
-    rows.into_iter().map(punctual_control::with_force).collect()
+    rows
 }
 
 /// Makes `right` the required right of every route in `rows` that declares none.

@@ -292,19 +292,7 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
              are scoped to tenant, method and path; bodies are compared as canonical JSON.",
         ));
     }
-    if route.id == "submitExecution" {
-        out.push((
-            "Prefer",
-            "`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.",
-        ));
-    }
-    if route.id == "submitExecutions" {
-        out.push((
-            "Prefer",
-            "`return=representation`: each accepted item's result also contains the execution. With \
-             `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision has no result of its own, and is listed in `next_ids`.",
-        ));
-    }
+    out.extend(route.prefer.map(|about| ("Prefer", about)));
     if route.conditional {
         out.push((
             "If-Match",

@@ -64,6 +64,7 @@ fn definitions() -> Vec<Route> {
             )
             .writes()
             .conditional()
+            .takes_force()
             .request::<wire::Queue>()
             .response::<wire::Queue>(201, "Created.")
             .response::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
@@ -87,6 +88,7 @@ fn definitions() -> Vec<Route> {
             )
             .writes()
             .conditional()
+            .takes_force()
             .raw_response(204, "Deleted.", "")
             .errors(&[
                 Code::QueueNotFound,

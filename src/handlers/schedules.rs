@@ -74,8 +74,8 @@ fn puts() -> Vec<Route> {
     patch.handler = handler!(write::patch, Cpu);
     patch.responses.retain(|(status, ..)| *status == 200);
     vec![
-        put,
-        patch,
+        put.takes_force(),
+        patch.takes_force(),
         Route::new(
             "POST",
             COLLECTION,
@@ -122,6 +122,7 @@ fn delete() -> Route {
             "Also cancels the schedule's open executions. `request` asks the workers of running ones to stop; `now` ends their leases.",
         )
         .conditional()
+        .takes_force()
         .raw_response(204, "Deleted.", "")
         .errors(DELETE_ERRORS)
 }

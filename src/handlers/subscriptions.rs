@@ -26,6 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", pattern, id, handler!(put, Small))
             .summary("channels", summary)
             .writes()
+            .takes_force()
             .request::<wire::Notify>()
             .response::<wire::Notify>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(missing)

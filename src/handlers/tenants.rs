@@ -53,6 +53,7 @@ fn tenants() -> Vec<Route> {
             .needs(Permission::Administer)
             .writes()
             .conditional()
+            .takes_force()
             .request::<wire::Tenant>()
             .response::<wire::Tenant>(201, "Created.")
             .response::<wire::Tenant>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")

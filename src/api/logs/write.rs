@@ -19,6 +19,7 @@ use crate::{Api, leases as lease};
 use punctual_base::feature;
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::width::{to_u64, to_usize};
+use punctual_budget::thresholds::SMALL_MESSAGE;
 use punctual_model::command::Envelope;
 use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem, ReportLeases};
 use punctual_model::command::outcome::{Outcome, ReportResult};
@@ -36,8 +37,6 @@ pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
 const COMMAND_BYTES: usize = 32 * 1024;
 /// Even a tiny chunk of output counts as this many bytes against the rate limits and [`COMMAND_BYTES`].
 const CHUNK_COST_MIN: usize = 256;
-/// Output up to this size counts as [`LogWriteSize::Small`], which the rate limiter favours over bulk output.
-const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A worker whose output was only partly stored is told to wait one to two times this long, in milliseconds. An early
@@ -213,8 +212,7 @@ async fn store_logs(
         let worker = worker.clone();
         let command = Envelope::leader(ReportLeases { worker, items }.into());
         let store = async {
-            let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-            let _in_flight = api.logs.in_flight.acquire_many(permits).await;
+            let _in_flight = api.logs.in_flight.take(&None, bytes).await;
             api.leader.submit(vec![command]).await
         };
         let Ok(answers) = timeout_at(deadline, store).await else {
@@ -257,7 +255,7 @@ pub async fn append_logs(
         let (offset, bytes) = output.after(target.stored);
         let len = match bytes.len() {
             _ if !has_space => 0,
-            len @ ..=SMALL_BYTES => log_allowance(api, target, len, LogWriteSize::Small),
+            len @ ..=SMALL_MESSAGE => log_allowance(api, target, len, LogWriteSize::Small),
             len => log_allowance(api, target, len, LogWriteSize::Bulk),
         };
         if len < bytes.len() {
@@ -312,7 +310,7 @@ pub async fn last_logs(
         let is_last = last.get(&output.name()) == Some(&index);
         let end_len = allowed(
             if is_last {
-                bytes.len().min(SMALL_BYTES)
+                bytes.len().min(SMALL_MESSAGE)
             } else {
                 0
             },

@@ -34,6 +34,7 @@ fn write(
         ..Route::new("POST", pattern, id, handler)
             .summary("plans", summary)
             .writes()
+            .takes_grants()
             .needs(Permission::Produce)
     }
 }
@@ -51,6 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new("GET", pattern, id, handler)
             .summary("plans", summary)
             .reads()
+            .takes_grants()
     };
     let mut rows = vec![
         plans(write("/v1/plans", "createPlan", handler!(create, NewPlan), "Plans the changes that make a collection match its manifests, and checks them against policies."))

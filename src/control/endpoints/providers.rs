@@ -68,6 +68,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .writes()
         .needs(Permission::Operate)
+        .takes_grants()
         .request::<wire::SteerResource>()
         .response::<v1::ResourceHealth>(200, "Its health.")
         .errors(&[
@@ -93,6 +94,7 @@ fn reads() -> [Route; 5] {
             handler!(list, List),
             "Lists providers.",
         )
+        .takes_grants()
         .page_response::<wire::ProviderInstance>("A page."),
         read(
             "/v1/providers/{provider}/unmanaged",
@@ -115,6 +117,7 @@ fn reads() -> [Route; 5] {
             "string",
             "One value of `health`, or `all`. Default: every resource whose `health` is not `in_sync`.",
         )
+        .takes_grants()
         .page_response::<v1::ResourceHealth>("A page."),
         read(
             "/v1/drift:summary",
@@ -129,6 +132,7 @@ fn reads() -> [Route; 5] {
             handler!(health, Cpu),
             "Shows whether a resource matches its manifest.",
         )
+        .takes_grants()
         .response::<v1::ResourceHealth>(200, "Its health.")
         .errors(&[Code::ResourceNotFound]),
     ]

@@ -39,6 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Lists the resources that manifests manage, by kind and name.",
         )
         .param("collection", "string", "Only items of this collection.")
+        .takes_grants()
         .page_response::<wire::ResourceSpec>("A page."),
         read(
             "/v1/resources/{resource}",
@@ -46,6 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(get, Cpu),
             "Reads a managed resource, such as `Queue%2Fmail`.",
         )
+        .takes_grants()
         .response::<wire::ResourceSpec>(200, "The resource's newest version.")
         .errors(&[Code::ResourceNotFound]),
         read(
@@ -54,6 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(history, List),
             "Lists the kept versions of a resource, newest first, also after it was deleted.",
         )
+        .takes_grants()
         .page_response::<wire::ResourceSpec>("A page.")
         .errors(&[Code::ResourceNotFound]),
         operations_route(),
@@ -94,6 +97,7 @@ fn operations_route() -> Route {
         "Lists the latest operations of a schedule at a provider, newest first.",
     )
     .reads()
+    .takes_grants()
     .page_response::<wire::OperationRecord>("A page.")
     .errors(&[Code::ResourceNotFound])
 }

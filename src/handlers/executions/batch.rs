@@ -53,6 +53,10 @@ pub(super) fn route() -> Route {
         "Submits up to 1,000 executions. Each is accepted or rejected on its own.",
     )
     .writes()
+    .prefer(
+        "`return=representation`: each accepted item's result also contains the execution. With \
+         `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision has no result of its own, and is listed in `next_ids`.",
+    )
     .request::<v1::SubmitBatch>()
     .response::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
     .errors(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])

@@ -13,7 +13,7 @@ use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
-use punctual_budget::Permit;
+use punctual_budget::{Permit, thresholds::SMALL_PAGE};
 use punctual_model::command::outcome::Refusal;
 use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_state::feed::{self, FeedUnavailable};
@@ -24,8 +24,6 @@ use punctual_wire as wire;
 
 /// Delay before checking for new events, so that a consumer of a busy log reads many entries at once.
 const BATCH_DELAY: Duration = Duration::from_millis(25);
-/// Stored size of a page on a node with a memory limit, where all consumers may read a page at once.
-const LIMITED_PAGE_BYTES: usize = 32 * 1024;
 const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
  follow the feed from that position";
 
@@ -112,7 +110,7 @@ impl FeedConsumer {
             })?,
         };
         let mut size = PageLimits::of(width::to_usize(page_size));
-        size.bytes = size.bytes.min(api.budget().threshold(LIMITED_PAGE_BYTES));
+        size.bytes = size.bytes.min(api.budget().threshold(SMALL_PAGE));
         let place = api.shares.consumers.try_take(call.rights.share.as_ref())?;
         Ok(Self {
             filter: Arc::new(EventFilter::of(&call)?),

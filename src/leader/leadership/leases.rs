@@ -100,8 +100,7 @@ impl LeaseExpiry {
             // The timer of an overdue job fires while its lease is valid. If that command were applied late, it could
             // end the lease ahead of a report that came in time.
             let (deadline, _) = lease.earliest_deadline(memory.cluster.took_office_at);
-            let may_pace = term.shared.budget.is_limited() && deadline <= term.now;
-            let pacing = may_pace.then_some(PacingKey::Expiries(lease.tenant));
+            let pacing = (deadline <= term.now).then_some(PacingKey::Expiries(lease.tenant));
             over.entry(pacing).or_default().push((key, item));
         }
         drop(memory);
