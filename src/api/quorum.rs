@@ -18,6 +18,12 @@ const ACK_MAX_AGE: Millis = Millis::secs(2);
 /// readiness probe.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
+fn cannot_connect(leader: u64) -> String {
+    format!(
+        "this node cannot connect to the leader, node {leader}; check the leader's peer address and firewall"
+    )
+}
+
 /// Says why this node has no working leader, or returns `None` if it has one.
 pub async fn leader_problem(api: &Api) -> Option<String> {
     let (status, now) = (api.consensus.status(), api.runtime.clock().monotonic());
@@ -38,6 +44,7 @@ pub async fn leader_problem(api: &Api) -> Option<String> {
         Some(id) if api.consensus.is_isolated() => format!(
             "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
         ),
+        Some(id) if api.consensus.is_unreachable(id) => cannot_connect(id),
         Some(id) if reaches_most && is_confirmed && api.consensus.member_fault(id).is_none() => {
             return None;
         }
@@ -45,9 +52,7 @@ pub async fn leader_problem(api: &Api) -> Option<String> {
         Some(id) => match tokio::time::timeout(CONFIRM_TIMEOUT, api.consensus.read_barrier()).await
         {
             Ok(Ok(_)) => return None,
-            _ if api.consensus.member_fault(id) == Some(MemberFault::Silent) => format!(
-                "this node cannot connect to the leader, node {id}; check the leader's peer address and firewall"
-            ),
+            _ if api.consensus.member_fault(id) == Some(MemberFault::Silent) => cannot_connect(id),
             _ => format!("node {id} cannot confirm that it is still the leader"),
         },
     };

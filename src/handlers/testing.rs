@@ -52,6 +52,8 @@ pub struct FakeConsensus {
     pub barriers: AtomicU64,
     /// The number of membership changes, leadership transfers and snapshots requested.
     pub changes: AtomicU64,
+    /// The node that this node cannot connect to.
+    pub unreachable: Mutex<Option<u64>>,
 }
 
 impl Consensus for FakeConsensus {
@@ -67,6 +69,10 @@ impl Consensus for FakeConsensus {
         self.barriers.fetch_add(1, Ordering::SeqCst);
         let said = self.barrier.lock().clone();
         futures::future::ready(said.map_or(Ok(1), Err)).boxed()
+    }
+
+    fn is_unreachable(&self, node: u64) -> bool {
+        *self.unreachable.lock() == Some(node)
     }
 
     fn peer_clocks(&self) -> Vec<PeerClock> {

@@ -384,6 +384,10 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.shared.health.fault_of(node)
     }
 
+    fn is_unreachable(&self, node: u64) -> bool {
+        self.shared.transport.is_unreachable(node)
+    }
+
     fn is_isolated(&self) -> bool {
         let (status, heard) = (self.status(), *self.shared.leader_contact.lock());
         let is_member = status.members.voters.contains_key(&status.id)

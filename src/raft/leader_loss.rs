@@ -40,11 +40,13 @@ impl<R: NodeRuntime> SharedRaftState<R> {
         }
     }
 
-    /// Whether `leader` neither sends heartbeats nor answers polls, so that a request is not worth sending.
+    /// Whether a request is not worth sending, because this node cannot connect to `leader`, or `leader` neither sends
+    /// heartbeats nor answers polls.
     pub(super) fn is_out_of_reach(&self, leader: u64) -> bool {
         let heard = *self.leader_contact.lock();
-        heard.is_some_and(|(_, at)| at.elapsed() >= self.settings.leader_silence())
-            && self.health.fault_of(leader) == Some(MemberFault::Silent)
+        self.transport.is_unreachable(leader)
+            || (heard.is_some_and(|(_, at)| at.elapsed() >= self.settings.leader_silence())
+                && self.health.fault_of(leader) == Some(MemberFault::Silent))
     }
 
     /// Resolves when no response can be expected from `leader` any more.

@@ -288,6 +288,11 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
+    /// Whether the network drops this node's attempts to connect to `node`.
+    fn is_unreachable(&self, _node: u64) -> bool {
+        false
+    }
+
     /// Whether this node is not a member, or its leader has gone silent. That leader can be this node. The status still
     /// names it until another is known.
     fn is_isolated(&self) -> bool {

@@ -94,6 +94,7 @@ async fn ask_index<R: NodeRuntime>(
     let reply = match status.leader {
         None => return Err(ReadBarrierError::NoLeader),
         Some(leader) if leader == shared.id => read_index(shared).await,
+        Some(leader) if shared.transport.is_unreachable(leader) => Reply::NoQuorum,
         Some(leader) => {
             let Some(address) = status.leader_address() else {
                 return Err(ReadBarrierError::NoLeader);

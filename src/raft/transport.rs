@@ -62,6 +62,12 @@ pub trait PeerTransport: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Whether the latest attempt to connect to `node` got no reply from its machine, and `node` has not responded to any
+    /// request since. A busy node does not count.
+    fn is_unreachable(&self, _node: u64) -> bool {
+        false
+    }
+
     /// Resolves when the process of node `to` seems to have exited: its connection closed, and new ones are refused.
     /// This is only a hint, which may be wrong or never arrive. The default never resolves.
     fn wait_for_exit(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {

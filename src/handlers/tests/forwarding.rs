@@ -118,6 +118,19 @@ async fn without_a_leader_a_write_is_rejected_as_retryable() {
 }
 
 #[tokio::test]
+async fn a_follower_that_cannot_connect_to_its_leader_is_not_ready() {
+    let leader = TestNode::leading();
+    let follower = following(&leader, "").await;
+    *follower.consensus.unreachable.lock() = Some(1);
+    let ready = follower.ask("GET", "/readyz", "").await.must(503);
+    let said = ready.body.to_string();
+    assert!(
+        said.contains("cannot connect to the leader, node 1"),
+        "{said}"
+    );
+}
+
+#[tokio::test]
 async fn forwarding_failures_become_no_leader_or_outcome_unknown() {
     let leader = TestNode::leading();
     let follower = following(&leader, "").await;

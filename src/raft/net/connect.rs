@@ -3,7 +3,7 @@
 
 mod keepalive;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -45,6 +45,8 @@ struct TransportState {
     rt: Arc<dyn Runtime>,
     forward_rt: Arc<dyn Runtime>,
     links: Mutex<BTreeMap<(u64, ConnectionKind, String), Arc<PeerLink>>>,
+    /// The nodes for which [`PeerTransport::is_unreachable`] holds.
+    unreachable: Mutex<BTreeSet<u64>>,
 }
 
 /// The connection and reconnect state for one node and connection kind.
@@ -98,6 +100,7 @@ impl TcpTransport {
             rt,
             forward_rt,
             links: Mutex::default(),
+            unreachable: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -129,8 +132,14 @@ impl PeerTransport for TcpTransport {
                 .connection(&link, to, priority, &address, until)
                 .await?;
             *connection.used.lock() = Instant::now();
-            connection.call(request, until).await
+            let response = connection.call(request, until).await?;
+            shared.unreachable.lock().remove(&to);
+            Ok(response)
         })
+    }
+
+    fn is_unreachable(&self, node: u64) -> bool {
+        self.shared.unreachable.lock().contains(&node)
     }
 
     fn check_peer(
@@ -143,8 +152,13 @@ impl PeerTransport for TcpTransport {
         let address = address.peer.clone();
         let until = Instant::now() + deadline;
         Box::pin(async move {
-            let greeted =
-                timeout_at(until, shared.open(to, ConnectionKind::Control, &address)).await;
+            let greeting = async {
+                let socket = TcpStream::connect(&address).await;
+                shared
+                    .greet(socket, to, ConnectionKind::Control, &address)
+                    .await
+            };
+            let greeted = timeout_at(until, greeting).await;
             let greeted =
                 greeted.unwrap_or_else(|_| Err("the request to the other node timed out".into()));
             greeted
@@ -255,20 +269,25 @@ impl TransportState {
         priority: ConnectionKind,
         address: &str,
     ) -> Result<Arc<Connection>, PeerError> {
-        let made = timeout(CONNECT, self.open(to, priority, address)).await;
+        let until = Instant::now() + CONNECT;
+        let socket = self.dial(to, address).await;
+        let made = timeout_at(until, self.greet(socket, to, priority, address)).await;
         let made =
             made.unwrap_or_else(|_| Err("the handshake with the other node timed out".into()));
         match made {
             Ok(stream) => {
                 let connection = Connection::start(stream, priority, self.runtime(priority));
-                if priority == ConnectionKind::Forward {
+                if matches!(priority, ConnectionKind::Forward | ConnectionKind::Log) {
                     let watch = keepalive::watch(
                         Arc::downgrade(&connection),
                         Arc::downgrade(self),
                         to,
+                        priority,
                         address.to_owned(),
                     );
-                    let task = self.forward_rt.spawn("peer keepalive", Box::pin(watch));
+                    let task = self
+                        .runtime(priority)
+                        .spawn("peer keepalive", Box::pin(watch));
                     connection.tasks.lock().push(task.into());
                 }
                 link.was_open.store(true, Ordering::Relaxed);
@@ -290,16 +309,26 @@ impl TransportState {
 }
 
 impl TransportState {
-    /// Opens a connection and completes the handshake.
-    async fn open(
+    /// Opens a socket, and notes whether the node's machine responded. Its kernel does so however busy the node is.
+    async fn dial(&self, to: u64, address: &str) -> io::Result<TcpStream> {
+        let socket = timeout(CONNECT, TcpStream::connect(address)).await;
+        match socket {
+            Ok(_) => self.unreachable.lock().remove(&to),
+            Err(_) => self.unreachable.lock().insert(to),
+        };
+        socket?
+    }
+
+    /// Completes the handshake on a new socket.
+    async fn greet(
         &self,
+        socket: io::Result<TcpStream>,
         to: u64,
         priority: ConnectionKind,
         address: &str,
     ) -> Result<Stream, String> {
         let own = &self.local;
-        let stream = TcpStream::connect(address).await.and_then(plain);
-        let mut stream = stream.map_err(|e| e.to_string())?;
+        let mut stream = socket.and_then(plain).map_err(|e| e.to_string())?;
         if let Some(tls) = &own.tls {
             let secured = tls.connect(address, stream).await;
             stream = secured.map_err(|error| tls_failed(&error))?;

@@ -162,7 +162,11 @@ async fn each_request_gets_its_own_response() {
 }
 
 #[tokio::test]
-async fn a_forgotten_forwarding_connection_is_replaced_before_its_requests_time_out() {
+async fn a_forgotten_connection_is_replaced_before_its_requests_time_out() {
+    join_all([ConnectionKind::Forward, ConnectionKind::Log].map(forget_connection)).await;
+}
+
+async fn forget_connection(kind: ConnectionKind) {
     let mut pair = pair_of("c", 2).await;
     let firewall = TcpListener::bind(crate::tests::own_address())
         .await
@@ -188,11 +192,40 @@ async fn a_forgotten_forwarding_connection_is_replaced_before_its_requests_time_
         }
     };
     let _relay = AbortOnDrop::from(pair.rt.spawn("firewall", Box::pin(relay)));
-    assert_eq!(call(&pair, "a", LONG).await.unwrap(), "1:a");
+    let send = |text: &'static str| {
+        pair.transport
+            .call(2, &pair.address, kind, text.into(), LONG * 10)
+    };
+    assert_eq!(send("a").await.unwrap(), "1:a");
     forget.notify_waiters();
-    let lost = within(LONG, call(&pair, "b", LONG * 10)).await;
+    let lost = within(LONG, send("b")).await;
     assert!(matches!(lost, Some(Err(PeerError::Lost(_)))), "{lost:?}");
+    assert_eq!(send("c").await.unwrap(), "1:c");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_node_is_unreachable_only_while_its_machine_drops_connections() {
+    let mut pair = pair_of("c", 2).await;
+    // Linux queues one connection for this listener, and drops the packets of later ones.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(crate::tests::own_address()).unwrap();
+    let stuck = socket.listen(0).unwrap();
+    let working = std::mem::replace(
+        &mut pair.address.peer,
+        stuck.local_addr().unwrap().to_string(),
+    );
+    assert!(call(&pair, "a", LONG).await.is_err());
+    assert!(!pair.transport.is_unreachable(2), "it may only be busy");
+    let noticed = async {
+        while call(&pair, "b", LONG).await.is_err() && !pair.transport.is_unreachable(2) {
+            tokio::time::sleep(SHORT).await;
+        }
+    };
+    within(LONG, noticed).await.expect("it becomes unreachable");
+    pair.address.peer = working;
     assert_eq!(call(&pair, "c", LONG).await.unwrap(), "1:c");
+    assert!(!pair.transport.is_unreachable(2));
 }
 
 #[tokio::test]

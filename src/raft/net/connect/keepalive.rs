@@ -1,24 +1,26 @@
-//! Closes a forwarding connection that has died silently, for example because a firewall forgot it. Its requests have
-//! deadlines of up to 75 seconds, so they would notice far too late.
+//! Closes a connection that has died silently, for example because a firewall forgot it. Forwarded requests and log
+//! entries have long deadlines, so they would notice too late.
 //!
 //! Invariant: a late response alone closes nothing. A busy leader would fail thousands of requests, which would all be
 //! repeated. A second connection must also fail to open, or get a response while the first stays silent.
 
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{CONNECT, Connection, TransportState};
+use super::{Connection, TransportState};
 use crate::net::frame::FRAME_TIMEOUT;
 use crate::transport::ConnectionKind;
 use punctual_base::width;
 
-/// A connection is pinged when it has received nothing for this long.
-const QUIET: Duration = Duration::from_secs(1);
+/// A connection with waiting requests is pinged when it has received nothing for this long.
+const QUIET: Duration = Duration::from_millis(250);
+/// The same for a connection without requests.
+const QUIET_WHILE_IDLE: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// Handshake timeout of the second connection.
@@ -29,20 +31,23 @@ pub(super) async fn watch(
     connection: Weak<Connection>,
     transport: Weak<TransportState>,
     to: u64,
+    kind: ConnectionKind,
     address: String,
 ) {
     while let Some(open) = connection.upgrade().filter(|it| it.is_usable()) {
         let heard = *open.heard.lock();
-        if heard.elapsed() < QUIET {
+        let is_idle = open.pending.lock().is_empty();
+        let due = heard + if is_idle { QUIET_WHILE_IDLE } else { QUIET };
+        if Instant::now() < due {
             drop(open);
-            sleep_until(heard + QUIET).await;
+            sleep_until(due.min(Instant::now() + QUIET)).await;
             continue;
         }
         let looks_dead = async {
             sleep(PATIENCE).await;
             sleep(transfer_time(&open)).await;
             if let Some(transport) = transport.upgrade().filter(|_| *open.heard.lock() == heard) {
-                try_second_connection(&transport, to, &address).await;
+                try_second_connection(&transport, to, kind, &address).await;
             }
         };
         tokio::select! {
@@ -53,7 +58,8 @@ pub(super) async fn watch(
         if *open.heard.lock() == heard {
             tracing::info!(
                 node = to,
-                "closed a silent connection for forwarded requests"
+                ?kind,
+                "closed a silent connection to another node"
             );
             return open.give_up();
         }
@@ -81,16 +87,20 @@ fn transfer_time(connection: &Connection) -> Duration {
 }
 
 /// Resolves once it is clear that the other node is unreachable, or is not too busy to respond.
-async fn try_second_connection(transport: &TransportState, to: u64, address: &str) {
-    let kind = ConnectionKind::Forward;
-    // The kernel accepts a connection however busy the node is, so only that step must be quick.
-    let is_reachable = matches!(
-        timeout(CONNECT, TcpStream::connect(address)).await,
-        Ok(Ok(_))
-    );
-    if is_reachable
-        && let Ok(Ok(stream)) = timeout(HANDSHAKE, transport.open(to, kind, address)).await
+async fn try_second_connection(
+    transport: &TransportState,
+    to: u64,
+    kind: ConnectionKind,
+    address: &str,
+) {
+    let socket = transport.dial(to, address).await;
+    if socket
+        .as_ref()
+        .is_err_and(|it| it.kind() == ErrorKind::TimedOut)
     {
+        return;
+    }
+    if let Ok(Ok(stream)) = timeout(HANDSHAKE, transport.greet(socket, to, kind, address)).await {
         ping(Connection::start(stream, kind, transport.runtime(kind))).await;
     }
     sleep(PATIENCE).await;
