@@ -72,6 +72,13 @@ type nodeRoute struct {
 	impaired, silent     chan struct{}
 	isImpaired, isSilent atomic.Bool
 	checkAt              time.Time // guarded by failover.mu
+	// A route is stale once it is impaired or a hedged copy has overtaken its original. Its old connections may be dead.
+	stale     chan struct{}
+	staleOnce sync.Once
+}
+
+func (r *nodeRoute) markStale() {
+	r.staleOnce.Do(func() { close(r.stale) })
 }
 
 // httpResult is a response with its whole body, or an error.
@@ -183,8 +190,11 @@ func (f *failover) watched(route *nodeRoute, r *http.Request, kind requestKind) 
 
 func (f *failover) watch(ctx context.Context, q *quietRequest) {
 	abandoned := q.route.impaired
-	if q.kind == otherKind {
+	switch q.kind {
+	case otherKind:
 		abandoned = q.route.silent
+	case pollKind:
+		abandoned = q.route.stale
 	}
 	if q.kind == hedgedKind && f.isDefault && q.ContentLength <= hedgeBytesMax {
 		timer := time.AfterFunc(hedgeTime-time.Since(q.sentAt), func() { f.hedge(ctx, q) })
@@ -216,6 +226,7 @@ func (f *failover) hedge(ctx context.Context, q *quietRequest) {
 		f.postpone(&f.hedgeFrom, slowTime)
 	default:
 		f.reconnect()
+		q.route.markStale()
 		q.endWith(got)
 	}
 }
@@ -259,7 +270,8 @@ func (f *failover) setRoute(to *addresses) {
 		f.release(old.sender)
 	}
 	f.routes[to.server] = &nodeRoute{
-		addresses: to, sender: f.open(to), prober: f.open(to), impaired: make(chan struct{}), silent: make(chan struct{}),
+		addresses: to, sender: f.open(to), prober: f.open(to),
+		stale: make(chan struct{}), impaired: make(chan struct{}), silent: make(chan struct{}),
 	}
 }
 

@@ -137,6 +137,7 @@ func (c *nodeCheck) act(own nodeHealth) bool {
 	}
 	c.failover.leave(route)
 	c.failover.reconnect()
+	route.markStale()
 	if !route.isImpaired.Swap(true) {
 		close(route.impaired)
 	}

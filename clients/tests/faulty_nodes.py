@@ -23,7 +23,8 @@ class Node(ThreadingHTTPServer):
     - `frozen` accepts connections, and never responds.
     - `cut off` responds with 503, and never to the requests that it already holds.
     - `forgetful` is frozen on the connections that were open when the fault began.
-    - `old route cut off` is cut off on those connections, like a TCP balancer that has dropped a node.
+    - `forgetful but for probes` still responds to every probe. It also loses the first report, on whichever connection.
+    - `old route cut off` is cut off on the old connections, like a TCP balancer that has dropped a node.
     - `a third frozen` never responds to every third request of each kind, like a balancer with a frozen node.
     - `slow` delays each submission.
     - `overloaded` delays each probe.
@@ -72,6 +73,9 @@ class Handler(BaseHTTPRequestHandler):
         super().setup()
 
     def fault(self) -> str:
+        if self.server.fault == "forgetful but for probes":
+            is_first_report = self.path.endswith("leases:report") and "leases:report" not in self.server.seen
+            return "frozen" if is_first_report or (self.is_old and self.path != "/readyz") else ""
         if of_old := {"forgetful": "frozen", "old route cut off": "cut off"}.get(self.server.fault):
             return of_old if self.is_old else ""
         return self.server.fault

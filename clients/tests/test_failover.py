@@ -162,6 +162,16 @@ def a_lease_is_renewed_elsewhere(site: Site) -> Iterator[None]:
     expect_timely((final_reason(job), attempts(job)) == (None, 1))
 
 
+def a_hedged_copy_that_wins_ends_the_long_poll(site: Site) -> Iterator[None]:
+    site.start_worker(2_000)
+    yield
+    site.run_job(2_000)
+    site.in_use().fault, began = "forgetful but for probes", time.monotonic()
+    claims = site.count("leases:claim")
+    until(lambda: site.count("leases:claim") > claims)
+    expect_timely(time.monotonic() - began < TOO_LONG)
+
+
 def a_new_client_finds_and_keeps_the_only_live_node(site: Site) -> Iterator[None]:
     *frozen, live = site.nodes
     for node in frozen:
@@ -200,6 +210,7 @@ CASES: list[tuple[str, Callable[[Site], Iterator[None]]]] = [
     ("list", partial(work_continues, "frozen")),
     ("list", partial(work_continues, "forgetful")),
     ("list", a_new_client_finds_and_keeps_the_only_live_node),
+    ("list", a_hedged_copy_that_wins_ends_the_long_poll),
     ("list", a_slow_node_keeps_its_requests),
     ("list", checks_back_off_when_every_node_is_slow),
     ("name", partial(work_continues, "frozen")),

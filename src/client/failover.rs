@@ -260,7 +260,8 @@ impl Failover {
                 _ if request.url.ends_with("/readyz") => pending().await,
                 Kind::Secret => pending().await,
                 Kind::Other => Verdict::Silent,
-                Kind::Hedged | Kind::Poll => Verdict::Impaired,
+                Kind::Hedged => Verdict::Impaired,
+                Kind::Poll => Verdict::Stale,
             };
             let mut verdict = route.verdict.subscribe();
             while *verdict.borrow_and_update() < limit {
@@ -309,6 +310,7 @@ impl Failover {
             }
             Some(response) = copy, if is_allowed => {
                 self.reconnect();
+                route.verdict.send_modify(|it| *it = Verdict::Stale.max(*it));
                 Ok(response)
             }
         }

@@ -20,8 +20,12 @@ const ALARMS_MAX = 5;
 const ADDRESSES_MAX = 16;
 const UNLISTED_MAX = 64;
 
-/** An impaired node is not ready, or responds only on new connections. */
-const Verdict = { usable: 0, impaired: 1, silent: 2 };
+/**
+ * - `stale`: a hedged copy has overtaken its original, so other old connections may be dead too.
+ * - `impaired`: the node is not ready, or responds only on new connections.
+ */
+const Verdict = { usable: 0, stale: 1, impaired: 2, silent: 3 };
+const ABANDONED_AT = { poll: Verdict.stale, hedged: Verdict.impaired, other: Verdict.silent, secret: Infinity };
 const Health = { silent: 0, unready: 1, ready: 2 };
 
 /**
@@ -176,14 +180,13 @@ export class Failover {
 
   async #watch(route: Route, pending: Pending): Promise<void> {
     const kind = kindOf(pending.request);
-    const limit = kind === "other" ? Verdict.silent : Verdict.impaired;
     let mayHedge =
       kind === "hedged" && this.#ownsConnections && (pending.request.body ?? "").length <= HEDGE_LENGTH_MAX;
     let isDone = false;
     const done = (): unknown => (isDone = true);
     pending.response.then(done, done);
     route.watched += 1;
-    while (!isDone && route.verdict < limit) {
+    while (!isDone && route.verdict < ABANDONED_AT[kind]) {
       this.#checkIfDue(route);
       const now = performance.now();
       if (mayHedge && now >= pending.sentAt + HEDGE_MS) {
@@ -212,6 +215,7 @@ export class Failover {
     if (copy.status === 429 || copy.text.includes("idempotency_in_progress")) return void noteSlow();
     pending.end(copy);
     this.#reconnect();
+    route.verdict = Math.max(route.verdict, Verdict.stale);
   }
 
   #checkIfDue(route: Route): void {
@@ -233,7 +237,7 @@ export class Failover {
   /** Probes the route's node, and all other addresses if that node is not ready at once. */
   async #check(route: Route, began: number): Promise<void> {
     const { origin } = route.addresses;
-    const before = route.verdict;
+    const before = Math.max(route.verdict, Verdict.stale);
     const step = CHECK_STEP_MS << Math.min(this.#alarms, 2);
     let own = Health.silent;
     const probing = route.prober.send(get("/readyz"), CHECK_MS_MAX).catch(() => undefined);

@@ -24,10 +24,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const ADDRESSES_MAX: usize = 16;
 const ALARMS_MAX: u32 = 5;
 
-/// The result of a check.
+/// What checks and hedged requests have found out about a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
     Usable,
+    /// A hedged copy has overtaken its original, so other old connections may be dead too.
+    Stale,
     /// The node is not ready, or responds only on new connections.
     Impaired,
     Silent,
@@ -127,7 +129,7 @@ impl Failover {
             own: Health::Silent,
             others: Vec::new(),
         });
-        let before = *route.verdict.borrow();
+        let before = Verdict::Stale.max(*route.verdict.borrow());
         let began = Instant::now();
         let step = self.state.lock().step(began);
         let own = async {

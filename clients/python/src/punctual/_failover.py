@@ -64,9 +64,14 @@ def kind_of(method: str, target: str) -> Kind:
 
 class _Verdict(IntEnum):
     USABLE = 0
+    #: A hedged copy has overtaken its original, so other old connections may be dead too.
+    STALE = 1
     #: The node is not ready, or responds only on new connections.
-    IMPAIRED = 1
-    SILENT = 2
+    IMPAIRED = 2
+    SILENT = 3
+
+
+_ABANDONED_AT = {Kind.POLL: _Verdict.STALE, Kind.HEDGED: _Verdict.IMPAIRED, Kind.OTHER: _Verdict.SILENT}
 
 
 class _Health(IntEnum):
@@ -190,6 +195,7 @@ class Failover:
         if watch.copy:
             self._observe(watch, watch.copy)
             self.reconnect()
+            watch.route.verdict = max(watch.route.verdict, _Verdict.STALE)
             return watch.copy
         self.replace(watch.route, 1)
         watch.tries += 1
@@ -217,7 +223,7 @@ class _Watch(Wait):
         super().tick()
         if self.kind is Kind.SECRET:
             return
-        if self.copy or self.route.verdict >= (_Verdict.SILENT if self.kind is Kind.OTHER else _Verdict.IMPAIRED):
+        if self.copy or self.route.verdict >= _ABANDONED_AT[self.kind]:
             raise OSError("no response, and the node failed a health check")
         self._failover.check_if_due(self.route)
         now = monotonic()
