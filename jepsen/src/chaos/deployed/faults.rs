@@ -25,7 +25,8 @@ pub enum LastingFault {
     NoInbound,
     /// Its peers can connect to the node, but it cannot connect to them
     NoOutbound,
-    /// A follower reaches all nodes but the leader. A leader reaches only one follower, and a fifth node is silent
+    /// Only some links between nodes fail. On a follower, its link to the leader fails. On the leader, its links to all
+    /// followers but one fail, and in a cluster of five, another follower also goes silent
     Partial,
     /// A firewall forgets the node's open connections. New ones work
     Forget,
