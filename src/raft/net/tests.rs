@@ -209,7 +209,7 @@ async fn a_node_is_unreachable_only_while_its_machine_drops_connections() {
     let mut pair = pair_of("c", 2).await;
     // Linux queues one connection for this listener, and drops the packets of later ones.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind(crate::tests::own_address()).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let stuck = socket.listen(0).unwrap();
     let working = std::mem::replace(
         &mut pair.address.peer,
