@@ -32,6 +32,7 @@ use punctual_store::{
 
 mod admin;
 mod batches_and_chains;
+#[path = "../../jepsen/benchmarks/layers/apply.rs"]
 mod cpu_benchmark;
 mod invariants;
 mod schedules;

@@ -1,5 +1,7 @@
 //! Tests the calendar crate as a whole. Unit tests are next to their modules.
 
+#[path = "../../../jepsen/benchmarks/layers/rules.rs"]
+mod benchmark;
 mod doc_examples;
 mod error_messages;
 mod fixture_cases;

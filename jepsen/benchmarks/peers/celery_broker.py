@@ -51,7 +51,7 @@ def measure(broker: brokers.Broker, path: Path, count: int, concurrency: int, se
     with ThreadPoolExecutor(senders) as pool:
         list(pool.map(send, range(senders)))
     sending, sender_cpu = time.monotonic() - began, time.process_time() - sender_cpu
-    command = [sys.executable, "-m", "celery", "-A", "speed", "worker", f"--concurrency={concurrency}"]
+    command = [sys.executable, "-m", "celery", "-A", "celery_broker", "worker", f"--concurrency={concurrency}"]
     environment = {**brokers.ENVIRONMENT, "SPEED_BROKER": broker.url, "SPEED_LEDGER": str(path)}
     with processes.started(command, environment, ".") as worker:
         wait_for(1, 0.005)

@@ -1,4 +1,4 @@
-// The worker of jepsen/benchmarks/peers/single_attempt.py.
+// The worker of single_attempt.py.
 package main
 
 import (
