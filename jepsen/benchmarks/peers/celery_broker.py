@@ -17,8 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import brokers
-import processes
 from celery import Celery
+
+# isort: split
+import processes
 
 REQUIRED = 0.8
 SENT, RUN = "Tasks sent per second", "Tasks run per second"
@@ -67,7 +69,7 @@ def measure(broker: brokers.Broker, path: Path, count: int, concurrency: int, se
     stamps = sorted(map(float, path.read_text().split()))
     if len(stamps) != count + 1 + SINGLES:
         raise RuntimeError("a task ran twice")
-    delays = [(start - at) * 1000 for at, start in zip(sent, stamps[-SINGLES:])]
+    delays = [(start - at) * 1000 for at, start in zip(sent, stamps[-SINGLES:], strict=True)]
     return {
         SENT: count / sending,
         RUN: count / (stamps[count] - stamps[0]),
