@@ -170,6 +170,12 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
         let head = "$(punctual audit verify -f audit.jsonl | sed 's/.*head //')";
         node.assert_prints(&format!("sed '{edit}' audit.jsonl > forged; ! punctual audit verify -f forged --expect {head}"), words);
     }
+    let closed = crate::port::Port::reserve().expect("a port");
+    let servers = format!("http://{},{}", closed.address, node.url);
+    node.assert_prints(
+        &format!("! punctual --server {servers} --timeout 3s audit verify"),
+        ": intact",
+    );
 }
 
 #[test]

@@ -24,6 +24,7 @@ const CALLER: usize = 9;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LinkFault {
     Cut,
+    NoNewConnections,
     Delayed(Duration),
 }
 
@@ -68,6 +69,13 @@ impl PeerProxies {
         });
     }
 
+    /// Closes the connections that node `from` opens to node `to` from now on.
+    pub fn reject_connections(&self, from: u64, to: u64) {
+        self.rules.send_modify(|rules| {
+            rules.insert((from, to), LinkFault::NoNewConnections);
+        });
+    }
+
     /// Blocks traffic between `a` and `b` in both directions.
     pub fn cut(&self, a: u64, b: u64) {
         self.cut_one_way(a, b);
@@ -102,6 +110,9 @@ async fn pass(
         return;
     };
     let from = u64::from_le_bytes(from);
+    if rules.borrow().get(&(from, to)) == Some(&LinkFault::NoNewConnections) {
+        return;
+    }
     let Ok(mut callee) = TcpStream::connect(target).await else {
         return;
     };
@@ -147,7 +158,7 @@ async fn let_through(from: u64, to: u64, rules: &mut watch::Receiver<LinkFaults>
     loop {
         let way = rules.borrow_and_update().get(&(from, to)).copied();
         match way {
-            None => return true,
+            None | Some(LinkFault::NoNewConnections) => return true,
             Some(LinkFault::Delayed(by)) => {
                 tokio::time::sleep(by).await;
                 return true;

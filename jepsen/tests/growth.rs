@@ -109,6 +109,11 @@ async fn wait_for_address(nodes: &Cluster, i: usize, peer: &str) {
     .await;
 }
 
+async fn wait_for_log(nodes: &Cluster, i: usize, text: &str) {
+    let logged = || async { nodes.log_has(i, text).then_some(()) };
+    wait::until(text, TIMEOUT, logged).await.expect("logged");
+}
+
 /// Restarts each running node in turn. After each restart, every node must accept a job.
 async fn restart_each(nodes: &mut Cluster, jobs: &mut usize) {
     let running = Vec::from_iter((0..nodes.size()).filter(|i| nodes.pid(*i).is_some()));
@@ -169,6 +174,7 @@ async fn the_packaged_node_grows_and_shrinks_as_the_guide_says() {
         assert_eq!(code, 0, "{output}");
         restart_each(&mut nodes, &mut jobs).await;
     }
+    assert!(!nodes.log_has(0, "second cluster"));
     for i in (1..5).rev() {
         let (code, output) = change(&nodes, "remove-member", i, 0);
         assert_eq!(code, 0, "{output}");
@@ -213,6 +219,7 @@ async fn a_node_is_added_only_if_it_can_connect_to_the_members() {
     wait_for_address(&nodes, 0, &peer).await;
     let (code, output) = change(&nodes, "add-member", new, 0);
     assert_eq!(code, 0, "{output}");
+    wait_for_log(&nodes, 0, "second cluster").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -225,14 +232,7 @@ async fn a_member_moves_only_to_an_address_at_which_it_is_authenticated() {
         it.replace(&format!("addr = {old:?}"), &format!("addr = {taken:?}"))
     });
     restart(&mut nodes, 0).await;
-    let warned = || async {
-        nodes
-            .log_has(0, "cannot connect to the new address")
-            .then_some(())
-    };
-    wait::until("a warning", TIMEOUT, warned)
-        .await
-        .expect("logged");
+    wait_for_log(&nodes, 0, "cannot connect to the new address").await;
     wait_for_address(&nodes, 0, &old).await;
     nodes.kill(stranger);
 
@@ -246,6 +246,18 @@ async fn a_member_moves_only_to_an_address_at_which_it_is_authenticated() {
         wait_for_address(&nodes, i, &new).await;
         nodes.ready(TIMEOUT).await.expect("ready again");
     }
+
+    nodes.kill(1);
+    nodes.kill(2);
+    edit(&nodes, 0, |it| {
+        it.replace(&ports[0].address.to_string(), &old)
+    });
+    restart(&mut nodes, 0).await;
+    wait_for_log(&nodes, 0, "without the node that moves").await;
+    let api = nodes.api().expect("a client");
+    let ready = api.at(0, Method::GET, "/readyz", None).await;
+    let checks = ready.expect("a response").body.to_string();
+    assert!(checks.contains("has not caught up"), "{checks}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -291,4 +303,23 @@ async fn cluster_status_asks_the_other_servers_if_the_first_is_cut_off() {
         };
         wait::until(&servers, TIMEOUT, shown).await.expect("shown");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_status_names_a_follower_that_cannot_reach_the_leader() {
+    let mut nodes = Cluster::linked(3, "").await.expect("a cluster");
+    for other in [2, 3] {
+        nodes.links().expect("proxies").reject_connections(1, other);
+    }
+    restart(&mut nodes, 0).await;
+    let shown = || async {
+        let outputs = [1, 2].map(|i| cli(&nodes.url(i), "cluster status").1);
+        outputs
+            .concat()
+            .contains("cannot reach the leader")
+            .then_some(())
+    };
+    wait::until("the fault", TIMEOUT, shown)
+        .await
+        .expect("shown");
 }

@@ -435,6 +435,7 @@ impl Api {
         let status = self.consensus.status();
         let is_cut_off = status.quorum_ack_age_ms.is_some_and(|age| age > 1_000);
         let detail = match status.leader {
+            _ if self.consensus.is_majority_stalled() => crate::quorum::MAJORITY_STALLED,
             Some(id) if id == status.id && is_cut_off => {
                 "this node was the leader but cannot reach a majority of the nodes"
             }

@@ -18,6 +18,8 @@ const ACK_MAX_AGE: Millis = Millis::secs(2);
 /// readiness probe.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub(crate) const MAJORITY_STALLED: &str = "no majority of the nodes has a working disk";
+
 fn cannot_connect(leader: u64) -> String {
     format!(
         "this node cannot connect to the leader, node {leader}; check the leader's peer address and firewall"
@@ -37,6 +39,7 @@ pub async fn leader_problem(api: &Api) -> Option<String> {
         .quorum_ack_age_ms
         .is_none_or(|age| age <= ACK_MAX_AGE.0);
     let problem = match status.leader {
+        _ if api.consensus.is_majority_stalled() => MAJORITY_STALLED.to_owned(),
         None => format!("no leader is known in term {}", status.term),
         Some(id) if id == status.id && api.consensus.is_isolated() => {
             format!("node {id} reaches no majority, so it has stopped leading")

@@ -301,7 +301,7 @@ fn show(cluster: &Cluster, output: &Output) {
     if let Some(leader) = leads.filter(|m| m.node != cluster.node) {
         let api = &leader.api;
         output.note(&format!(
-            "for replication progress, ask the leader: punctual --server {api} cluster status"
+            "for each node's connection to the leader and for replication progress, ask the leader: punctual --server {api} cluster status"
         ));
     }
     if all > 0
@@ -368,6 +368,9 @@ fn show_members(cluster: &Cluster, output: &Output) {
                 m.feature_level.map(|n| n.to_string()).unwrap_or_default(),
                 String::from(if is_up(cluster, m) {
                     "up"
+                } else if m.feature_level.is_some() {
+                    // The member has responded to the leader, so only its own connections fail.
+                    "cannot reach the leader"
                 } else {
                     "unreachable"
                 }),

@@ -144,6 +144,11 @@ impl Failure {
                 }
                 lines
             }
+            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.contains("disk is not responding") => vec![
+                format!("no server is available: {error}"),
+                "  the other nodes may still work: list them all in --server".into(),
+                "  a write that timed out may still have been applied".into(),
+            ],
             Self::Request(error @ Error::Unavailable { cause, .. })
                 if cause.contains("no_quorum") || cause.contains("no_leader") => vec![
                 format!("no server is available: {error}"),
@@ -195,7 +200,11 @@ mod tests {
 
     #[test]
     fn only_a_lost_majority_points_to_the_disaster_runbook() {
-        for (cause, expected) in [("503 no_quorum", true), ("connection refused", false)] {
+        for (cause, expected) in [
+            ("503 no_quorum", true),
+            ("connection refused", false),
+            ("503 no_leader: this node's disk is not responding", false),
+        ] {
             let error = Error::Unavailable {
                 server: "a".into(),
                 cause: cause.into(),

@@ -142,6 +142,11 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
         true => Some(api.consensus.supported_level()),
         false => said(id).map(|said| said.supported_level),
     };
+    // Clients and metrics count a member with a clock reading as up. A voter that cannot connect to its leader is not.
+    let is_cut_off = |id: u64| {
+        status.is_leader()
+            && api.consensus.member_fault(id) == Some(punctual_raft::MemberFault::CannotConnect)
+    };
     let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
         node: id,
         name: punctual_raft::configured_id(id),
@@ -150,7 +155,9 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
         voter,
         leader: status.leader == Some(id),
         replicated_index: status.replicated.get(&id).copied().flatten(),
-        clock_ahead_ms: said(id).map(|said| said.ahead_ms(wall, now)),
+        clock_ahead_ms: said(id)
+            .filter(|_| !(voter && is_cut_off(id)))
+            .map(|said| said.ahead_ms(wall, now)),
         feature_level: reads(id),
     };
     let voters = status
@@ -355,7 +362,7 @@ fn is_leader_that_can_leave(api: &Api, node: u64) -> bool {
     others.retain(|member| member.voter && member.node != node);
     let responding = others
         .iter()
-        .filter(|member| member.clock_ahead_ms.is_some());
+        .filter(|member| member.feature_level.is_some());
     node == status.id && responding.count() * 2 > others.len()
 }
 

@@ -97,6 +97,15 @@ fn check(name: &str, ok: bool, detail: impl Into<String>) -> wire::HealthCheck {
     }
 }
 
+fn either(name: &str, ok: bool, passed: &str, failed: &str) -> wire::HealthCheck {
+    check(name, ok, if ok { passed } else { failed })
+}
+
+fn raft_check(is_running: bool) -> wire::HealthCheck {
+    let failed = "Raft stopped because of an error; see the log";
+    either("raft", is_running, "Raft runs", failed)
+}
+
 fn stalled_reply() -> Result<Reply, Error> {
     let detail = "the disk of the data directory is not responding";
     health_reply(vec![check("disk", false, detail)])
@@ -106,12 +115,7 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     if api.disk_stall.is_active() {
         return stalled_reply();
     }
-    let status = api.consensus.status();
-    let detail = match status.running {
-        true => "Raft runs",
-        false => "Raft stopped because of an error; see the log",
-    };
-    health_reply(vec![check("raft", status.running, detail)])
+    health_reply(vec![raft_check(api.consensus.status().running)])
 }
 
 async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
@@ -133,14 +137,20 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         ),
     };
     let mut checks = vec![
-        check("raft", status.running, "Raft runs"),
-        check(
+        raft_check(status.running),
+        either(
             "recovered",
             status.recovered,
             "the node has applied all log entries that it had before its last restart",
+            "the node has not caught up with a leader since it started",
         ),
         leader,
-        check("accepting", !api.is_stopping(), "the node is not stopping"),
+        either(
+            "accepting",
+            !api.is_stopping(),
+            "the node is not stopping",
+            "the node is stopping",
+        ),
     ];
     if api.replica.store().damage().is_some() {
         let detail = "part of the state cannot be read; the log names the file. Check the disk, and restore a backup";
@@ -154,7 +164,9 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     if status.is_leader() {
         let detail =
             "the leader has rebuilt its in-memory state, fires schedules and grants leases";
-        checks.push(check("office", api.leader.is_leading(), detail));
+        let failed =
+            "the leader is starting or suspended, so it fires no schedules and grants no leases";
+        checks.push(either("office", api.leader.is_leading(), detail, failed));
         checks.push(clock_check(&api));
     }
     let reply = health_reply(checks)?;

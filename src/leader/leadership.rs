@@ -301,6 +301,11 @@ impl Leadership {
                 "a majority of the nodes is not responding; the leader is suspended until they respond again"
             );
             self.term.ended = Some(StepDownReason::Deposed);
+        } else if consensus.is_majority_stalled() {
+            tracing::warn!(
+                "no majority of the nodes has a working disk; the leader is suspended until their disks respond again"
+            );
+            self.term.ended = Some(StepDownReason::Deposed);
         }
     }
 

@@ -127,12 +127,26 @@ pub(super) fn join_cluster(
                 join_by_peers(&config, &node).await;
             } else if config.join && is_authenticated {
                 join_by_invitation(&config, &node, draw).await;
+            } else if !config.join {
+                warn_once_in_a_cluster(&node).await;
             }
         };
         let advertising = node.advertise(configured_addresses(&config));
         futures::future::join3(inviting, entering, advertising).await;
     };
     rt.spawn("entrance", Box::pin(task)).into()
+}
+
+/// Warns when a node that is configured as a single node has other members.
+async fn warn_once_in_a_cluster(node: &TokioNode) {
+    let mut status = node.status();
+    while status.members.voters.len() < 2 {
+        node.changed(status.revision).await;
+        status = node.status();
+    }
+    tracing::warn!(
+        "this node is a member of a cluster, but has neither `join` nor [[peers]]. With an empty data directory, it would start a second cluster. Add `join = true` to its configuration"
+    );
 }
 
 /// Founds a cluster with the nodes in `[[peers]]`, or asks to join them as a new member or a lost voter's replacement.

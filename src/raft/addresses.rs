@@ -25,6 +25,9 @@ use super::{MembershipError, NodeAddress, peer_polling};
 const PAUSE: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(6);
 
+/// The others cannot reach a node that has moved, so it does not count towards the majority that stores its address.
+const NEEDS_MAJORITY: &str = "the change needs a leader with version 0.4.0 or later, and a majority of the voters without the node that moves; start the nodes that are down";
+
 /// A member's new addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AddressChange {
@@ -151,7 +154,7 @@ async fn update<R: NodeRuntime>(
     let requests = others
         .iter()
         .map(|(id, at)| send(shared, (*id, at), shared.id, &wanted));
-    let mut error = "no leader with version 0.4.0 or later responds".to_owned();
+    let mut error = NEEDS_MAJORITY.to_owned();
     for reply in join_all(requests).await {
         match reply {
             Some(Reply::AddressSet(None)) => return Ok(()),
@@ -172,7 +175,7 @@ async fn check_own<R: NodeRuntime>(
     let checks = others
         .iter()
         .map(|(id, at)| connectivity::check(shared, (*id, at), (shared.id, address)));
-    let mut result = Err("no other member with version 0.4.0 or later responds".to_owned());
+    let mut result = Err(NEEDS_MAJORITY.to_owned());
     for checked in join_all(checks).await.into_iter().flatten() {
         match checked {
             Connectivity::Connects => return Ok(None),
@@ -251,7 +254,10 @@ async fn store<R: NodeRuntime>(
         .raft
         .change_membership_if(change, true, [unchanged])
         .await;
-    changed.map_err(|error| super::consensus::membership_error(&error).to_string())?;
+    changed.map_err(|error| match super::consensus::membership_error(&error) {
+        MembershipError::NotLeader { .. } => NEEDS_MAJORITY.to_owned(),
+        other => other.to_string(),
+    })?;
     tracing::info!(
         node,
         peer = address.peer,

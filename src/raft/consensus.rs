@@ -398,6 +398,10 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         !(is_member && (is_led || leads))
     }
 
+    fn is_majority_stalled(&self) -> bool {
+        super::step_down::is_majority_stalled(&self.shared)
+    }
+
     fn peer_clocks(&self) -> Vec<PeerClock> {
         self.shared.clocks.all()
     }

@@ -61,6 +61,7 @@ mod revision_counter;
 mod runtime;
 mod server;
 mod settings;
+mod slow_disk;
 mod snapshot_receiver;
 mod snapshot_transfers;
 mod state_machine;
@@ -296,6 +297,12 @@ pub trait Consensus: Send + Sync + 'static {
     /// Whether this node is not a member, or its leader has gone silent. That leader can be this node. The status still
     /// names it until another is known.
     fn is_isolated(&self) -> bool {
+        false
+    }
+
+    /// Whether nothing can commit, because every majority needs a member that reports a hung disk. Such members still
+    /// acknowledge heartbeats.
+    fn is_majority_stalled(&self) -> bool {
         false
     }
 

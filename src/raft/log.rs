@@ -19,6 +19,7 @@ use super::lost_entries;
 use super::network::HeartbeatStatus;
 use super::openraft_guards;
 use super::runtime::NodeRuntime;
+use super::slow_disk::SlowDisk;
 use super::stop_hook::StopHandle;
 use super::types::{
     EntryId, OpenraftEntry, OpenraftVote, TypeConfig, from_position, from_record, from_vote,
@@ -39,6 +40,7 @@ pub(super) struct LogAdapter<R> {
     machine: Arc<dyn ReplicatedStateMachine>,
     stop: StopHandle,
     heartbeats: HeartbeatStatus,
+    slow_disk: Arc<SlowDisk>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -50,6 +52,7 @@ impl<R> Clone for LogAdapter<R> {
             machine,
             self.stop.clone(),
             self.heartbeats.clone(),
+            Arc::clone(&self.slow_disk),
         )
     }
 }
@@ -60,12 +63,14 @@ impl<R> LogAdapter<R> {
         machine: Arc<dyn ReplicatedStateMachine>,
         stop: StopHandle,
         heartbeats: HeartbeatStatus,
+        slow_disk: Arc<SlowDisk>,
     ) -> Self {
         Self {
             store,
             machine,
             stop,
             heartbeats,
+            slow_disk,
             runtime: PhantomData,
         }
     }
@@ -193,7 +198,8 @@ impl<R: NodeRuntime> RaftLogStorage<TypeConfig<R>> for LogAdapter<R> {
         if planted("vote_forgotten") {
             return Ok(());
         }
-        self.write_and_sync(LogWrite::Vote(to_vote(vote))).await
+        let save = self.write_and_sync(LogWrite::Vote(to_vote(vote)));
+        self.slow_disk.save_vote(save).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig<R>>) -> io::Result<()>
@@ -207,7 +213,9 @@ impl<R: NodeRuntime> RaftLogStorage<TypeConfig<R>> for LogAdapter<R> {
             callback.io_completed(written.map_err(|f| io_error(&f)));
             return Ok(());
         }
+        let (disk, began) = (Arc::clone(&self.slow_disk), tokio::time::Instant::now());
         let synced: SyncCallback = Box::new(move |outcome| {
+            disk.note_append(began.elapsed());
             callback.io_completed(outcome.map_err(|f| io_error(&f)));
         });
         // A leader syncs in the background, so that it can replicate entries and send heartbeats meanwhile.

@@ -45,6 +45,9 @@ type RpcFailure<R> = RPCError<TypeConfig<R>>;
 /// How long a new commit index is held back, so that it can be sent together with new entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
 
+/// Extra time for a vote, which can wait for several syncs of a slow disk. A pending vote delays no later election.
+const VOTE_SYNCS: Duration = Duration::from_secs(8);
+
 /// Reports whether this node is sending heartbeats. openraft holds heartbeat clients exactly while it leads other
 /// nodes.
 #[derive(Clone, Default)]
@@ -203,7 +206,8 @@ impl<R: NodeRuntime> PeerClient<R> {
             transfer: rpc.leadership_transfer_from.is_some(),
             pre,
         };
-        let within = self.settings.vote_deadline();
+        let syncs = if pre { Duration::ZERO } else { VOTE_SYNCS };
+        let within = self.settings.vote_deadline() + syncs;
         match self.call(ConnectionKind::Control, &request, within).await? {
             Reply::Voted {
                 vote,

@@ -160,9 +160,12 @@ impl<R: NodeRuntime> RaftNode<R> {
             Arc::clone(&parts.machine),
             stop.clone(),
             network.heartbeats(),
+            Arc::clone(&network.gate.slow_disk),
         );
         let (transfers, gate) = (Arc::clone(&network.transfers), Arc::clone(&network.gate));
-        let machine = StateMachineAdapter::new(Arc::clone(&parts.machine), Arc::clone(&parts.log));
+        let mut machine =
+            StateMachineAdapter::new(Arc::clone(&parts.machine), Arc::clone(&parts.log));
+        machine.disk = Arc::clone(&gate.slow_disk);
         let failure = Arc::clone(&machine.failure);
         let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
             .await

@@ -72,6 +72,10 @@ impl PeerHealth {
             .and_modify(|it| it.is_disk_stalled = true);
     }
 
+    pub(super) fn has_stalled_disk(&self) -> bool {
+        self.0.lock().values().any(|it| it.is_disk_stalled)
+    }
+
     pub(super) fn fault_of(&self, node: u64) -> Option<MemberFault> {
         match self.0.lock().get(&node)? {
             it if it.is_disk_stalled => Some(MemberFault::DiskStalled),

@@ -270,6 +270,10 @@ async fn vote_on<R: NodeRuntime>(
     rpc: VoteRequest<TypeConfig<R>>,
     pre: bool,
 ) -> Reply {
+    // Raft responds to nothing while it saves a vote. A timeout would close the connection on which that vote is due.
+    if pre && shared.gate.slow_disk.pauses_elections() {
+        return Reply::Failed("an election is in progress".into());
+    }
     let outcome = if pre {
         shared.raft.pre_vote(rpc).await
     } else {

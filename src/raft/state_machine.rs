@@ -62,6 +62,7 @@ pub(super) struct StateMachineAdapter<R> {
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
+    pub(super) disk: Arc<super::slow_disk::SlowDisk>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -73,6 +74,7 @@ impl<R> Clone for StateMachineAdapter<R> {
             failure: Arc::clone(&self.failure),
             kept: Arc::clone(&self.kept),
             applies: self.applies,
+            disk: Arc::clone(&self.disk),
             runtime: PhantomData,
         }
     }
@@ -129,6 +131,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             failure: Arc::default(),
             kept: Arc::new(Mutex::new(None)),
             applies: Pace::default(),
+            disk: Arc::default(),
             runtime: PhantomData,
         }
     }
@@ -152,7 +155,8 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             chunk.bytes <= APPLY_IN_PLACE_MAX,
             tokio::time::Instant::now(),
         );
-        let answers = if is_small && self.applies.is_quick() {
+        // During a flush, RocksDB syncs a directory under its lock. So even a small entry can wait for the disk.
+        let answers = if is_small && self.applies.is_quick() && !self.disk.is_slow() {
             apply()
         } else {
             R::blocking(apply)

@@ -23,6 +23,7 @@ use super::message::{Reply, Request};
 use super::node::SharedRaftState;
 use super::peer_health::MemberFault;
 use super::runtime::NodeRuntime;
+use super::slow_disk::SlowDisk;
 use super::{ConsensusStatus, consensus, peer_polling};
 use punctual_base::rt::TaskHandle;
 
@@ -35,12 +36,15 @@ pub(super) struct SendGate {
     /// The term in which this leader is silent, or 0.
     silent_term: AtomicU64,
     is_disk_stalled: AtomicBool,
+    pub(super) slow_disk: Arc<SlowDisk>,
 }
 
 impl SendGate {
     pub(super) fn holds_back(&self, request: &Request) -> bool {
         match request {
-            Request::Vote { .. } => self.is_disk_stalled(),
+            Request::Vote { pre, .. } => {
+                self.is_disk_stalled() || (*pre && self.slow_disk.pauses_elections())
+            }
             Request::Append { vote, .. } | Request::SnapshotBegin { vote, .. } => {
                 self.is_silent_in(vote.term)
             }
@@ -153,6 +157,17 @@ fn is_majority<R: NodeRuntime>(shared: &SharedRaftState<R>, test: impl Fn(u64) -
     let members = shared.metrics().membership_config;
     let mut sets = members.get_joint_config().iter();
     sets.all(|set| set.iter().filter(|id| test(**id)).count() * 2 > set.len())
+}
+
+/// See [`super::Consensus::is_majority_stalled`]. The leader keeps sending heartbeats, because no other could commit.
+pub(super) fn is_majority_stalled<R: NodeRuntime>(shared: &SharedRaftState<R>) -> bool {
+    shared.health.has_stalled_disk()
+        && !is_majority(shared, |id| match shared.health.fault_of(id) {
+            Some(MemberFault::DiskStalled) => false,
+            // The leader may reach a node that a follower cannot.
+            Some(MemberFault::Silent) => !shared.status().is_leader(),
+            Some(MemberFault::CannotConnect) | None => true,
+        })
 }
 
 /// Whether `own` and the other voters whose response `counts` are a majority.

@@ -202,14 +202,26 @@ pub(super) async fn verify(
         report.read(path).map_err(unreadable)?;
         is_intact = report.finish(output);
     } else {
+        let mut failure = None;
         for server in connection.server.split(',').map(str::trim) {
             let node = Connection {
                 server: server.to_owned(),
                 ..connection.clone()
             };
             let mut report = report(server.to_owned());
-            walk(&node.client()?, |item| report.take(item)).await?;
-            is_intact &= report.finish(output);
+            let walked = walk(&node.client()?, |item| report.take(item)).await;
+            match walked {
+                Ok(()) => is_intact &= report.finish(output),
+                Err(why) => {
+                    let cause = why.lines().into_iter().next().unwrap_or_default();
+                    output.note(&format!("{server}: not checked; {cause}"));
+                    failure.get_or_insert(why);
+                }
+            }
+        }
+        // A broken chain matters more than a node that could not be checked.
+        if let Some(failure) = failure.filter(|_| is_intact) {
+            return Err(failure);
         }
     }
     Ok(if is_intact { Code::Ok } else { Code::Failed })

@@ -33,6 +33,7 @@ fn adapters(log: impl LogStore) -> (Log, TestMachineAdapter) {
         Arc::clone(&machine) as _,
         stop,
         crate::network::HeartbeatStatus::default(),
+        Arc::default(),
     );
     (log, StateMachineAdapter::new(machine, store))
 }

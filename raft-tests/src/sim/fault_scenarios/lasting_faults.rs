@@ -143,5 +143,45 @@ async fn stall_disks(world: &World, rng: &mut SmallRng) -> Option<()> {
     }
     with_node(world, leader, |slot| slot.disk.heal());
     world.raft(leader)?.set_disk_stalled(false);
+    stall_followers(world, rng).await?;
+    elect_with_slow_disks(world, rng).await
+}
+
+async fn stall_followers(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, others) = settle(world, rng).await?;
+    for is_stalled in [true, false] {
+        for node in &others {
+            world.raft(*node)?.set_disk_stalled(is_stalled);
+        }
+        sleep(Duration::from_secs(5)).await;
+        if world.raft(leader)?.is_majority_stalled() != is_stalled {
+            let what = "the leader is wrong about its followers' disks";
+            world.observer().violation(what.to_owned());
+        }
+    }
+    Some(())
+}
+
+async fn elect_with_slow_disks(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, others) = settle(world, rng).await?;
+    let before = term(world)?;
+    let mut syncs_ms = [400, 700, 1_400, 1_400];
+    syncs_ms.shuffle(rng);
+    for (node, sync_ms) in others.iter().zip(syncs_ms) {
+        with_node(world, *node, |slot| slot.disk.slow(sync_ms));
+    }
+    separate(world, leader, &others);
+    sleep(Duration::from_secs(25)).await;
+    let leads = |id: &u64| {
+        let status = world.raft(*id).map(|raft| raft.status());
+        status.is_some_and(|it| it.quorum_ack_age_ms.is_some() && it.term <= before + 3)
+    };
+    if !others.iter().any(leads) {
+        let what = "nodes with slow disks elected no leader within three terms";
+        world.observer().violation(what.to_owned());
+    }
+    for node in others {
+        with_node(world, node, |slot| slot.disk.heal());
+    }
     settle(world, rng).await.map(drop)
 }

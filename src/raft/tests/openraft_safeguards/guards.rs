@@ -307,6 +307,7 @@ async fn a_backlog_is_applied_in_full_without_being_held_in_memory() -> Result<(
         Arc::clone(&shared.machine),
         shared.stop.clone(),
         HeartbeatStatus::default(),
+        Arc::default(),
     );
     for (range, limit) in [(0..20, READ_BYTES_MAX), (10..11, 0)] {
         let entries: Vec<_> = log.entries_stream(range).await.collect().await;
