@@ -41,6 +41,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is not responding"
           description: Start or replace the node. One more failure may stop the cluster. `punctual cluster status` shows its address.
+      - alert: PunctualNodeHasNoLeader
+        expr: punctual_raft_has_leader == 0 and on () max(punctual_raft_has_leader) == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot work with the leader"
+          description: The other nodes have a leader, but this node rejects requests. Its `/readyz` names the cause.
   - name: punctual
     rules:
       - alert: PunctualNodeTakesNoPart

@@ -7,7 +7,7 @@ tests:
     input_series:
       - { series: 'punctual_build_info{instance="a",version="1"}', values: "1x80" }
       - { series: 'punctual_raft_has_leader{instance="a"}', values: "1x80" }
-      - { series: 'punctual_raft_has_leader{instance="b"}', values: "0x80" }
+      - { series: 'punctual_raft_has_leader{instance="b"}', values: "1x55 0x24" }
       - { series: 'punctual_raft_running{instance="a"}', values: "1x80" }
       - { series: 'punctual_oldest_due_age_seconds{instance="a"}', values: "0x80" }
       - { series: 'punctual_oldest_ready_age_seconds{instance="a",queue="mail"}', values: "30x80" }
@@ -17,6 +17,7 @@ tests:
     alert_rule_test:
       - { eval_time: 15m, alertname: PunctualIsGone }
       - { eval_time: 15m, alertname: PunctualHasNoLeader }
+      - { eval_time: 15m, alertname: PunctualNodeHasNoLeader }
       - { eval_time: 15m, alertname: PunctualNodeTakesNoPart }
       - { eval_time: 15m, alertname: PunctualFiresLate }
       - { eval_time: 15m, alertname: PunctualWorkWaits }
@@ -46,6 +47,9 @@ tests:
       - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{ labels: '{alertname="PunctualNodeIsDown",node="3"}', value: 1 }]
+      - expr: count by (instance) (ALERTS{alertstate="firing",alertname="PunctualNodeHasNoLeader"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{instance="c"}', value: 1 }]
   - name: a leader that is not scraped alerts, and so does a hung disk
     interval: 15s
     input_series:
