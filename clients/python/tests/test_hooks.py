@@ -38,6 +38,14 @@ def recorded(app):
     return seen
 
 
+def test_a_hook_can_tell_which_task_ended(app):
+    seen, work = [], app.task(name="work")(lambda: None)
+    app.on_succeeded(lambda job, result: seen.append(job.kind))
+    with testing.capture(app, inline=True):
+        work.enqueue()
+    assert seen == ["work"]
+
+
 @pytest.mark.parametrize("is_fake", [False, True])
 def test_on_enqueued_gets_each_new_job_once(app, queue, is_fake):
     seen, work = [], app.task(name="work")(lambda: None)

@@ -34,7 +34,7 @@ from ._values import _DEPTH_MAX, _is_model, hints, is_named_tuple, registration_
 Note = Any
 Noted = tuple[Any, Note]
 
-_REGISTER = "send other data, or register the type with punctual.register_type()"
+_REGISTER = "send other data, such as str(value) for a URL or lazy text, or register the type with punctual.register_type()"
 # Types that are stored as text: how to write the text, and how to read it.
 TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
     int: (hex, lambda text: int(text, 16)),
@@ -117,7 +117,9 @@ def _parts(hint: Any) -> list[Any]:
 def _field_types(kind: Any) -> list[Any]:
     if _is_model(kind):
         return [field.annotation for field in getattr(kind, "model_fields", {}).values()]
-    return list(hints(kind).values()) if dataclasses.is_dataclass(kind) or issubclass(kind, (dict, tuple)) else []
+    has_fields = dataclasses.is_dataclass(kind) or issubclass(kind, (dict, tuple))
+    # Most classes that a module imports are never sent.
+    return list(hints(kind, warns=False).values()) if has_fields else []
 
 
 def tag_of(kind: type) -> str | None:

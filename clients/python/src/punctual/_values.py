@@ -6,7 +6,6 @@ import collections.abc
 import dataclasses
 import inspect
 import json
-import logging
 import sys
 import types
 import typing
@@ -17,10 +16,10 @@ from pathlib import PurePath
 from typing import Any, Callable, NamedTuple, TypeVar
 from uuid import UUID
 
+from ._models import warn_once
+
 if sys.version_info >= (3, 14):
     import annotationlib
-
-log = logging.getLogger("punctual")
 
 # The server's limit for arrays and objects inside each other.
 _DEPTH_MAX = 64
@@ -112,18 +111,18 @@ def _is_model(kind: type) -> bool:
     return hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump")
 
 
-def hints(owner: Any) -> dict[str, Any]:
+def hints(owner: Any, warns: bool = True) -> dict[str, Any]:
     """The annotations of a function or class. One that cannot be resolved, as under `TYPE_CHECKING`, is left out."""
-    if owner not in _hints:
+    if (key := (owner, warns)) not in _hints:
         try:
             scope = _scope(owner)
-            _hints[owner] = {name: _unquoted(hint, scope) for name, hint in typing.get_type_hints(owner).items()}
+            _hints[key] = {name: _unquoted(hint, scope) for name, hint in typing.get_type_hints(owner).items()}
         except (NameError, TypeError, AttributeError):
-            _hints[owner] = _resolvable_hints(owner)
-    return _hints[owner]
+            _hints[key] = _resolvable_hints(owner, warns)
+    return _hints[key]
 
 
-def _resolvable_hints(owner: Any) -> dict[str, Any]:
+def _resolvable_hints(owner: Any, warns: bool) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for part in reversed(getattr(owner, "__mro__", [owner])):
         scope = _scope(part)
@@ -131,7 +130,8 @@ def _resolvable_hints(owner: Any) -> dict[str, Any]:
             try:
                 found[name] = _unquoted(_resolved(annotation, scope), scope)
             except (NameError, TypeError, AttributeError) as error:
-                log.warning("%r of %s stays plain JSON, because its annotation is unknown: %s", name, part.__name__, error)
+                if warns:
+                    warn_once(f"{name!r} of {part.__name__} stays plain JSON, because its annotation is unknown: {error}")
     return found
 
 

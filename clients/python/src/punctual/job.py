@@ -83,6 +83,8 @@ class Job:
         #: The payload as it was submitted.
         self.payload: Any = lease["payload"]
         self.execution_id = lease["execution_id"]
+        #: The task's name.
+        self.kind = lease.get("kind")
         self.attempt = lease["attempt"]
         #: Pass it to every system that the job changes, and let that system reject lower tokens.
         self.fencing_token = lease["fencing_token"]
