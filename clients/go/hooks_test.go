@@ -137,3 +137,12 @@ func TestASyncLogsTheWarningsOfARule(t *testing.T) {
 	must(worker.SyncSchedules(ctx, SyncOptions{}))
 	equal(t, []int{strings.Count(logged.String(), ".either: "), strings.Count(logged.String(), ".both: ")}, "[2 0]")
 }
+
+func TestTaskFailedErrorSaysHowAnAttemptWithoutAnErrorEnded(t *testing.T) {
+	execution := &api.Execution{
+		FinalReason: api.Ptr(api.FinalReasonAttemptsExhausted),
+		Attempts:    []api.Attempt{{Outcome: api.Ptr(api.AttemptOutcomeAttemptTimeout)}},
+	}
+	contains(t, &TaskFailedError{Execution: execution}, ": attempts_exhausted; its last attempt ended as attempt_timeout")
+	contains(t, &TaskFailedError{execution, "Error", "earlier"}, ": earlier; its last attempt ended as attempt_timeout")
+}

@@ -275,7 +275,7 @@ func (c comparison) fields(sent, got reflect.Value) *ValueError {
 			const problem = "is set, but JSON leaves out a field that is unexported or tagged `json:\"-\"`; export it, " +
 				"remove that tag, or tag it `punctual:\"-\"` if it need not arrive"
 			if partsOf(sent) == nil {
-				loss = lost(problem)
+				loss = lost(problem+"; if you cannot change %s, send the value as a string", sent.Type())
 			} else if _, isRepeat := warnedFields.LoadOrStore([2]any{sent.Type(), i}, true); !isRepeat {
 				log.Printf("punctual: the field %s of %s %s", field.Name, sent.Type(), problem)
 			}

@@ -76,6 +76,7 @@ func TestValuesThatWouldLoseContentAreRejectedWithTheirPathAndAFix(t *testing.T)
 		{map[string][]any{"a": {1, math.Inf(-1)}}, `["a"][1]`, "is -Inf"},
 		{[]any{masked("hunter2")}, "[0]", "keep the whole value"},
 		{[]any{errors.New("a")}, "[0].s", "unexported"},
+		{boxed(time.UTC), ".V.name", "if you cannot change time.Location, send the value as a string"},
 		{[]any{*big.NewInt(1)}, "[0]", "keep the whole value"},
 		{[]any{"\xff"}, "[0]", "UTF-8"},
 		{boxed("\xff"), ".V", "[]byte"},

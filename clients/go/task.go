@@ -275,6 +275,13 @@ func (e *TaskFailedError) Error() string {
 	text := fmt.Sprintf("punctual: %s %s ended as %s", e.Execution.Kind, e.Execution.ExecutionID, e.Execution.State)
 	if e.Type != "" || e.Message != "" {
 		text += fmt.Sprintf(": %s: %s", e.Type, e.Message)
+	} else if reason := e.Execution.FinalReason; reason != nil {
+		text += fmt.Sprintf(": %s", *reason)
+	}
+	if attempts := e.Execution.Attempts; len(attempts) > 0 {
+		if outcome := attempts[len(attempts)-1].Outcome; outcome != nil && *outcome != api.AttemptOutcomeFailed {
+			text += fmt.Sprintf("; its last attempt ended as %s", *outcome)
+		}
 	}
 	return text
 }

@@ -28,9 +28,11 @@ export class JobFailed extends PunctualError {
   readonly error: WorkerError | undefined;
 
   constructor(execution: Execution) {
-    const error = (execution.attempts?.at(-1)?.error ?? undefined) as WorkerError | undefined;
+    const last = execution.attempts?.at(-1);
+    const error = (last?.error ?? undefined) as WorkerError | undefined;
+    const how = !error && last?.outcome ? `; its last attempt ended as ${last.outcome}` : "";
     const why = error ? `${error.type}: ${error.message}` : execution.final_reason;
-    super(`${execution.kind} ${execution.execution_id} ended as ${execution.state}${why ? `: ${why}` : ""}`);
+    super(`${execution.kind} ${execution.execution_id} ended as ${execution.state}${why ? `: ${why}` : ""}${how}`);
     this.execution = execution;
     this.error = error;
   }
