@@ -62,7 +62,7 @@ punctual_leader::metrics! {
             "Files by which compaction is behind. It is 0 without a memory limit."
             => "Above 0, writes of large jobs slow down. Send smaller payloads, or raise `memory_limit`.";
         MemberReachable: Gauge "raft_member_reachable" Count ["node"]
-            "1 if a member has responded to this node in the last 10 s."
+            "1 if a member has responded to this node in the last 10 s. The leader also reports 0 for a voter that cannot connect to it."
             => "If it stays 0, start or replace the member.";
         MemberLag: Gauge "raft_member_lag_entries" Count ["node"]
             "How many log entries a member is behind the leader. Only the leader reports it."

@@ -296,8 +296,12 @@ impl LocalPeer {
 
     /// Saves the cluster id in the data directory, once the replicated state has one.
     async fn save_cluster_id(&self, rt: &dyn Runtime) {
+        // Check this first. The membership needs the state's lock, whose holder may be waiting for the disk.
+        if self.directory_ids.cluster() != 0 {
+            return;
+        }
         let drawn = (self.membership)().cluster_id;
-        if drawn == 0 || self.directory_ids.cluster() != 0 {
+        if drawn == 0 {
             return;
         }
         let directory_ids = Arc::clone(&self.directory_ids);
