@@ -234,7 +234,8 @@ pub(super) fn presence(
         secrets: config.peer_secrets.clone(),
         tls: tls.peers.clone().map(|tls| tls as _),
         membership: Arc::new(move || {
-            let state = state.memory();
+            // Handshakes share a thread with heartbeats, and the lock's holder may be waiting for the disk.
+            let state = tokio::task::block_in_place(|| state.memory());
             MembershipView {
                 level: state.cluster.level(),
                 cluster_id: state.cluster.id,
