@@ -7,6 +7,7 @@ import pydantic
 import pytest
 
 import punctual
+from punctual import testing
 
 if TYPE_CHECKING:
     from decimal import Decimal
@@ -34,3 +35,18 @@ def test_the_error_for_a_url_suggests_sending_its_text():
     task = punctual.App().task(name="work")(lambda given: None)
     with pytest.raises(TypeError, match=r"str\(value\) for a URL"):
         task.prepare(pydantic.HttpUrl("https://example.com"))
+
+
+def test_validate_call_applies_field_types_to_parameters():
+    app, seen = punctual.App(), []
+
+    @app.task(name="work")
+    @pydantic.validate_call
+    def work(count: pydantic.PositiveInt, url: pydantic.HttpUrl):
+        seen.append((count, url.host))
+
+    with testing.capture(app, inline=True):
+        work.enqueue(1, "https://example.com")
+        with pytest.raises(pydantic.ValidationError, match="greater than 0"):
+            work.enqueue(-1, "https://example.com")
+    assert seen == [(1, "example.com")]
