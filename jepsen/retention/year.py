@@ -6,6 +6,7 @@ Fails unless stored rows, memory and written bytes level off. Needs Linux, and t
 import argparse
 import secrets
 import tempfile
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from statistics import mean
@@ -15,8 +16,8 @@ from nodes import JOBS, TENANT, Node
 
 SHIFTS_PER_DAY = 4
 SAMPLES = 12
-# Enough flushes for several compactions.
-LONE_JOBS = 12
+# With few jobs, the result depends on whether one of the rare large compactions falls among them.
+LONE_JOBS = 60
 # The last third of the run may exceed the middle third by this factor. Steady growth from zero gives 1.6.
 GROWTH_MAX = 1.15
 
@@ -59,6 +60,14 @@ def written_kib(node: Node) -> float:
     return process_number(node, "io", "wchar") / 1024
 
 
+def log_kib(node: Node) -> float:
+    size = 0
+    for path in (node.data / "log").glob("[0-9]*"):
+        with suppress(FileNotFoundError):  # a compaction has just deleted it
+            size += path.stat().st_size
+    return size / 1024
+
+
 def lone_job_kib(node: Node) -> float:
     """The writes for a job that has a flush and a snapshot to itself."""
     before = written_kib(node)
@@ -71,7 +80,11 @@ def lone_job_kib(node: Node) -> float:
 
 def measure(node: Node, days: range) -> dict[str, float]:
     before = written_kib(node)
-    jobs = sum(run_shift(node, shift) for shift in range(days.start * SHIFTS_PER_DAY, days.stop * SHIFTS_PER_DAY))
+    jobs, log_sizes = 0, []
+    for shift in range(days.start * SHIFTS_PER_DAY, days.stop * SHIFTS_PER_DAY):
+        jobs += run_shift(node, shift)
+        # The log grows and shrinks every day, so one reading would show mostly the time of day.
+        log_sizes.append(log_kib(node))
     written = written_kib(node) - before
     if jobs < 450 * len(days):
         raise SystemExit(f"only {jobs} jobs ran in {len(days)} days")
@@ -80,7 +93,7 @@ def measure(node: Node, days: range) -> dict[str, float]:
         rows = stored_rows(Path(backups))
     return {
         "stored rows": rows,
-        "log KiB": sum(path.stat().st_size for path in (node.data / "log").glob("[0-9]*")) / 1024,
+        "log KiB": mean(log_sizes),
         "memory MiB": process_number(node, "status", "RssAnon") / 1024,
         "KiB per job": written / jobs,
         "KiB per lone job": lone_job_kib(node),
