@@ -16,8 +16,8 @@ from nodes import JOBS, TENANT, Node
 
 SHIFTS_PER_DAY = 4
 SAMPLES = 12
-# With few jobs, the result depends on whether one of the rare large compactions falls among them.
-LONE_JOBS = 60
+# Lone jobs run every other day, because their cost depends on which large compactions happen to be due.
+LONE_JOBS, LONE_JOBS_EVERY_SHIFTS = 4, 2 * SHIFTS_PER_DAY
 # The last third of the run may exceed the middle third by this factor. Steady growth from zero gives 1.6.
 GROWTH_MAX = 1.15
 
@@ -80,12 +80,14 @@ def lone_job_kib(node: Node) -> float:
 
 def measure(node: Node, days: range) -> dict[str, float]:
     before = written_kib(node)
-    jobs, log_sizes = 0, []
+    jobs, log_sizes, lone_costs = 0, [], []
     for shift in range(days.start * SHIFTS_PER_DAY, days.stop * SHIFTS_PER_DAY):
         jobs += run_shift(node, shift)
         # The log grows and shrinks every day, so one reading would show mostly the time of day.
         log_sizes.append(log_kib(node))
-    written = written_kib(node) - before
+        if shift % LONE_JOBS_EVERY_SHIFTS == 0:
+            lone_costs.append(lone_job_kib(node))
+    written = written_kib(node) - before - sum(lone_costs) * LONE_JOBS
     if jobs < 450 * len(days):
         raise SystemExit(f"only {jobs} jobs ran in {len(days)} days")
     with tempfile.TemporaryDirectory() as backups:
@@ -96,7 +98,7 @@ def measure(node: Node, days: range) -> dict[str, float]:
         "log KiB": mean(log_sizes),
         "memory MiB": process_number(node, "status", "RssAnon") / 1024,
         "KiB per job": written / jobs,
-        "KiB per lone job": lone_job_kib(node),
+        "KiB per lone job": mean(lone_costs),
     }
 
 
