@@ -93,6 +93,16 @@ class Link {
   }
 }
 
+const contexts = new Map<string, tls.SecureContext>();
+
+/** Parsing the certificates blocks the event loop, and a failover opens many connections at once. */
+function trusting(ca: string | undefined): tls.ConnectionOptions {
+  // Other runtimes implement secure contexts only in part.
+  if (!ca || process.versions["bun"] || process.versions["deno"]) return { ca };
+  if (!contexts.has(ca)) contexts.set(ca, tls.createSecureContext({ ca }));
+  return { secureContext: contexts.get(ca) };
+}
+
 export class Pool implements Sender {
   readonly #addresses: Addresses;
   readonly #url: URL;
@@ -196,8 +206,8 @@ export class Pool implements Sender {
     const servername = net.isIP(host) ? undefined : host;
     return new Link((onread) => {
       const options = { ...address, lookup, onread };
-      const socket = isSecure ? tls.connect({ ...options, servername, ca: this.#authorities }) : net.connect(options);
-      return socket.setNoDelay();
+      if (!isSecure) return net.connect(options).setNoDelay();
+      return tls.connect({ ...options, servername, ...trusting(this.#authorities) }).setNoDelay();
     });
   }
 
