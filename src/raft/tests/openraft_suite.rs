@@ -92,6 +92,7 @@ async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
         Arc::clone(&machine) as _,
         stop.clone(),
         crate::network::HeartbeatStatus::default(),
+        Arc::default(),
     );
     let (term, leader) = (3, 2);
     let vote = LogVote {
