@@ -285,8 +285,11 @@ async fn node_without_a_majority_keeps_asking_with_deadlines_and_is_not_recovere
     subject.node.bootstrap(members(&[1, 2, 3])).await?;
     let asked = || subject.silence.deadlines.lock().len();
     until("several rounds of votes", || asked() >= 6).await?;
-    let longest = subject.silence.deadlines.lock().iter().max().copied();
-    assert!(longest.is_some_and(|d| d <= Duration::from_secs(2)));
+    // Only the first round asks for real votes, which may wait for slow disks. Later rounds fail at their pre-votes.
+    let mut long = subject.silence.deadlines.lock().clone();
+    long.retain(|deadline| *deadline > Duration::from_secs(2));
+    assert!(long.len() <= 2, "{long:?}");
+    assert!(long.iter().all(|it| *it <= Duration::from_secs(10)));
     let status = subject.node.status();
     assert!(!status.recovered && !status.is_leader());
     let early = subject
