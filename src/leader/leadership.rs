@@ -62,6 +62,8 @@ const STALL: Millis = Millis::secs(1);
 /// The leader steps down if no majority has acknowledged it for this long, so that waiting requests fail instead of
 /// hanging while the others elect a new leader. Much longer than an election timeout, so that a busy node stays leader.
 const QUORUM_LOST: Millis = Millis::secs(2);
+/// Replaces [`QUORUM_LOST`] once Raft has stopped this leader's heartbeats, so that clients soon try another node.
+const ISOLATED: Millis = Millis(500);
 /// Delay before the node tries to lead again in the same Raft term.
 const RETRY: Duration = Duration::from_millis(200);
 /// How often a follower samples the log's latest timestamp and the other nodes' clocks.
@@ -294,7 +296,7 @@ impl Leadership {
         let consensus = &self.term.shared.consensus;
         let age = consensus.status().quorum_ack_age_ms;
         if let Some(age) =
-            age.filter(|age| *age > QUORUM_LOST.0 || (*age > STALL.0 && consensus.is_isolated()))
+            age.filter(|age| *age > QUORUM_LOST.0 || (*age > ISOLATED.0 && consensus.is_isolated()))
         {
             tracing::warn!(
                 age_ms = age,

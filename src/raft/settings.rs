@@ -132,9 +132,10 @@ impl RaftSettings {
         Duration::from_millis(self.election_max_ms.saturating_mul(4))
     }
 
-    /// A leader that no majority has acknowledged for this long checks whether it still reaches one.
+    /// A leader that no majority has acknowledged for this long checks whether it still reaches one. By then, the
+    /// others have begun to replace it.
     pub(super) fn quorum_doubt(&self) -> Duration {
-        Duration::from_millis(self.election_max_ms.saturating_mul(2))
+        Duration::from_millis(self.election_max_ms)
     }
 
     pub(super) fn retry_pause(&self) -> Duration {
