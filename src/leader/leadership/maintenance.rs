@@ -40,6 +40,8 @@ pub(super) struct Maintenance {
     next_dead_letters: (Instant, Vec<u8>),
     /// When the cleanup of job logs runs next, and where it continues.
     next_logs: (Instant, cleanup::logs::CleanupCursors),
+    /// Whether executions have expired since the latest cleanup of job logs began.
+    has_expired_history: bool,
     next_pause_end: Option<Timestamp>,
     /// Whether jobs may be waiting for a concurrency key that has free slots, because a limit rose or the leader
     /// changed.
@@ -62,6 +64,7 @@ impl Maintenance {
             next_hosts: Millis::ZERO,
             next_dead_letters: (begin, Vec::new()),
             next_logs: (begin, cleanup::logs::CleanupCursors::new()),
+            has_expired_history: false,
             next_pause_end: Some(now),
             promoting: true,
             next_promotion: begin,
@@ -176,6 +179,11 @@ impl Maintenance {
         }
     }
 
+    /// Schedules a cleanup of job logs, so that logs are deleted together with their expired executions.
+    pub(super) fn review_logs(&mut self) {
+        self.has_expired_history = true;
+    }
+
     pub(super) fn start_cleanup(&mut self, term: &TermContext, scheduler: &Scheduler) {
         let now = Instant::now();
         // An unused cluster has nothing to clean up.
@@ -220,7 +228,8 @@ impl Maintenance {
                     cleanup::dead_letters::check(&replica, from).map(Message::CleanupDone)
                 });
             }
-        } else if now >= self.next_logs.0 {
+        } else if self.has_expired_history || now >= self.next_logs.0 {
+            self.has_expired_history = false;
             self.next_logs.0 = now + cleanup::logs::EVERY.to_duration();
             if feature::JOB_LOGS.is_in(term.shared.level()) {
                 self.cleaning = true;

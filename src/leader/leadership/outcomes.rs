@@ -97,6 +97,7 @@ impl Leadership {
             CommandOrigin::Replan(items) => self.replanning.on_outcome(items, &outcome),
             CommandOrigin::Expire(keys) => self.leases.on_expire_outcome(&self.term, keys),
             CommandOrigin::Removal(removed) if !matches!(outcome, Outcome::Refused(_)) => {
+                self.maintenance.review_logs();
                 let mut ends = self.term.shared.metrics.outcomes.lock();
                 for ((queue, state), count) in removed {
                     ends.add(queue, CountedOutcome::Removal(state), count);

@@ -3,8 +3,11 @@
 use super::bulk_operations::dead_letters;
 use super::*;
 use punctual_model::command::admin::{PutDeadLetterLimit, PutQueue};
+use punctual_model::log::LogExpiry;
 use punctual_model::queue::{DeadLetterState, QueueSpec};
+use punctual_model::retention::RetentionClass;
 use punctual_state::reader::lists::ListReader;
+use punctual_store::{Family, WriteBatch, keys, value};
 
 fn state(cluster: &FakeCluster) -> DeadLetterState {
     let replica = cluster.replica();
@@ -78,6 +81,41 @@ async fn expired_dead_letters_are_counted_on_their_queue() {
     let state = state(&cluster);
     assert_eq!((state.expired, state.dropped), (3, 0));
     assert!(state.last_removed_at.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_are_deleted_as_soon_as_their_executions_expire() {
+    let cluster = FakeCluster::one(45).await;
+    let (leader, replica) = (cluster.leader().await, cluster.replica());
+    let class = RetentionClass(0);
+    let mut spec = QueueSpec::default();
+    spec.retention.dead_lettered = Some(class.span());
+    let put = PutQueue {
+        queue: queue("work"),
+        spec,
+        expect: Expect::Any,
+    };
+    leader.submit(vec![envelope(put.into())]).await.unwrap();
+    dead_letters(&leader, 1).await;
+    let expiry = LogExpiry {
+        tenant: TenantNo::DEFAULT,
+        execution: ExecutionId::new("logged").unwrap(),
+        tokens: (1, 1),
+        place: Some((class.0, class.bucket(leader.now()))),
+    };
+    let key = keys::log_expiry(&expiry);
+    let mut rows = WriteBatch::default();
+    rows.put(Family::Body, key.clone(), value::encode(&expiry).unwrap());
+    replica.store().write(rows).unwrap();
+    let has_log = || replica.view().0.get(Family::Body, &key).unwrap().is_some();
+
+    cluster.pass(59 * 60_000).await;
+    assert!(has_log());
+    while state(&cluster).expired == 0 {
+        cluster.pass(100).await;
+    }
+    cluster.pass(100).await;
+    assert!(!has_log());
 }
 
 #[tokio::test(start_paused = true)]
