@@ -13,8 +13,8 @@ use clap::Parser;
 use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, Plan, ScheduleSet};
 use jepsen::bench::report::{BenchmarkSetup, line, regressions};
 use jepsen::bench::{
-    console_pages, data_growth, disruptions, high_concurrency, idle_schedules, job_cost, labels,
-    maintenance, workloads,
+    console_pages, data_growth, disruptions, fair_keys, high_concurrency, idle_schedules, job_cost,
+    labels, maintenance, workloads,
 };
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -35,7 +35,7 @@ struct Options {
     /// concurrency), w15 (data growth), w16 (disruptions), w17 (an hour of full load), replan (calendar and time zone
     /// changes), replay (w10 with dead letters), hot (w13 with schedules), logs (a flood of job output), labels (a
     /// search among ten million executions), mission (bursts among 50 million schedules), submit, claim and batches
-    /// (CPU time per job).
+    /// (CPU time per job), fair (100,000 keys with and without fair turns).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -66,7 +66,7 @@ struct Options {
     /// For `mission` on one node: keep the data here. A later run continues the load, or only measures bursts.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Extra node configuration, as TOML. Benchmarks w8 to w10 ignore it.
+    /// Extra node configuration, as TOML. Benchmarks w8 to w10 and fair ignore it.
     #[arg(long, default_value = "")]
     settings: String,
     /// Write the chart of the data growth benchmark (w15) to this SVG file.
@@ -188,7 +188,7 @@ async fn run(options: &Options) -> Result<(), String> {
         nodes: options.nodes,
         version: version(),
         config: format!(
-            "{} store.cache_bytes = 64MiB (mission: memory_limit = 1GiB), else defaults; payload 100 bytes",
+            "{} store.cache_bytes = 64MiB (mission: memory_limit = 1GiB; fair: memory_limit = 256MiB), else defaults; payload 100 bytes",
             options.settings
         )
         .trim()
@@ -278,6 +278,7 @@ async fn measure(
         "hot" => print(high_concurrency::hot_schedules(&fresh().await?, 100_000 / scale).await?),
         "logs" => print(jepsen::bench::log_flood::flood(&fresh().await?, 60 / scale).await?),
         "labels" => print(labels::search(&fresh().await?, 10_000_000 / scale).await?),
+        "fair" => fair_keys::compare(options.nodes, 100_000 / scale, print).await?,
         "w14" => print(high_concurrency::renewals(&fresh().await?, 10_000 / scale).await?),
         "w15" => {
             let lines = data_growth::costs_by_size(options.nodes, &settings, scale).await?;

@@ -20,7 +20,7 @@ pub use schedule::explain_schedule;
 
 use crate::Api;
 use crate::access::CallerPermissions;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::{Timestamp, duration};
 use punctual_leader::KnownWorker;
 use punctual_model::circuit_breaker::{Brake, BrakeState};
@@ -144,13 +144,28 @@ impl<'a> Explainer<'a> {
                 let rate = rate_of(&self.reader, condition, subject);
                 let rate = rate.map(|r| format!(" ({} per {})", r.count, duration::format(r.per)));
                 let rate = rate.unwrap_or_default();
+                let is_full = |tenant| self.reader.key_rates.is_full_for(tenant);
+                let more = match condition {
+                    GrantCondition::QueueKeyRate if subject.tenant.is_some_and(is_full) => {
+                        " or later (rate_per_key of its queue; the tenant has reached its limit on keys with such a rate)"
+                    }
+                    GrantCondition::QueueKeyRate => " (rate_per_key of its queue)",
+                    _ => "",
+                };
                 let detail = format!(
-                    "the rate limit of {what}{rate} lets the next execution start at {}",
+                    "the rate limit of {what}{rate} lets the next execution start at {}{more}",
                     at.shown()
                 );
                 failing_until(condition.as_str(), detail, at)
             }
         }
+    }
+
+    /// Returns a note if the queue's jobs do not start in order of their due times.
+    fn fair_keys_note(&self, queue: QueueNo) -> Option<String> {
+        let note = "the queue has fair_keys: concurrency keys take turns within each tenant and priority, and jobs without a key share one turn";
+        let row = self.reader.queues.get(&queue)?;
+        row.spec.fair_keys.then(|| note.to_owned())
     }
 
     /// Whether the caller may see who paused an object and why. That requires read access to the object.
@@ -295,6 +310,7 @@ pub(crate) fn object_name(
         }
         GrantCondition::KeyPause
         | GrantCondition::QueueKeyLimit
+        | GrantCondition::QueueKeyRate
         | GrantCondition::KeyThrottle
         | GrantCondition::KeyLimit
         | GrantCondition::KeyBreaker
@@ -316,6 +332,7 @@ fn rate_of(
 ) -> Option<RateLimit> {
     match condition {
         GrantCondition::QueueRate => memory.queues.get(&subject.queue?)?.spec.rate,
+        GrantCondition::QueueKeyRate => memory.queues.get(&subject.queue?)?.spec.rate_per_key,
         GrantCondition::TenantRate => memory.tenants.get(&subject.tenant?)?.spec.rate,
         GrantCondition::KeyRate => {
             let name = (subject.tenant?, subject.key?.to_owned());

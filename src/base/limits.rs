@@ -116,6 +116,8 @@ bounds! {
     DEAD_LETTER_GROUPS: 0 ..= 1_000 "items", "Dead letter groups in a response; `complete` shows whether there are more.";
     DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Stored rows that the server reads to count dead letter groups for one response.";
     READY_CLASSES: 0 ..= 10_000 "items", "Distinct combinations of job kind, `requires` and `prefers` that the leader caches for each tenant and queue. Ready executions with other combinations are read from disk.";
+    FAIR_CLASSES: 0 ..= 2_000 "items", "Distinct combinations of concurrency key, priority, kind and worker labels that the leader loads for each tenant in a queue with `fair_keys`. Others wait in order of their oldest jobs.";
+    FAIR_SCAN_JOBS: 0 ..= 500_000 "items", "Ready executions of a tenant that a new leader scans for keys before it starts any of them, in a queue with `fair_keys`.";
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
     PROBLEMS_LISTED: 1 ..= 1_000 "items", "Problems in one response.";
     PROBLEMS_EXAMINED: 0 ..= 10_000 "items", "Schedules or jobs of each sort that are examined for one tenant's problems.";
@@ -149,6 +151,7 @@ bounds! {
     KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key. A running execution takes one by default.";
     KEY_SLOTS: 1 ..= 1_000 "items", "How many slots of a concurrency key one execution takes.";
     KEYS: 0 ..= 100_000 "items", "Concurrency keys of the cluster that have limits or are paused.";
+    KEY_RATES: 0 ..= 200_000 "items", "Concurrency keys of the cluster that have used part of their burst under `rate_per_key`. A tenant gets half of what other tenants leave free, and its further keys wait.";
     THROTTLES: 0 ..= 1_000 "items", "Throttles in the cluster, including the temporary rate limits of resumed work that is ramping up.";
     AGEING_MS: 1_000 ..= 2_592_000_000 "ms", "`ageing` of a queue.";
     PREFERS_WAIT_MS: 1 ..= 86_400_000 "ms", "`prefers.wait`.";

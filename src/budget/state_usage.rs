@@ -242,7 +242,7 @@ impl StateUsage {
     }
 
     pub fn counter_bytes(state: &MemoryState) -> usize {
-        (state.counts.len() + state.queues.len()) * ROW_BYTES
+        (state.counts.len() + state.queues.len()) * ROW_BYTES + state.key_rates.bytes()
     }
 
     /// Measures the leases.

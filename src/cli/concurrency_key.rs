@@ -106,7 +106,7 @@ impl PlacementArgs {
 }
 
 /// Reads `10/1m` for clap.
-fn rate(text: &str) -> Result<(u32, String), String> {
+pub(super) fn rate(text: &str) -> Result<(u32, String), String> {
     let parts = text.split_once('/');
     let read = parts.and_then(|(count, per)| Some((count.parse().ok()?, per.to_owned())));
     read.ok_or_else(|| "write a count and a duration, such as 10/1m".into())

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::args::{PauseArgs, ResumeArgs, pair};
 use super::channel::SubscribeArgs;
-use super::concurrency_key::RateArgs;
+use super::concurrency_key::{self, RateArgs};
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
@@ -16,7 +16,8 @@ use super::request_body::Body;
 use super::rules_and_times::{format_time, millis};
 use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
-use punctual_wire::{Backlog, Queue};
+use punctual_wire::Backlog;
+use punctual_wire::v1::Queue;
 
 /// The subcommands of `punctual queue`.
 #[derive(Debug, Subcommand)]
@@ -96,6 +97,15 @@ pub(super) struct QueueSettingsArgs {
     /// Maximum number of running executions for each concurrency key that has no limit of its own.
     #[arg(long, value_name = "N")]
     max_leased_per_key: Option<u32>,
+    /// Maximum number of executions started per period for each concurrency key that has no rate of its own, such as 10/1m.
+    #[arg(long, value_name = "N/DURATION", value_parser = concurrency_key::rate)]
+    rate_per_key: Option<(u32, String)>,
+    /// Number of a key's executions that may start at the same moment under --rate-per-key (default: 1).
+    #[arg(long, value_name = "N", requires = "rate_per_key")]
+    burst_per_key: Option<u32>,
+    /// Let concurrency keys take turns, so that one key's backlog does not delay the others.
+    #[arg(long)]
+    fair_keys: bool,
     #[command(flatten)]
     rate: RateArgs,
     /// Raise an execution's priority by one each time it has waited this long.
@@ -134,17 +144,17 @@ pub(super) async fn run(
             settings.write().set(&patch, client, output).await?;
         }
         QueueCommand::Get { queue } => {
-            let answer = client.get_queue(&queue).await?;
+            let answer = client.v1().get_queue(&queue).await?;
             output.response(&answer, |q| show(q, output));
         }
         QueueCommand::Notify(settings) => settings.run("/v1/queues", client, output).await?,
         QueueCommand::List(page) => list(&page, client, output).await?,
         QueueCommand::Pause { queue, pause } => {
-            let answer = client.pause_queue(&queue, &pause.body()).await?;
+            let answer = client.v1().pause_queue(&queue, &pause.body()).await?;
             output.response(&answer, |_| output.line(&format!("paused {queue}")));
         }
         QueueCommand::Resume { queue, resume } => {
-            let answer = client.resume_queue(&queue, &resume.body()).await?;
+            let answer = client.v1().resume_queue(&queue, &resume.body()).await?;
             output.response(&answer, |_| output.line(&format!("resumed {queue}")));
         }
         QueueCommand::Explain { queue } => {
@@ -171,6 +181,11 @@ impl QueueSettingsArgs {
         body.set("max_pending", self.max_pending);
         body.set("max_leased", self.max_leased);
         body.set("max_leased_per_key", self.max_leased_per_key);
+        let (count, per) = self.rate_per_key.clone().unzip();
+        body.set_in("rate_per_key", "count", count);
+        body.set_in("rate_per_key", "per", per);
+        body.set_in("rate_per_key", "burst", self.burst_per_key);
+        body.set("fair_keys", self.fair_keys.then_some(true));
         self.rate.apply_to(&mut body);
         body.set("ageing", self.ageing.clone());
         body.set("allowed_tenants", self.allowed_tenants.clone());
@@ -198,7 +213,7 @@ impl QueueSettingsArgs {
 
 async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let fetch = |size, cursor: Option<String>| async move {
-        client.list_queues(Some(size), cursor.as_deref()).await
+        client.v1().list_queues(Some(size), cursor.as_deref()).await
     };
     let headings = [
         "QUEUE",
@@ -231,10 +246,9 @@ async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), F
 fn show(queue: &Queue, output: &Output) {
     let status = queue.status.clone().unwrap_or_default();
     let bound = |n: Option<u64>| n.map_or_else(|| "no limit".into(), |n| n.to_string());
-    let rate = queue
-        .rate
-        .as_ref()
-        .map(|r| serde_json::to_string(r).unwrap_or_default());
+    let [rate, rate_per_key] = [&queue.rate, &queue.rate_per_key]
+        .map(|rate| rate.as_ref().and_then(|r| serde_json::to_string(r).ok()));
+    let fair_keys = (queue.fair_keys == Some(true)).then(|| "yes".to_owned());
     let allowed = queue
         .allowed_tenants
         .as_ref()
@@ -266,6 +280,8 @@ fn show(queue: &Queue, output: &Output) {
                 .unwrap_or_default(),
         ),
         ("rate", rate.unwrap_or_default()),
+        ("rate per key", rate_per_key.unwrap_or_default()),
+        ("fair keys", fair_keys.unwrap_or_default()),
         ("allowed tenants", allowed.unwrap_or_default()),
         ("open", backlog(&status.backlog)),
         ("revision", queue.revision.clone().unwrap_or_default()),

@@ -11,18 +11,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Answer, AuditFilter, Call, Client, DriftFilter, Error, ExecutionFilter, ListFilter, Steer,
-    lenient_json,
+    Answer, AuditFilter, Call, Client, DriftFilter, Error, ExecutionFilter, ListFilter,
+    PutCondition, Steer, lenient_json,
 };
 use punctual_wire::{
     AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, ControlSummary, CreatePlan,
     CreateRollback, CreateToken, DeadLetterChoice, DeadLetterResults, Execution, Extended,
     FixDrift, FullHealth, FullSummary, Generation, KeyedResults, NewToken, OccurrenceRecord,
-    Operation, Page, PauseSchedule, Plan, PlanDecision, PlanHealth, PolicyVersion, ProviderJob,
-    QueueStats, QueueStatsAdded, RedeemCode, Replay, ReportLeases, ReportResults, Reschedule,
-    ResourceHealth, ResumeResult, ResumeSchedule, RetryNow, RotateToken, ScanAnswer, ScanReport,
-    Schedule, Span, SteerOperation, SteerResource, StepAnswer, StepReport, SubmitBatchResult,
-    TestPolicy, TestedPlans, Token, TokenGrants, v1,
+    Operation, Page, Pause, PauseSchedule, Plan, PlanDecision, PlanHealth, PolicyVersion,
+    ProviderJob, Queue, QueueStats, QueueStatsAdded, RedeemCode, Replay, ReportLeases,
+    ReportResults, Reschedule, ResourceHealth, ResumeResult, ResumeSchedule, RetryNow, RotateToken,
+    ScanAnswer, ScanReport, Schedule, Span, SteerOperation, SteerResource, StepAnswer, StepReport,
+    SubmitBatchResult, TestPolicy, TestedPlans, Token, TokenGrants, v1,
 };
 
 /// Declares methods that call the [`V1`](crate::V1) method of the same name, and convert its arguments and its response.
@@ -80,6 +80,11 @@ released! {
     fn get_operation(operation: &str) -> Operation;
     fn list_operations(page_size: Option<u32>, cursor: Option<&str>) -> Page<Operation> => page;
     fn steer_operation(operation: &str, to: Steer, body: &SteerOperation) -> Operation;
+    fn put_queue<B: ?Sized>(queue: &str, body: &B, condition: &PutCondition, dry_run: bool) -> Queue;
+    fn get_queue(queue: &str) -> Queue;
+    fn list_queues(page_size: Option<u32>, cursor: Option<&str>) -> Page<Queue> => page;
+    fn pause_queue(queue: &str, body: &Pause) -> Queue;
+    fn resume_queue(queue: &str, body: &Pause) -> Queue;
     fn queue_stats(queue: &str) -> QueueStats;
     fn report_step(queue: &str, body: &StepReport => to_v1) -> StepAnswer;
     fn report_scan(queue: &str, body: &ScanReport => to_v1) -> ScanAnswer;

@@ -446,6 +446,18 @@ const ACTIONS: &[Action] = &[
                     "The order in which executions start.",
                     FieldKind::Choice(&["fair_first", "priority_first"]),
                 ),
+                field(
+                    "/fair_keys",
+                    "Fair turns among keys",
+                    "Concurrency keys take turns, so that one key's backlog does not delay the others.",
+                    FieldKind::Boolean,
+                ),
+                field(
+                    "/rate_per_key",
+                    "Rate for each key",
+                    r#"For example {"count": 10, "per": "1m"}. No limit if empty."#,
+                    FieldKind::Json,
+                ),
                 REASON,
             ],
         )

@@ -1,6 +1,9 @@
 //! Handles the endpoints that create, read, list, pause and delete queues, and show their statistics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use serde::de::IgnoredAny;
 
 use crate::{deleted_reply, pauses, precondition, written_reply};
 use punctual_api::cursor::{ListQuery, page_of};
@@ -35,7 +38,7 @@ fn pauses() -> Vec<Route> {
             .summary("queues", summary)
             .writes()
             .optional_request::<wire::Pause>()
-            .response::<wire::Queue>(200, "The queue.")
+            .response::<v1::Queue>(200, "The queue.")
             .errors(&[Code::QueueNotFound, Code::QuotaReached])
     };
     vec![
@@ -65,21 +68,21 @@ fn definitions() -> Vec<Route> {
             .writes()
             .conditional()
             .takes_force()
-            .request::<wire::Queue>()
-            .response::<wire::Queue>(201, "Created.")
-            .response::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .request::<v1::Queue>()
+            .response::<v1::Queue>(201, "Created.")
+            .response::<v1::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::RevisionMismatch, Code::QuotaReached]),
         Route::new("GET", ITEM, "getQueue", handler!(get, Small))
             .summary("queues", "Reads a queue.")
             .reads()
             .scoped()
-            .response::<wire::Queue>(200, "The queue.")
+            .response::<v1::Queue>(200, "The queue.")
             .errors(NONE),
         Route::new("GET", "/v1/queues", "listQueues", handler!(list, List))
             .summary("queues", "Lists queues by name.")
             .reads()
             .scoped()
-            .page_response::<wire::Queue>("A page.")
+            .page_response::<v1::Queue>("A page.")
             .errors(&[Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteQueue", handler!(delete, Small))
             .summary(
@@ -113,7 +116,7 @@ fn definitions() -> Vec<Route> {
     ]
 }
 
-fn shown(api: &Api, call: &Call, id: &QueueId) -> Result<(wire::Queue, Revision), Error> {
+fn shown(api: &Api, call: &Call, id: &QueueId) -> Result<(v1::Queue, Revision), Error> {
     shown_as(api, call, id, None)
 }
 
@@ -122,16 +125,14 @@ fn shown_as(
     call: &Call,
     id: &QueueId,
     first: Option<(QueueSpec, Revision)>,
-) -> Result<(wire::Queue, Revision), Error> {
+) -> Result<(v1::Queue, Revision), Error> {
     let reader = api.state(call);
     let no = match (queue_no(&reader, id), &first) {
         // This is a retry of an earlier write, and the queue has since been deleted. Show what that write stored.
         (Err(_), Some((spec, revision))) => {
-            let shown = wire::Queue {
-                queue: Some(id.to_string()),
-                revision: call.shown_revision(*revision),
-                ..queue_spec_out(spec)
-            };
+            let mut shown = queue_spec_out(spec);
+            shown.queue = Some(id.to_string());
+            shown.revision = call.shown_revision(*revision);
             return Ok((call.rights.redact_queue(shown), *revision));
         }
         (no, _) => no?,
@@ -144,20 +145,37 @@ fn shown_as(
     if let Some(first) = first {
         (row.spec, row.revision) = first;
     }
-    let shown = wire::Queue {
-        revision: call.shown_revision(row.revision),
-        ..queue_out(&row, backlog_for(&reader, &call.rights, no))
-    };
+    let mut shown = queue_out(&row, backlog_for(&reader, &call.rights, no));
+    shown.revision = call.shown_revision(row.revision);
     Ok((call.rights.redact_queue(shown), row.revision))
 }
 
+/// Keeps the settings that an older client drops when it reads a queue and writes it back. If they change in between, the
+/// revision in the request no longer matches.
+fn keep_newer_settings(api: &Api, call: &Call, queue: &QueueId, spec: &mut QueueSpec) {
+    let fields: BTreeMap<String, IgnoredAny> =
+        serde_json::from_slice(&call.request.body).unwrap_or_default();
+    if fields.contains_key("fair_keys") || fields.contains_key("rate_per_key") {
+        return;
+    }
+    let reader = api.state(call);
+    let no = reader.queue_numbers.get(queue);
+    if let Some(row) = no.and_then(|no| reader.queues.get(no)) {
+        (spec.fair_keys, spec.rate_per_key) = (row.spec.fair_keys, row.spec.rate_per_key);
+    }
+}
+
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::Queue = call.body()?;
+    let body: v1::Queue = call.body()?;
     let queue = call.queue()?;
     let expect = call.expect(body.revision.as_deref())?;
     let mut issues = ValidationErrors::default();
-    let spec = queue_spec(&mut issues, body, &queue);
+    let is_edit = body.revision.is_some();
+    let mut spec = queue_spec(&mut issues, body, &queue);
     issues.finish()?;
+    if is_edit {
+        keep_newer_settings(&api, &call, &queue, &mut spec);
+    }
     let command = AdminCommand::PutQueue(PutQueue {
         queue: queue.clone(),
         spec: spec.clone(),

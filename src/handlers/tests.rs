@@ -19,6 +19,7 @@ mod edits_and_retries;
 mod executions;
 mod explain;
 mod failover;
+mod fair_keys;
 mod feed;
 mod field_effects;
 mod field_limits;

@@ -22,7 +22,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admission::grant_conditions::{
-    CircuitBreakerUsage, GrantCheck, ageing, is_limited, is_priority_first, weight,
+    CircuitBreakerUsage, GrantCheck, ageing, has_fair_keys, is_limited, is_priority_first, weight,
 };
 use crate::ready_queue::page::{ReadyPage, ReadyPageRequest};
 use crate::ready_queue::{ClaimFilter, JobClassBlocker, QueuePosition, ReadyJob, ReadyQueue};
@@ -154,6 +154,7 @@ impl Admission {
         mut ready: ReadyQueue,
     ) {
         ready.age_by(ageing(memory, queue));
+        ready.set_fair_keys(has_fair_keys(memory, queue));
         if let Some(bytes) = self.bytes_max {
             ready.allow(bytes / 4);
             // Its first job takes as much again.
@@ -320,6 +321,7 @@ impl Admission {
             let Some(hint) = sharer.ready.take(&order) else {
                 return;
             };
+            sharer.ready.end_key_turn(&want.filter, order.0, &hint);
             sharer.ready.look_before(&want.filter, &order);
             want.bytes = want.bytes.saturating_sub(bytes);
             want.first = false;
@@ -379,6 +381,7 @@ impl Admission {
                 sharer.weight = weight(memory, *queue, *tenant);
                 sharer.ready.release_all();
                 sharer.ready.age_by(ageing(memory, *queue));
+                sharer.ready.set_fair_keys(has_fair_keys(memory, *queue));
                 if sharer.ready.wants_page() {
                     state.needs_page.insert(*tenant);
                 }

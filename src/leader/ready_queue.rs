@@ -15,6 +15,7 @@
 //!    merged, because the page's snapshot may predate them.
 //!
 //! Under a memory limit, [`evicted_keys`] and [`turns`] limit the memory for blocked jobs.
+//! [`fair_keys`] lets concurrency keys take turns, in the queues that ask for it.
 //!
 //! Cost: after an election, the queue is scanned once if a worker asks for jobs that are not at its head. Later, a
 //! class that runs low is read from its first uncached job. So a class of `n` jobs in a queue of `N` costs at most
@@ -22,6 +23,8 @@
 
 mod allowance;
 mod evicted_keys;
+mod fair_keys;
+mod fair_reads;
 mod filter;
 mod job_classes;
 mod merge;
@@ -78,6 +81,8 @@ pub struct ReadyJob {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct JobClass {
+    /// The turn that the jobs share. The same for all classes, unless the queue has `fair_keys`.
+    fair_key: fair_keys::FairKey,
     kind: Kind,
     requires: Labels,
     prefers: Option<Box<Preference>>,
@@ -127,6 +132,9 @@ struct JobClassCache {
     held: Option<JobClassBlocker>,
     /// Position of this group's first job, under which the group is listed in [`ReadyQueue::heads`].
     head: Option<QueuePosition>,
+    /// With `fair_keys`, whether the class may still get a page in the current sweep of refills.
+    is_in_sweep: bool,
+    growth: fair_reads::PageGrowth,
 }
 
 impl JobClassCache {
@@ -171,6 +179,7 @@ pub struct ReadyQueue {
     allowance: Option<allowance::Allowance>,
     evicted_keys: evicted_keys::EvictedKeys,
     turn: turns::Turn,
+    fair: Option<Box<fair_keys::FairKeys>>,
     /// How far each filtered search has read the stored queue, beyond `boundary`.
     searched: BTreeMap<overflow::JobClassSearch, ReadBoundary>,
     /// Filtered searches of the stored queue that need to read another page.
@@ -204,6 +213,7 @@ impl ReadyQueue {
         let splits = offer.is_limited && self.can_split_early();
         let class = match self.class_for(offer.order.0, &offer.value, splits) {
             Ok(class) => class,
+            Err(class) if self.may_exceed_classes(&class, &offer.order) => self.insert_class(class),
             Err(class) => return self.leave_uncached(&class, offer),
         };
         if self
@@ -234,7 +244,7 @@ impl ReadyQueue {
                 w.items.remove(order);
                 (w.items.is_empty() && w.held.is_none()).then(|| w.boundary.clone())
             });
-            self.want(edge.flatten());
+            self.want_refill(edge.flatten());
             self.read_on_if_empty();
         }
         self.note(|notes| {
@@ -251,7 +261,10 @@ impl ReadyQueue {
             let edge = (w.items.len() <= low).then(|| w.boundary.clone());
             (w.items.remove(order), edge)
         })?;
-        self.want(edge);
+        match self.fair {
+            Some(_) => self.read_ahead_fairly(&class),
+            None => self.want(edge),
+        }
         self.turn.grants = self.turn.grants.saturating_add(1);
         if !self.boundary.covers(order) || !self.evicted_keys.is_empty() {
             // Record the removal. Otherwise, if the job's group is evicted from memory, a page that is already being
@@ -311,7 +324,7 @@ impl ReadyQueue {
                 w.held = None;
                 w.items.is_empty().then(|| w.boundary.clone())
             });
-            self.want(edge.flatten());
+            self.want_refill(edge.flatten());
         }
     }
 
@@ -340,12 +353,16 @@ impl ReadyQueue {
     /// Whether a page should be read now.
     #[must_use]
     pub fn wants_page(&self) -> bool {
-        self.wanted.is_some() && self.loading.is_none()
+        (self.wanted.is_some() || self.needs_refill()) && self.loading.is_none()
     }
 
     /// Returns the page to read, and starts recording changes. Take the snapshot only after this call.
     pub fn begin_page(&mut self) -> Option<ReadyPageRequest> {
-        let from = self.wanted.take()?;
+        let refill = self.begin_refill();
+        let from = match &refill {
+            Some(refill) => refill.from.clone(),
+            None => self.wanted.take()?,
+        };
         // Evict now rather than after a page, so that workers first get a chance at the jobs that the page added.
         self.evict_classes();
         self.evict_keyed_classes();
@@ -360,6 +377,7 @@ impl ReadyQueue {
             // A backlog of similar jobs is being drained, and each read has a fixed cost.
             rows = rows.max(self.share() / 2);
         }
+        let rows = refill.map_or_else(|| rows.max(self.rows_for_keys()), |it| it.rows);
         Some(ReadyPageRequest {
             from,
             rows: rows.min(PAGE_MAX),
@@ -393,8 +411,8 @@ impl ReadyQueue {
         self.heads.is_empty()
     }
 
-    const fn is_reading(&self) -> bool {
-        self.wanted.is_some() || self.loading.is_some()
+    fn is_reading(&self) -> bool {
+        self.wanted.is_some() || self.needs_refill() || self.loading.is_some()
     }
 
     /// A queue without a runnable job in memory is offered to no worker, so no claim would trigger the next read.
@@ -416,7 +434,7 @@ impl ReadyQueue {
             .iter()
             .filter(|(class, w)| w.items.is_empty() && w.held.is_none() && classes(class));
         let known = short.map(|(_, w)| &w.boundary).min().cloned();
-        self.want(known);
+        self.want_refill(known);
     }
 
     fn want(&mut self, from: Option<ReadBoundary>) {

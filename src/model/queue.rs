@@ -33,6 +33,10 @@ pub struct QueueSpec {
     pub ageing: Option<Millis>,
     /// Default job settings, which the API fills into requests. The state machine does not read them.
     pub defaults: Option<Box<QueueDefaults>>,
+    /// Whether concurrency keys take turns within each tenant and priority. Only the leader reads it.
+    pub fair_keys: bool,
+    /// Default rate limit in this queue for concurrency keys without their own `rate`; `None`: no limit.
+    pub rate_per_key: Option<RateLimit>,
 }
 
 /// A queue's default settings for jobs that do not specify their own.

@@ -6,6 +6,7 @@
 //! 2. A condition passes if the [`GrantSubject`] field that it checks is `None`.
 
 use crate::circuit_breakers;
+use crate::key_rates;
 use crate::limits;
 use crate::memory::MemoryState;
 use crate::throttles;
@@ -104,6 +105,8 @@ pub enum GrantCondition {
     QueueLimit,
     /// The tenant's limit on concurrent leases.
     TenantLimit,
+    /// The queue's `rate_per_key`, for concurrency keys without their own rate limit.
+    QueueKeyRate,
     ClusterThrottle,
     TenantThrottle,
     QueueThrottle,
@@ -136,6 +139,7 @@ impl GrantCondition {
         Self::QueueKeyLimit,
         Self::QueueLimit,
         Self::TenantLimit,
+        Self::QueueKeyRate,
         Self::ClusterThrottle,
         Self::TenantThrottle,
         Self::QueueThrottle,
@@ -172,6 +176,7 @@ impl GrantCondition {
         Self::KeyPause,
         Self::KeyLimit,
         Self::QueueKeyLimit,
+        Self::QueueKeyRate,
         Self::KindThrottle,
         Self::KeyThrottle,
         Self::KindBreaker,
@@ -223,6 +228,7 @@ impl GrantCondition {
             Self::QueueKeyLimit => "queue_key_limit",
             Self::QueueLimit => "queue_limit",
             Self::TenantLimit => "tenant_limit",
+            Self::QueueKeyRate => "queue_key_rate",
             Self::ClusterThrottle => "cluster_throttle",
             Self::TenantThrottle => "tenant_throttle",
             Self::QueueThrottle => "queue_throttle",
@@ -237,7 +243,7 @@ impl GrantCondition {
         }
     }
 
-    /// Whether the condition is a rate limit, which each new lease counts against.
+    /// Whether the condition is the `rate` of a queue, tenant or key. These are checked together, after all others.
     #[must_use]
     pub const fn is_rate(self) -> bool {
         matches!(self, Self::QueueRate | Self::TenantRate | Self::KeyRate)
@@ -363,6 +369,9 @@ impl GrantCondition {
             }
             Self::QueueLimit => full(queue()?.spec.max_leased?),
             Self::TenantLimit => full(tenant()?.spec.max_leased?),
+            Self::QueueKeyRate => {
+                key_rates::blocked_until(state, now, subject, under_way).map(BlockReason::Until)
+            }
             Self::ClusterThrottle
             | Self::TenantThrottle
             | Self::QueueThrottle

@@ -14,10 +14,11 @@ use std::sync::Arc;
 
 use crate::apply::{Apply, ApplyResult};
 use crate::context::{Context, QueueCounterKind};
+use crate::grant_conditions::GrantSubject;
 use crate::memory::MemoryState;
 use crate::notifications::overdue;
 use crate::prefetch::PrefetchKeys;
-use crate::{limits, parked_executions};
+use crate::{key_rates, limits, parked_executions};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -44,6 +45,7 @@ impl Apply for GrantLeases {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        key_rates::remove_recovered(context, self.items.len());
         let mut results = Vec::with_capacity(self.items.len());
         for item in &self.items {
             results.push(match grant_one(context, self, item)? {
@@ -95,6 +97,7 @@ fn grant_one(
         return Ok(Err(GrantRefusal::Throttled));
     }
     limits::spend(context, &execution, spending);
+    key_rates::spend(context, GrantSubject::of(&execution))?;
     context.dequeue(&execution, true)?;
     context.count(
         execution.queue,

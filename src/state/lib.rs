@@ -29,6 +29,7 @@ pub mod feed;
 pub mod grant_conditions;
 pub mod history;
 pub mod http_target;
+pub mod key_rates;
 pub mod logs;
 pub mod memory;
 pub mod problems;

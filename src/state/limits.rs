@@ -60,6 +60,7 @@ pub(super) const fn rejection_for(condition: GrantCondition) -> GrantRefusal {
         | GrantCondition::KindPause
         | GrantCondition::KeyPause => GrantRefusal::Paused,
         GrantCondition::QueueKeyLimit
+        | GrantCondition::QueueKeyRate
         | GrantCondition::ClusterThrottle
         | GrantCondition::TenantThrottle
         | GrantCondition::QueueThrottle
@@ -180,6 +181,12 @@ pub(super) fn take_behind(
     }
     let until = Millis(admitted_from.div_ceil(NANOS_PER_MILLI));
     Err(Timestamp::EPOCH.plus(until))
+}
+
+/// From when a rate limit with the arrival time `tat_ns` behaves like an unused one.
+pub(super) fn recovered_at(tat_ns: u64) -> Timestamp {
+    let last_late_ms = tat_ns.saturating_add(LATENESS_NS) / NANOS_PER_MILLI;
+    Timestamp::EPOCH.plus(Millis(last_late_ms + 1))
 }
 
 #[cfg(test)]

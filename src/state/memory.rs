@@ -18,6 +18,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::channels::ChannelKey;
+use crate::key_rates::KeyRates;
 use crate::state_machine::AppliedPosition;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{
@@ -93,6 +94,8 @@ pub struct MemoryState {
     pub counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
     /// Concurrency keys that have a limit, a pause or executions waiting for a slot.
     pub keys: BTreeMap<(TenantNo, String), KeyState>,
+    /// The limiters of concurrency keys under their queues' `rate_per_key`.
+    pub key_rates: KeyRates,
     /// Throttles (extra limits) and ramps (rate limits that rise after a pause), including expired ones that have not
     /// been removed yet.
     pub throttles: BTreeMap<PauseScope, Throttle>,
@@ -174,6 +177,7 @@ impl MemoryState {
             Ok(())
         })?;
         state.load_limits(view)?;
+        state.key_rates = KeyRates::load(view)?;
         each(view, Family::Live, keys::LEASE, |_, row: Lease| {
             state.insert_lease(&Arc::new(row));
             Ok(())

@@ -165,6 +165,8 @@ struct Model {
     deleted_queues: BTreeMap<u32, DeletedQueue>,
     tokens: BTreeMap<String, Token>,
     limits: ByTenantAndName<KeyLimits>,
+    /// The arrival times under `rate_per_key`. The model never removes one.
+    key_rates: BTreeMap<String, u64>,
     throttles: BTreeMap<PauseScope, Throttle>,
     breakers: BTreeMap<BrakeScope, Brake>,
     channels: BTreeMap<crate::channels::ChannelKey, Channel>,
@@ -226,6 +228,7 @@ impl Model {
             deleted_queues: BTreeMap::new(),
             tokens: BTreeMap::new(),
             limits: ByTenantAndName::new(),
+            key_rates: BTreeMap::new(),
             throttles: BTreeMap::new(),
             breakers: BTreeMap::new(),
             channels: BTreeMap::new(),

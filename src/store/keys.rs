@@ -50,6 +50,8 @@ pub const CHANNEL: u8 = b'd';
 pub const COUNTS: u8 = b'c';
 /// First key byte for a concurrency key's state, in the `meta` column family.
 pub const KEY_STATE: u8 = b'K';
+/// First key byte for a concurrency key's limiter under `rate_per_key`, in the `meta` column family.
+pub const KEY_RATE: u8 = b'r';
 /// First key byte for a throttle, in the `meta` column family.
 pub const THROTTLE: u8 = b'w';
 /// First key byte for a schedule's definition, in the `live` column family.
@@ -181,6 +183,15 @@ pub fn counts(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
 #[must_use]
 pub fn key_state(tenant: TenantNo, key: &str) -> Vec<u8> {
     named(KEY_STATE, tenant, key)
+}
+
+/// Key of a concurrency key's limiter under `rate_per_key`, in the `meta` column family.
+#[must_use]
+pub fn key_rate(hash: u64, tenant: TenantNo) -> Vec<u8> {
+    let mut key = vec![KEY_RATE];
+    key.extend_from_slice(&hash.to_be_bytes());
+    key.extend_from_slice(&tenant.0.to_be_bytes());
+    key
 }
 
 /// Key of a schedule's definition, in the `live` column family.

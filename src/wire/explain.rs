@@ -38,7 +38,7 @@ pub struct ExplainedGate {
     /// Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`,
     /// `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`,
     /// `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
-    /// `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also
+    /// `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
     /// `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
     pub gate: String,
     /// Whether the condition is met.

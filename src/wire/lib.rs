@@ -159,7 +159,7 @@ pub use punctual_base::vocabulary::{
     StepStatus, SyncState,
 };
 pub use queue::{
-    Backlog, DeadLetterStats, KeyLimits, KindPause, Pause, Preference, Queue, QueueDefaults,
+    Backlog, DeadLetterStats, KeyLimits, KindPause, Pause, Preference, QueueDefaults,
     QueueRetention, QueueStatus, TenantStats, Throttle, ThrottleStatus,
 };
 pub use scalar::{Instant, Json, Span};

@@ -22,39 +22,49 @@ pub struct QueueRetention {
     pub dead_lettered: Option<Span>,
 }
 
-/// A named queue of executions, which tenants share.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Queue {
-    /// The object's name. In a request, it must match the name in the path.
-    pub queue: Option<String>,
-    /// Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are skipped. `null`:
-    /// no limit.
-    pub max_pending: Option<u64>,
-    /// Maximum number of concurrent leases; other executions wait. `null`: no limit.
-    pub max_leased: Option<u64>,
-    /// Rate limit for granting leases; other executions wait. `null`: no limit.
-    pub rate: Option<Rate>,
-    /// Which ready execution is granted first.
-    pub order: Option<QueueOrder>,
-    /// An execution gains one priority level each time it has waited this long, without a cap. With `null`, a higher priority
-    /// always goes first.
-    pub ageing: Option<Span>,
-    /// `max_leased` for each concurrency key that has none of its own. `null`: no limit.
-    pub max_leased_per_key: Option<u32>,
-    /// Default settings for submissions and schedules in this queue.
-    pub defaults: Option<QueueDefaults>,
-    /// Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight.
-    pub weights: Option<BTreeMap<String, u32>>,
-    /// The tenants that may use the queue. `null` means all.
-    pub allowed_tenants: Option<Vec<String>>,
-    /// How long final executions are kept.
-    pub retention: Option<QueueRetention>,
-    /// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
-    pub revision: Option<String>,
-    /// Current status, set by the server and ignored in requests.
-    #[schema(read_only)]
-    pub status: Option<QueueStatus>,
+object! {
+    /// A named queue of executions, which tenants share.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Queue {
+        /// The object's name. In a request, it must match the name in the path.
+        pub queue: Option<String>,
+        /// Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are skipped. `null`:
+        /// no limit.
+        pub max_pending: Option<u64>,
+        /// Maximum number of concurrent leases; other executions wait. `null`: no limit.
+        pub max_leased: Option<u64>,
+        /// Rate limit for granting leases; other executions wait. `null`: no limit.
+        pub rate: Option<Rate>,
+        /// Which ready execution is granted first.
+        pub order: Option<QueueOrder>,
+        /// An execution gains one priority level each time it has waited this long, without a cap. With `null`, a higher priority
+        /// always goes first.
+        pub ageing: Option<Span>,
+        /// `max_leased` for each concurrency key that has none of its own. `null`: no limit.
+        pub max_leased_per_key: Option<u32>,
+        /// Rate limit in this queue for each concurrency key that has no `rate` of its own. Omitted or `null`: no limit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub rate_per_key: Option<Rate>,
+        /// Whether concurrency keys take turns within each tenant and priority. Jobs without a key share one turn. The default
+        /// is `false`. A request body with `revision`, but with neither this field nor `rate_per_key`, keeps both settings.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub fair_keys: Option<bool>,
+        /// Default settings for submissions and schedules in this queue.
+        pub defaults: Option<QueueDefaults>,
+        /// Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight.
+        pub weights: Option<BTreeMap<String, u32>>,
+        /// The tenants that may use the queue. `null` means all.
+        pub allowed_tenants: Option<Vec<String>>,
+        /// How long final executions are kept.
+        pub retention: Option<QueueRetention>,
+        /// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
+        pub revision: Option<String>,
+        /// Current status, set by the server and ignored in requests.
+        #[schema(read_only)]
+        pub status: Option<QueueStatus>,
+    }
 }
 
 /// Defaults for fields that a submission or a schedule omits. They apply at write time, so existing executions and schedules do

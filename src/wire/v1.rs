@@ -17,7 +17,7 @@ pub use crate::plan::Plan;
 pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
 pub use crate::problems::{OpenProblem, OpenProblems};
 pub use crate::provider::{ProviderJob, ScanReport, StepReport};
-pub use crate::queue::QueueStats;
+pub use crate::queue::{Queue, QueueStats};
 pub use crate::schedule::{
     Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
     TriggerSchedule,

@@ -14,6 +14,7 @@ pub mod console_pages;
 pub mod data_growth;
 pub mod disruptions;
 pub mod drain;
+pub mod fair_keys;
 pub mod full_scale;
 pub mod high_concurrency;
 pub mod idle_schedules;

@@ -10,6 +10,7 @@
 //!    run.
 //! 6. Nothing happens early or late by the true time, and every node can read every entry (`ground_truth`).
 //! 7. Ready executions are not left waiting while workers ask for work (`starvation`).
+//!    In a queue with `fair_keys`, no key gets two turns while another waits (`clients::fair_keys`, every eighth seed).
 //!
 //! The `groups` workload has different clients, and replaces 1, 4 and 7 with the invariants in `groups`.
 

@@ -116,7 +116,7 @@ impl CallerPermissions {
 
     /// Prepares a queue's settings for a response, by hiding the tenants that the caller cannot access.
     #[must_use]
-    pub fn redact_queue(&self, mut queue: wire::Queue) -> wire::Queue {
+    pub fn redact_queue(&self, mut queue: v1::Queue) -> v1::Queue {
         if let Some(weights) = &mut queue.weights {
             weights.retain(|name, _| self.allows_tenant(name));
         }

@@ -306,7 +306,12 @@ pub fn explain_execution(
     }
     let note = sight.priority_note(execution)?;
     sight.notes.extend(note);
-    let otherwise = "nothing blocks it: the next worker gets it";
+    let turns = sight.fair_keys_note(execution.queue);
+    let otherwise = match turns {
+        Some(_) => "nothing blocks it: it waits for its turn among the concurrency keys",
+        None => "nothing blocks it: the next worker gets it",
+    };
+    sight.notes.extend(turns);
     Ok(sight.finish(state, since, conditions, otherwise))
 }
 
@@ -358,7 +363,10 @@ pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> O
         GrantCondition::QueueBreaker | GrantCondition::KindBreaker | GrantCondition::KeyBreaker => {
             format!("{what} (brake)")
         }
-        GrantCondition::QueueRate | GrantCondition::TenantRate | GrantCondition::KeyRate => {
+        GrantCondition::QueueRate
+        | GrantCondition::TenantRate
+        | GrantCondition::KeyRate
+        | GrantCondition::QueueKeyRate => {
             format!("{what} (rate)")
         }
     })

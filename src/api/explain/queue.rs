@@ -67,8 +67,10 @@ pub fn explain_queue(
         .queues
         .get(&no)
         .and_then(|row| row.dead_letters);
+    let turns = sight.fair_keys_note(no);
     let mut explanation = sight.finish(state, since, conditions, &otherwise);
     explanation.waiting = waiting;
+    explanation.notes.extend(turns);
     explanation.notes.extend(removed.and_then(removed_note));
     Ok(explanation)
 }

@@ -542,6 +542,7 @@ pub const ADDED: &[Added] = &[
     row("Execution", "", 38, 5),
     row("Lease", "", 19, 5),
     row("LineValue", "", 5, 5),
+    row("QueueSpec", "", 10, 5),
     row("Suspicion", "Suspect", 0, 5),
     row("Suspicion", "LastChance", 0, 5),
     row("Suspicion", "Inconclusive", 0, 5),

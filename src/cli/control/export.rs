@@ -87,7 +87,8 @@ impl ExportArgs {
         if manifests.iter().any(|manifest| manifest.spec.is_null()) {
             return Err(payloads_hidden_error());
         }
-        let queues = fetch_all(async |size, cursor| client.list_queues(size, cursor).await).await?;
+        let queues =
+            fetch_all(async |size, cursor| client.v1().list_queues(size, cursor).await).await?;
         let defaults = queues
             .into_iter()
             .filter_map(|it| Some((it.queue?, json!(it.defaults?))))

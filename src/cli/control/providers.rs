@@ -114,12 +114,12 @@ impl ProviderAdminCommand {
             Self::Scan { provider } => scanned(client, &provider).await?,
             Self::Pause { provider, pause } => {
                 let queue = named(client, &provider).await?.queue;
-                client.pause_queue(&queue, &pause.body()).await?;
+                client.v1().pause_queue(&queue, &pause.body()).await?;
                 named(client, &provider).await?
             }
             Self::Resume { provider, resume } => {
                 let queue = named(client, &provider).await?.queue;
-                client.resume_queue(&queue, &resume.body()).await?;
+                client.v1().resume_queue(&queue, &resume.body()).await?;
                 named(client, &provider).await?
             }
         };

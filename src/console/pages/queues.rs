@@ -2,10 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::v1::QueueStats;
-use punctual_wire::{
-    Explanation, Page, Queue, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker,
-};
+use punctual_wire::v1::{Queue, QueueStats};
+use punctual_wire::{Explanation, Page, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker};
 
 use super::{PagedList, list, render};
 use crate::formatting::encoded;

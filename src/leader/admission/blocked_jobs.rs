@@ -24,6 +24,7 @@ const HOLD_BYTES: usize = 2_048;
 const KEY_CONDITIONS: &[GrantCondition] = &[
     GrantCondition::KeyLimit,
     GrantCondition::QueueKeyLimit,
+    GrantCondition::QueueKeyRate,
     GrantCondition::KeyThrottle,
     GrantCondition::KeyRate,
 ];
@@ -60,8 +61,11 @@ impl GrantsInFlight {
             .concurrency_key
             .as_ref()
             .and_then(|_| memory.queues.get(&item.queue));
-        let is_not_parked = queue
-            .is_some_and(|row| row.spec.max_leased_per_key.is_some() || row.spec.ageing.is_some());
+        let is_not_parked = queue.is_some_and(|row| {
+            row.spec.max_leased_per_key.is_some()
+                || row.spec.rate_per_key.is_some()
+                || row.spec.ageing.is_some()
+        });
         let is_counted = is_not_parked || is_limited(memory, item.tenant, &item.hint);
         if is_counted || !memory.throttles.is_empty() {
             for name in counted(item.tenant, &item.hint) {

@@ -260,6 +260,10 @@ pub(super) fn ageing(memory: &MemoryState, queue: QueueNo) -> Option<Millis> {
     memory.queues.get(&queue)?.spec.ageing
 }
 
+pub(super) fn has_fair_keys(memory: &MemoryState, queue: QueueNo) -> bool {
+    memory.queues.get(&queue).is_some_and(|q| q.spec.fair_keys)
+}
+
 pub(super) fn is_priority_first(memory: &MemoryState, queue: QueueNo) -> bool {
     let order = memory.queues.get(&queue).map(|q| q.spec.order);
     order == Some(QueueOrder::PriorityFirst)

@@ -136,6 +136,8 @@ impl Admission {
         self.with(key.0, key.1, |state| {
             state.leased = leased;
             state.ready.allow(ALLOWANCE_MIN);
+            // The queue might be unloaded again before a scan for its keys ends.
+            state.ready.end_first_scan();
         });
         true
     }

@@ -52,7 +52,7 @@ impl ReadyQueue {
             largest_job,
             longest_key,
         });
-        let most = JobClassLimits::default();
+        let most = self.largest_limits();
         // A class has several jobs, and searches may double the number of classes.
         let classes = (bytes / (2 * CLASS_BYTES + 8 * largest_job)).clamp(2, most.classes);
         self.limits = JobClassLimits {
@@ -125,6 +125,7 @@ impl ReadyQueue {
             allowance: self.allowance,
             limits: self.limits,
             turn: self.turn,
+            fair: self.fair.as_ref().map(|_| Box::default()),
             ..Self::default()
         };
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::ready_queue::fair_keys::fair_key;
 use crate::ready_queue::order::aged;
 use crate::ready_queue::{
     CACHE_CAPACITY, CLASS_CAPACITY_MIN, JobClass, JobClassBlocker, JobClassCache, ReadBoundary,
@@ -20,6 +21,7 @@ impl ReadyQueue {
         is_limited: bool,
     ) -> Result<Arc<JobClass>, JobClass> {
         let mut class = JobClass {
+            fair_key: self.fair.as_ref().map_or((0, 0), |_| fair_key(rank, value)),
             kind: value.kind.clone(),
             requires: value.requires.clone(),
             prefers: value.prefers.clone(),
@@ -103,6 +105,11 @@ impl ReadyQueue {
         let head = first.filter(|_| window.held.is_none());
         if head != window.head.as_ref() {
             let head = head.cloned();
+            match (&mut self.fair, &window.head, &head) {
+                (Some(fair), None, _) => fair.join(Arc::clone(class)),
+                (Some(fair), _, None) => fair.leave(class),
+                _ => {}
+            }
             if let Some(old) = std::mem::replace(&mut window.head, head.clone()) {
                 self.heads.remove(&aged(&old, self.ageing));
             }

@@ -34,12 +34,20 @@ impl PageMerge {
 
 impl ReadyQueue {
     /// Merges the page that [`ReadyQueue::begin_page`] requested.
-    pub fn end_page(&mut self, mut page: ReadyPage) {
+    pub fn end_page(&mut self, page: ReadyPage) {
+        let scanned = page.scanned;
+        self.merge_page(page);
+        self.end_fair_page(scanned);
+    }
+
+    fn merge_page(&mut self, mut page: ReadyPage) {
         let Some(loading) = self.loading.take() else {
             return;
         };
+        // The searches and the wanted position are left for the page after a refill.
+        let is_refill = self.is_refilling();
         if loading.is_stale {
-            return self.want(Some(loading.from));
+            return self.want((!is_refill).then_some(loading.from));
         }
         let mut merge = PageMerge {
             from: loading.from,
@@ -63,19 +71,36 @@ impl ReadyQueue {
                 let _split = self.class_for(offer.order.0, &offer.value, true);
             }
         }
-        merge.searches = self.begin_searches(|edge| merge.has_inside(edge));
+        if !is_refill {
+            merge.searches = self.begin_searches(|edge| merge.has_inside(edge));
+        }
+        let is_only_for_keys = self.fair.is_some()
+            && !is_refill
+            && merge.from == self.boundary
+            && merge.searches.is_empty()
+            && self.evicted_keys.is_empty();
         for offer in page.items {
             self.merge_item(offer, &mut merge);
+            if is_only_for_keys && let Some(outside) = &merge.outside {
+                // Later jobs would keep their keys in memory, ahead of the key that did not fit.
+                merge.to = outside.clone();
+                break;
+            }
         }
         self.advance_boundaries(&mut merge);
         self.drop_key_boundaries();
-        self.wanted.take_if(|edge| merge.has_inside(edge));
-        self.empty_pages = if merge.added > 0 {
-            0
-        } else {
-            self.empty_pages + 1
-        };
-        if (self.empty_pages > 0 || self.ageing.is_some()) && self.can_add_class() {
+        if !is_refill {
+            self.wanted.take_if(|edge| merge.has_inside(edge));
+            self.empty_pages = if merge.added > 0 {
+                0
+            } else {
+                self.empty_pages + 1
+            };
+        }
+        if (self.empty_pages > 0 || self.ageing.is_some())
+            && self.can_add_class()
+            && self.fair.is_none()
+        {
             // Keep reading, so that the rest of the queue is scanned once rather than for every claim.
             self.want(Some(self.boundary.clone()));
         }
@@ -129,6 +154,11 @@ impl ReadyQueue {
         } else if !merge.withdrawn.contains(&offer.order) {
             window.items.insert(offer.order, offer.value);
             merge.added += 1;
+            window.is_in_sweep = false;
+            if self.fair.is_some() && window.items.len() == 1 {
+                // Keys join the rotation in the order of their oldest jobs.
+                self.change(&class, |_| ());
+            }
         }
     }
 

@@ -32,39 +32,49 @@ fn reserved_until(
 }
 
 impl ReadyQueue {
-    /// The first job of each unblocked group of similar jobs that matches `filter`.
-    fn firsts(
+    /// The first job of an unblocked class, if it matches `filter`.
+    fn first_of(
         &self,
+        class: &JobClass,
         filter: &ClaimFilter,
-    ) -> impl Iterator<Item = (&JobClass, (&QueuePosition, &LineValue))> {
-        let admitted = self
-            .heads
-            .values()
-            .filter(|class| filter.admits_class(class));
-        admitted
-            .filter_map(|class| Some((&**class, self.classes.get(class)?.items.first_key_value()?)))
-            .filter(|(class, (order, _))| !self.may_overtake(class, order, filter))
+    ) -> Option<(&QueuePosition, &LineValue)> {
+        if !filter.admits_class(class) || self.is_in_first_scan() {
+            return None;
+        }
+        let first = self.classes.get(class)?.items.first_key_value();
+        first.filter(|(order, _)| !self.may_overtake(class, order, filter))
     }
 
-    /// Returns the first cached job that a worker with `filter` may lease at `now`.
+    /// The first job of an unblocked class, if a worker with `filter` may lease it at `now`.
+    pub(super) fn first_for(
+        &self,
+        class: &JobClass,
+        filter: &ClaimFilter,
+        now: Timestamp,
+    ) -> Option<(&QueuePosition, &LineValue)> {
+        self.first_of(class, filter)
+            .filter(|(order, _)| reserved_until(class, order, filter).is_none_or(|at| at <= now))
+    }
+
+    /// Returns the next cached job that a worker with `filter` may lease at `now`.
     #[must_use]
     pub fn find(
         &self,
         filter: &ClaimFilter,
         now: Timestamp,
     ) -> Option<(&QueuePosition, &LineValue)> {
-        self.firsts(filter).find_map(|(class, item)| {
-            reserved_until(class, item.0, filter)
-                .is_none_or(|at| at <= now)
-                .then_some(item)
-        })
+        let mut heads = self.heads.values();
+        let (order, job) = heads.find_map(|class| self.first_for(class, filter, now))?;
+        self.find_in_turn(order.0, filter, now)
+            .or(Some((order, job)))
     }
 
     /// The earliest time at which a job reserved for preferred workers becomes available to this worker.
     #[must_use]
     pub fn opens_at(&self, filter: &ClaimFilter) -> Option<Timestamp> {
-        self.firsts(filter)
-            .filter_map(|(class, item)| reserved_until(class, item.0, filter))
+        self.heads
+            .values()
+            .filter_map(|class| reserved_until(class, self.first_of(class, filter)?.0, filter))
             .min()
     }
 

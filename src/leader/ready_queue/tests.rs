@@ -8,6 +8,7 @@ use punctual_base::time::Millis;
 
 mod blocked_backlogs;
 mod class_overflow;
+mod fair_keys;
 
 const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();
 

@@ -84,6 +84,7 @@ fn change_random_limit(world: &mut StateFixture, dice: &mut TestRng) {
                 max_leased: limit,
                 rate: dice.rate(),
                 max_leased_per_key: dice.one_in(3).then_some(1),
+                rate_per_key: dice.rate(),
                 allowed_tenants: dice.one_in(5).then_some(closed),
                 ..QueueSpec::default()
             };

@@ -83,6 +83,9 @@ impl Model {
         {
             return Some(Hold(None));
         }
+        if let Err(at) = self.pass_key_rate(row) {
+            return Some(Hold(Some(at)));
+        }
         let free_at = |rate: Option<_>, tat_ns| take(&rate?, tat_ns, self.now).err();
         for throttle in self
             .throttles

@@ -200,9 +200,13 @@ impl Model {
         if tenant.spec.max_leased.is_some_and(|max| of_tenant >= max) {
             return Err(GrantRefusal::TenantFull);
         }
+        let key_rate = self
+            .pass_key_rate(row)
+            .map_err(|_| GrantRefusal::Throttled)?;
         let throttles = self.pass_throttles(row).ok_or(GrantRefusal::Throttled)?;
         let brakes = self.pass_breakers(row).map_err(|_| GrantRefusal::Braked)?;
         self.spend_rates(row, name)?;
+        self.key_rates.extend(key_rate);
         for throttle in throttles {
             match throttle.is_over(self.now) {
                 true => self.throttles.remove(&throttle.scope),

@@ -369,7 +369,7 @@ fn a_deleted_tenant_leaves_no_row() {
 
 #[test]
 fn limits_do_what_the_model_does() {
-    let mut reached = [false; 3];
+    let mut reached = [false; 4];
     for seed in 0..40 {
         let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
@@ -380,11 +380,12 @@ fn limits_do_what_the_model_does() {
             reached[0] |= model.limits.values().any(|key| key.reserved > 0);
             reached[1] |= model.throttles.values().any(|row| row.ramp_tat_ns > 0);
             reached[2] |= model.holders(1, "u1").len() == 2;
+            reached[3] |= !model.key_rates.is_empty();
         }
     }
     assert_eq!(
-        reached, [true; 3],
-        "reserved slots, a ramp, one behind a unique key"
+        reached, [true; 4],
+        "reserved slots, a ramp, one behind a unique key, a default rate"
     );
 }
 

@@ -168,6 +168,21 @@ impl Model {
             .or(self.queues[&row.queue.0].spec.max_leased_per_key)
     }
 
+    /// Returns the execution's limiter under `rate_per_key` as it would be after a grant, or until when it blocks.
+    pub(super) fn pass_key_rate(
+        &self,
+        row: &Execution,
+    ) -> Result<Option<(String, u64)>, Timestamp> {
+        let rate = self.queues[&row.queue.0].spec.rate_per_key;
+        let rate = rate.filter(|_| self.limits_of(row).rate.is_none());
+        let Some((rate, key)) = rate.zip(row.template.concurrency_key.as_ref()) else {
+            return Ok(None);
+        };
+        let name = format!("{:?}", (row.tenant, row.queue, rate, key));
+        let before = self.key_rates.get(&name).copied().unwrap_or(0);
+        Ok(Some((name, take(&rate, before, self.now)?)))
+    }
+
     pub(super) fn parks(&self, row: &Execution) -> bool {
         self.is_key_full(row, self.limits_of(row).max_leased)
             && self.queues[&row.queue.0].spec.ageing.is_none()

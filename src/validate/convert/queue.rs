@@ -10,13 +10,13 @@ use punctual_model::queue::{
 };
 use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
 use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{Fields, limits, v1};
 
 fn bounded(issues: &mut ValidationErrors, at: &FieldPath<'_>, value: Option<u64>) -> Option<u64> {
     value.map(|v| issues.number(at, v, &limits::LIMIT_VALUE))
 }
 
-pub fn queue_spec(issues: &mut ValidationErrors, wire: wire::Queue, id: &QueueId) -> QueueSpec {
+pub fn queue_spec(issues: &mut ValidationErrors, wire: v1::Queue, id: &QueueId) -> QueueSpec {
     let root = FieldPath::Root;
     same_as_path(
         issues,
@@ -53,6 +53,12 @@ pub fn queue_spec(issues: &mut ValidationErrors, wire: wire::Queue, id: &QueueId
             .ageing
             .map(|span| issues.span(&root.key("ageing"), span, &limits::AGEING_MS)),
         max_leased_per_key: wire.max_leased_per_key,
+        rate_per_key: policy::rate(
+            issues,
+            &root.key("rate_per_key"),
+            wire.rate_per_key.as_ref(),
+        ),
+        fair_keys: wire.fair_keys.unwrap_or_default(),
         defaults: queue_defaults(issues, &root.key("defaults"), wire.defaults),
         weights,
         allowed_tenants,
@@ -61,8 +67,8 @@ pub fn queue_spec(issues: &mut ValidationErrors, wire: wire::Queue, id: &QueueId
 }
 
 #[must_use]
-pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
-    wire::Queue {
+pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> v1::Queue {
+    Fields::<v1::Queue> {
         queue: Some(row.id.to_string()),
         revision: Some(row.revision.to_string()),
         status: Some(wire::QueueStatus {
@@ -70,19 +76,23 @@ pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
             created_at: Some(row.created_at.into()),
             backlog,
         }),
-        ..queue_spec_out(&row.spec)
+        ..queue_spec_out(&row.spec).into()
     }
+    .into()
 }
 
 /// Converts a queue's settings for a response.
-pub fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
-    wire::Queue {
+pub fn queue_spec_out(spec: &QueueSpec) -> v1::Queue {
+    Fields::<v1::Queue> {
         max_pending: spec.max_pending,
         max_leased: spec.max_leased,
         rate: spec.rate.as_ref().map(policy::rate_out),
         order: Some(spec.order),
         ageing: spec.ageing.map(Into::into),
         max_leased_per_key: spec.max_leased_per_key,
+        rate_per_key: spec.rate_per_key.as_ref().map(policy::rate_out),
+        // Older nodes reject this field, so it is usually omitted. An edit needs it to remove `rate_per_key`.
+        fair_keys: (spec.fair_keys || spec.rate_per_key.is_some()).then_some(spec.fair_keys),
         defaults: spec.defaults.as_deref().map(defaults_out),
         weights: Some(
             spec.weights
@@ -95,8 +105,11 @@ pub fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
             .as_ref()
             .map(|set| set.iter().map(ToString::to_string).collect()),
         retention: Some(retention_out(spec.retention)),
-        ..wire::Queue::default()
+        queue: None,
+        revision: None,
+        status: None,
     }
+    .into()
 }
 
 fn retention(issues: &mut ValidationErrors, wire: &wire::QueueRetention) -> QueueRetention {
@@ -315,7 +328,8 @@ mod tests {
     fn a_queue_round_trips_through_its_response() {
         let id = QueueId::new("email").unwrap();
         let text = r#"{"max_pending":5,"rate":{"count":2,"per":"1s"},"order":"priority_first",
-            "ageing":"1m","max_leased_per_key":2,"defaults":{"priority":1,"retry":{"max_attempts":2}},
+            "ageing":"1m","max_leased_per_key":2,"fair_keys":true,"rate_per_key":{"count":5,"per":"1s"},
+            "defaults":{"priority":1,"retry":{"max_attempts":2}},
             "weights":{"a":3},"allowed_tenants":["a","b"],"retention":{"succeeded":"1d"}}"#;
         let mut issues = ValidationErrors::default();
         let spec = queue_spec(&mut issues, serde_json::from_str(text).unwrap(), &id);

@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 use super::{each, if_some};
 use crate::{
     Attempt, Backlog, CancelRequested, Cause, CompleteItem, ExecutionState, FailItem, FinalReason,
-    Instant, ItemStatus, Json, LeaseRef, Notify, Otherwise, Preference, ReleaseItem, ReportItem,
-    ReportResult, RetryPolicy, RunIf, SubmitExecution, TenantStats, Timeouts, View, v1,
+    Instant, ItemStatus, Json, LeaseRef, Notify, Otherwise, Preference, QueueDefaults, QueueOrder,
+    QueueRetention, QueueStatus, Rate, ReleaseItem, ReportItem, ReportResult, RetryPolicy, RunIf,
+    Span, SubmitExecution, TenantStats, Timeouts, View, v1,
 };
 
 released! {
@@ -257,6 +258,27 @@ released! {
         pub oldest_due_at: Option<Instant>,
         pub oldest_wait_ms: Option<u64>,
         pub tenants: Vec<TenantStats>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Queue: from and into Queue {
+        pub queue: Option<String>,
+        pub max_pending: Option<u64>,
+        pub max_leased: Option<u64>,
+        pub rate: Option<Rate>,
+        pub order: Option<QueueOrder>,
+        pub ageing: Option<Span>,
+        pub max_leased_per_key: Option<u32>,
+        pub defaults: Option<QueueDefaults>,
+        pub weights: Option<BTreeMap<String, u32>>,
+        pub allowed_tenants: Option<Vec<String>>,
+        pub retention: Option<QueueRetention>,
+        pub revision: Option<String>,
+        #[schema(read_only)]
+        pub status: Option<QueueStatus>,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Every request has a deadline, because the node that handles it may crash.
 
+mod fair_keys;
 pub(super) mod groups;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +99,10 @@ pub(super) async fn run(workload: SchedulerWorkload, world: World) {
         let worker = client("worker", n);
         let stop = Arc::clone(&stop);
         world.spawn(async move { worker.work(n, &stop).await });
+    }
+    if workload.seed % 8 == 1 {
+        let (user, stop) = (client("fair", 0), Arc::clone(&stop));
+        world.spawn(async move { user.use_fair_queue(&stop).await });
     }
     let submitters = (0..count).map(|n| client("submitter", n).submit());
     let people = client("people", 0).edit();

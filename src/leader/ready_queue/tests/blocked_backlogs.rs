@@ -80,6 +80,7 @@ impl Backlog {
             let first = self.stored.0.iter().find(|(_, it)| **it == job);
             assert_eq!(first.map(|it| it.0), Some(&place), "first of its class");
             self.ready.take(&place).unwrap();
+            self.ready.end_key_turn(filter, place.0, &job);
             self.ready.look_before(filter, &place);
             self.stored.0.remove(&place);
             return Some(place.1.since(Timestamp::EPOCH).0);
@@ -202,9 +203,11 @@ proptest! {
     fn evicting_blocked_jobs_loses_none(
         steps in proptest::collection::vec((0..20_u8, 0..200_u64), 1..400),
         keys in 1..24_u64, hosts in 1..8_u64, kibibytes in 4..48_usize, unread in any::<bool>(),
+        is_fair in any::<bool>(),
     ) {
         let ready = if unread { ReadyQueue::unread() } else { ReadyQueue::empty() };
         let mut backlog = Backlog::new(ready, kibibytes * 1024);
+        backlog.ready.set_fair_keys(is_fair);
         backlog.blocked.extend((0..keys).map(key));
         let filters = ["1", "0,2", "*"].map(host);
         for (step, n) in steps {

@@ -39,6 +39,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
             queue: queue(dice),
             spec: QueueSpec {
                 max_leased_per_key: dice.maybe(|dice| 1 + dice.small(3)),
+                rate_per_key: dice.maybe(rate),
                 ageing: dice.maybe(|_| Millis(1_000)),
                 defaults: dice.maybe(|_| {
                     Box::new(QueueDefaults {
