@@ -295,7 +295,7 @@ impl LocalPeer {
     }
 
     /// Saves the cluster id in the data directory, once the replicated state has one.
-    async fn save_cluster_id(&self, rt: &dyn Runtime) {
+    pub(super) async fn save_cluster_id(&self, rt: &dyn Runtime) {
         // Check this first. The membership needs the state's lock, whose holder may be waiting for the disk.
         if self.directory_ids.cluster() != 0 {
             return;

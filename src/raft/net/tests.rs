@@ -443,3 +443,15 @@ async fn a_request_over_the_size_limit_is_not_sent() {
     assert!(matches!(refused, Err(PeerError::Unreachable(_))));
     assert_eq!(pair.echo.calls.load(Ordering::SeqCst), 0);
 }
+
+/// This task runs every second on Raft's thread. If it waited for the state's lock during a slow flush, heartbeats
+/// would stop.
+#[tokio::test]
+async fn the_state_is_not_read_again_once_the_cluster_id_is_saved() {
+    let rt = TokioRuntime::new(tokio::runtime::Handle::current(), Arc::new(SystemClock));
+    let mut own = local_peer("c", 1, 1_000, &Arc::default());
+    own.save_cluster_id(&rt).await;
+    assert_eq!(own.directory_ids.cluster(), 7);
+    own.membership = Arc::new(|| panic!("the task took the state's lock"));
+    own.save_cluster_id(&rt).await;
+}
