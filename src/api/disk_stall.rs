@@ -11,7 +11,7 @@ use crate::Api;
 use crate::dispatch::RequestOrigin;
 use crate::reply::Reply;
 use crate::request::Request;
-use punctual_validate::problem::{Code, Error};
+use punctual_validate::problem::{Code, DISK_STALLED, Error};
 
 /// Whether this node's disk hangs.
 #[derive(Debug, Default)]
@@ -53,8 +53,7 @@ impl Api {
             let route = self.routes.route(&request.method, &request.path);
             if !route.is_some_and(|it| it.reports_health) {
                 // Released clients know this code, and try another node.
-                let detail =
-                    "this node's disk is not responding, so use another node; nothing was done";
+                let detail = format!("{DISK_STALLED}, so use another node; nothing was done");
                 return Err(Error::new(Code::NoLeader, detail));
             }
             let (route, mut call) = self.route(request)?;

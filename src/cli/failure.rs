@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use punctual_client::Error;
 use punctual_config::ConfigError;
+use punctual_validate::problem::DISK_STALLED;
 
 use super::exit::Code;
 
@@ -144,7 +145,7 @@ impl Failure {
                 }
                 lines
             }
-            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.contains("disk is not responding") => vec![
+            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.contains(DISK_STALLED) => vec![
                 format!("no server is available: {error}"),
                 "  the other nodes may still work: list them all in --server".into(),
                 "  a write that timed out may still have been applied".into(),

@@ -14,6 +14,10 @@ use punctual_model::cluster_errors::{
 };
 use punctual_wire::{self as wire, FieldError};
 
+/// Begins the error message of a node whose disk hangs. The CLI looks for this text, because released clients need the
+/// error code `no_leader`, and the client library's error type cannot gain a field.
+pub const DISK_STALLED: &str = "this node's disk is not responding";
+
 macro_rules! codes {
     ($($name:ident: $text:literal, $status:literal, $retryable:literal, $title:literal;)*) => {
         /// What is wrong, as clients are told.
