@@ -150,6 +150,8 @@ pub const PROBLEM_ALERTS: Feature = Feature(5);
 pub const COMMAND_JOBS: Feature = Feature(5);
 /// The runs of an infrequent schedule can be kept longer than the default retention.
 pub const LONG_HISTORY: Feature = Feature(5);
+/// Plans record when they were applied. The leader can purge old plans, deleted resources and the errors in problems.
+pub const PURGING: Feature = Feature(5);
 /// Tenants and schedules record their outcomes of the last day by the hour.
 pub const HOURLY_ACTIVITY: Feature = Feature(5);
 /// A host forgets a worker's old labels soon after the worker has restarted with others.

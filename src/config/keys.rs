@@ -377,6 +377,22 @@ const TOP: &[Key] = &[
         )
     },
     Key {
+        example: "\"3d\"",
+        range: "1h to 400d",
+        scope: Scope::Cluster,
+        since: "0.4.0",
+        set: |c, v| span(v, 3_600_000, 400 * 86_400_000).map(|d| c.purge_after = Some(d)),
+        get: |c| span_of(c.purge_after?),
+        ..key(
+            "purge_after",
+            &[
+                "Remove ended plans and the versions of deleted resources after this time. A removed plan",
+                "cannot be rolled back. If set, problems also drop the error text of jobs that are gone.",
+                "Default: these records are kept at any age.",
+            ],
+        )
+    },
+    Key {
         default: "false",
         range: "true, false",
         set: |c, v| boolean(v).map(|b| c.insecure_no_auth = b),

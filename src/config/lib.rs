@@ -90,6 +90,8 @@ pub struct ServeConfig {
     pub peer_addr: Option<String>,
     /// The highest feature level to which this node lets the cluster rise.
     pub feature_level_max: Option<u16>,
+    /// How long ended plans and deleted resources are kept. `None` limits them only by number.
+    pub purge_after: Option<Duration>,
     /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,
     /// Wait to be added to a running cluster instead of founding one from `peers`.
@@ -306,6 +308,7 @@ impl Default for ServeConfig {
             peer_listen: None,
             peer_addr: None,
             feature_level_max: None,
+            purge_after: None,
             peers: Vec::new(),
             join: false,
             auto_replace: true,

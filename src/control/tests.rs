@@ -11,3 +11,4 @@
 mod plan_policies;
 mod plans;
 mod providers;
+mod purge;

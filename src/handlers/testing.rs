@@ -7,6 +7,7 @@
     reason = "a test double fails by panicking"
 )]
 
+mod purge;
 pub mod schema_check;
 pub mod user;
 

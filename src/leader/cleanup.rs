@@ -11,6 +11,7 @@ pub mod chosen_ids;
 pub mod dead_letters;
 pub mod hosts;
 pub mod logs;
+pub mod purge;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -76,6 +77,8 @@ pub struct CleanupResult {
     pub dead_letters: Option<dead_letters::NextCleanupStep>,
     /// After a job log scan: the delay and the start keys for the next one.
     pub logs: Option<(Millis, logs::CleanupCursors)>,
+    /// The key at which an unfinished [`purge`] pass continues.
+    pub purge_from: Option<Vec<u8>>,
 }
 
 /// Checks how far the cutoffs (watermarks) before which stored timers count as deleted may advance. `floors` holds each

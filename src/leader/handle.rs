@@ -75,6 +75,8 @@ pub struct LeaderSettings {
     pub burst_timers_min: usize,
     /// The [weight of stored rows](crate::row_weight) from which a node with a memory limit paces a command.
     pub paced_weight: usize,
+    /// The age from which records are [purged](crate::cleanup::purge). `None` keeps them.
+    pub purge_after: Option<Millis>,
 }
 
 impl LeaderSettings {
@@ -95,6 +97,7 @@ impl LeaderSettings {
             burst_lead: Millis::secs(20),
             burst_timers_min: 1_000,
             paced_weight: rows::rewritten(32 * 1024),
+            purge_after: None,
         }
     }
 }

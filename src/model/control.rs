@@ -283,6 +283,8 @@ pub struct ChangePlan {
     pub parts_stored: u32,
     /// Number of changes applied so far.
     pub applied: u32,
+    /// When the latest change was applied. Not recorded below feature level 5.
+    pub stepped_at: Option<Timestamp>,
 }
 
 /// The result of checking a plan against the policies.

@@ -99,6 +99,7 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
         commands_max: count(config.bounds.queued_commands_max),
         claims_max: count(config.bounds.waiting_claims_max),
         memory: crate::memory::limit(config),
+        purge_after: config.purge_after.map(Millis::from),
         clock: ClockLimits {
             skew: config.max_clock_skew.into(),
             leap: config.max_clock_leap.into(),
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn configured_values_reach_their_components() {
-        let text = "[raft]\nheartbeat = \"60ms\"\nelection_min = \"300ms\"\nelection_max = \"700ms\"\n\
+        let text = "purge_after = \"3d\"\n\
+                    [raft]\nheartbeat = \"60ms\"\nelection_min = \"300ms\"\nelection_max = \"700ms\"\n\
                     [snapshot]\nlog_bytes = \"2MiB\"\ninterval = \"11s\"\nlog_tail_bytes = \"3MiB\"\n\
                     [bounds]\nconnections_max = 17\nwaiting_claims_max = 18\nqueued_commands_max = 99\n";
         let config = ServeConfig::parse(text).expect("a good file");
@@ -166,6 +168,7 @@ mod tests {
         assert_eq!(log, (2 << 20, 11_000, 3 << 20));
         let leader = leader_settings(&config);
         assert_eq!((leader.commands_max, leader.claims_max), (99, 18));
+        assert_eq!(leader.purge_after, Some(Millis::days(3)));
         assert_eq!(api_config(&config, 0).waiting_max, 18);
         assert_eq!(server_config(&config).connections_max, 17);
     }

@@ -16,6 +16,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Effect, IdempotencyRecord, Outcome, Refusal};
+use punctual_model::command::purge::PurgeRecord;
 use punctual_model::command::{Command, CommandBatch, Envelope, Idempotency};
 #[allow(
     clippy::wildcard_imports,

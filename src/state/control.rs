@@ -8,8 +8,8 @@
 //! 2. Each step checks all its own preconditions: the plan's hash, the policy evaluation, the approvals, and each
 //!    change's base revision.
 
-mod deleted_resources;
-mod plans;
+pub(crate) mod deleted_resources;
+pub(crate) mod plans;
 mod provider_reports;
 mod provider_resources;
 mod providers;

@@ -67,6 +67,7 @@ mod parked_executions;
 mod preconditions;
 mod prefetch;
 pub mod published;
+mod purge;
 #[cfg(test)]
 mod reference;
 mod retries;

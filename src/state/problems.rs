@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::firing::overlap::CANCELLED_BY_POLICY;
 use crate::history::first_row;
 use punctual_base::fault::Fault;
-use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX};
+use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX, PURGING};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::terminal;
@@ -278,6 +278,10 @@ pub(crate) fn note_end(
         error: error_line(run, &done.result),
         ..single_miss(cause, due_at)
     };
+    // A tolerated overlap is not indexed, so the purge could not find its error. Its problem does not show one anyway.
+    if miss.cause == MissCause::Overlap && context.has(PURGING) {
+        miss.error.clear();
+    }
     let is_edited = || {
         let row = context.get::<Schedule>(Family::Live, &keys::schedule(run.tenant, &of.schedule));
         row.map(|row| row.is_some_and(|it| it.generation > of.generation))

@@ -37,6 +37,7 @@ mod notifications;
 mod operations;
 mod overlaps;
 mod plan_reviews;
+mod purge;
 mod replays;
 mod retries;
 mod schedules;

@@ -13,7 +13,7 @@ mod labels;
 mod logs;
 mod problems;
 
-pub use self::problems::{PROBLEM, ProblemRow, missed_host, problem};
+pub use self::problems::{PROBLEM, ProblemRow, missed_host, problem, problem_in};
 pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};

@@ -42,6 +42,10 @@ pub(super) struct Maintenance {
     next_logs: (Instant, cleanup::logs::CleanupCursors),
     /// Whether executions have expired since the latest cleanup of job logs began.
     has_expired_history: bool,
+    /// When the next purge pass starts, on the runtime's clock.
+    next_purge: Millis,
+    /// When an unfinished purge pass continues, and at which key.
+    purge_resume: Option<(Instant, Vec<u8>)>,
     next_pause_end: Option<Timestamp>,
     /// Whether jobs may be waiting for a concurrency key that has free slots, because a limit rose or the leader
     /// changed.
@@ -65,6 +69,8 @@ impl Maintenance {
             next_dead_letters: (begin, Vec::new()),
             next_logs: (begin, cleanup::logs::CleanupCursors::new()),
             has_expired_history: false,
+            next_purge: Millis::ZERO,
+            purge_resume: None,
             next_pause_end: Some(now),
             promoting: true,
             next_promotion: begin,
@@ -238,7 +244,27 @@ impl Maintenance {
                     cleanup::logs::check(&replica, cursors).map(Message::CleanupDone)
                 });
             }
+        } else if let Some(age) = term.shared.settings.purge_after {
+            self.start_purge(term, age);
         }
+    }
+
+    fn start_purge(&mut self, term: &TermContext, age: Millis) {
+        let is_due = match &self.purge_resume {
+            Some((at, _)) => Instant::now() >= *at,
+            None => term.last_tick >= self.next_purge,
+        };
+        if !is_due || !feature::PURGING.is_in(term.shared.level()) {
+            return;
+        }
+        self.next_purge = Millis(term.last_tick.0.saturating_add(cleanup::purge::EVERY.0));
+        self.cleaning = true;
+        let from = self.purge_resume.take().map_or(Vec::new(), |(_, key)| key);
+        let cutoff = term.shared.clock.lock().retained_until().minus(age);
+        let replica = Arc::clone(&term.shared.replica);
+        term.spawn_job(move || {
+            cleanup::purge::check(&replica, cutoff, &from).map(Message::CleanupDone)
+        });
     }
 
     pub(super) fn finish_cleanup(&mut self, term: &mut TermContext, swept: CleanupResult) {
@@ -261,6 +287,10 @@ impl Maintenance {
         }
         if let Some((pause, cursors)) = swept.logs {
             self.next_logs = (tokio::time::Instant::now() + pause.to_duration(), cursors);
+        }
+        if let Some(key) = swept.purge_from {
+            let at = Instant::now() + cleanup::purge::STEP_PAUSE.to_duration();
+            self.purge_resume = Some((at, key));
         }
         if swept.retention {
             let backlog = punctual_base::width::to_usize(swept.backlog.0);

@@ -85,6 +85,8 @@ pub enum AdminCommand {
     RaiseLevel(RaiseLevel),
     /// Deletes objects that were removed from their manifests, once their grace period has ended.
     EndHolds(super::control::EndHolds),
+    /// Removes an old plan, the versions of a deleted resource, or the error in a problem.
+    PurgeRecord(super::purge::PurgeRecord),
     /// Creates a token, or gives it another secret.
     PutToken(PutToken),
     /// Revokes a token and the tokens derived from it.

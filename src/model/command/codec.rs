@@ -13,6 +13,7 @@ use std::borrow::Borrow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::command::purge::PurgeRecord;
 use crate::command::{Actor, Command, CommandBatch, Envelope, Idempotency};
 #[allow(clippy::wildcard_imports, reason = "the table names them all")]
 use crate::command::{
@@ -242,6 +243,7 @@ macro_rules! commands {
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
+            193, 1: Admin(AdminCommand::PurgeRecord(PurgeRecord));
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
             180, 1: Admin(AdminCommand::PutChannel(PutChannel));
             181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));

@@ -15,6 +15,7 @@ pub mod leases;
 pub mod operations;
 pub mod outcome;
 pub mod provider;
+pub mod purge;
 pub mod schedules;
 
 use serde::{Deserialize, Serialize};

@@ -20,6 +20,16 @@ impl ResourceRegistry<'_> {
         let range = KeyRange::prefix(&keys::archives(name));
         self.scan(&range, max, |_, bytes| value::decode(bytes))
     }
+
+    /// The last version of the resource that was removed by deletion `number`.
+    pub fn last_archived(
+        self,
+        name: &ResourceName,
+        number: u64,
+    ) -> Result<Option<ResourceSpec>, Fault> {
+        let range = KeyRange::prefix(&keys::archive(name, number));
+        Ok(self.scan(&range, 1, |_, bytes| value::decode(bytes))?.pop())
+    }
 }
 
 /// Copies the versions of a resource that is about to be removed.
@@ -65,15 +75,9 @@ pub(super) fn archive(
 fn evict(context: &mut Context<'_>) -> Result<(), Fault> {
     let all = KeyRange::new(keys::deletions(0), keys::deletions(u64::MAX));
     let kept = ResourceRegistry(&context.txn).scan(&all, usize::MAX, |key, _| {
-        let number = key
-            .get(..keys::DELETION_PREFIX_LEN)
-            .and_then(<[u8]>::last_chunk);
-        let found = keys::name_in(key, keys::DELETION_PREFIX_LEN).zip(number);
-        let (name, number) = found.ok_or_else(|| Fault::corrupt("the key of a deletion"))?;
-        Ok((
-            name.tenant().map(str::to_owned),
-            u64::from_be_bytes(*number),
-        ))
+        let (number, name) =
+            keys::deletion_in(key).ok_or_else(|| Fault::corrupt("the key of a deletion"))?;
+        Ok((name.tenant().map(str::to_owned), number))
     })?;
     let most = punctual_base::width::to_usize(limits::DELETED_RESOURCES.max - EVICTED_AT_ONCE);
     let excess = kept.len().saturating_sub(most);
@@ -83,7 +87,7 @@ fn evict(context: &mut Context<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-fn remove(context: &mut Context<'_>, number: u64) -> Result<(), Fault> {
+pub(crate) fn remove(context: &mut Context<'_>, number: u64) -> Result<(), Fault> {
     let registry = ResourceRegistry(&context.txn);
     let under = |prefix: Vec<u8>| {
         registry.scan(&KeyRange::prefix(&prefix), usize::MAX, |key, _| {

@@ -46,7 +46,7 @@ pub(super) fn store(
     context.audit(NO_TENANT, action, plan.frozen.hash.clone())
 }
 
-fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
+pub(crate) fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
     context.delete(Family::Live, keys::plan(&plan.frozen.hash));
     for number in 0..plan.parts_stored {
         context.delete(Family::Live, keys::part(&plan.frozen.hash, number));

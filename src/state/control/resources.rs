@@ -14,6 +14,7 @@ use crate::prefetch::PrefetchKeys;
 use crate::quotas::within;
 use crate::schedules;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::limits;
 use punctual_base::time::Millis;
@@ -68,6 +69,7 @@ impl Apply for StepPlan {
             }
         }
         context.put(Family::Live, vec![keys::STATE], &state)?;
+        plan.stepped_at = context.has(feature::PURGING).then_some(context.now);
         plans::store(context, &plan, "plan.apply")?;
         Ok(Outcome::Processed {
             done: plan.applied - self.seen,

@@ -67,6 +67,7 @@ impl Model {
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
             AdminCommand::EndHolds(c) => Ok(self.end_holds(c)),
+            AdminCommand::PurgeRecord(c) => Ok(self.purge_record(&c.target)),
             AdminCommand::PutToken(c) => self.put_token(c),
             AdminCommand::RevokeToken(c) => self.revoke_token(&c.token),
             AdminCommand::NoteAccess(c) => Ok(self.note_access(c)),

@@ -23,8 +23,8 @@ pub(super) struct ControlPlaneModel {
     pub(super) state: Option<ControlState>,
     /// All versions of each managed resource, oldest first.
     pub(super) resources: BTreeMap<ResourceName, Vec<ResourceSpec>>,
-    /// The versions of each deleted resource, in the order of deletion.
-    deleted: Vec<Vec<ResourceSpec>>,
+    /// The versions of each deleted resource, in the order of deletion. Empty once they are purged.
+    pub(super) deleted: Vec<Vec<ResourceSpec>>,
     pub(super) plans: BTreeMap<String, (ChangePlan, Vec<PlanPart>)>,
 }
 
@@ -75,7 +75,9 @@ impl ControlPlaneModel {
             }
         }
         for (number, versions) in (0_u64..).zip(&self.deleted) {
-            let name = &versions[0].name;
+            let Some(ResourceSpec { name, .. }) = versions.first() else {
+                continue;
+            };
             let name = [&[name.kind as u8], name.name.as_bytes()].concat();
             put(&[b"V\xff", &number.to_be_bytes(), &name], Vec::new());
             for old in versions.iter().rev().take(20) {
@@ -242,6 +244,7 @@ impl Model {
             evaluation: command.evaluation.clone(),
             stale: None,
             parts_stored: done,
+            stepped_at: None,
             ..kept
         };
         self.audit(
@@ -472,6 +475,7 @@ impl Model {
         }
         self.control.state.get_or_insert_default();
         let done = plan.applied - command.seen;
+        plan.stepped_at = self.cluster.has(feature::PURGING).then_some(self.now);
         self.keep_plan(plan, "plan.apply");
         Ok(Outcome::Processed { done })
     }

@@ -125,6 +125,16 @@ pub fn deletion(number: u64, name: &ResourceName) -> Vec<u8> {
     named(&deletions(number), name)
 }
 
+/// Decodes a key built by [`deletion`].
+#[must_use]
+pub fn deletion_in(key: &[u8]) -> Option<(u64, ResourceName)> {
+    let number = key.strip_prefix(&[VERSION, DELETION])?.first_chunk()?;
+    Some((
+        u64::from_be_bytes(*number),
+        name_in(key, DELETION_PREFIX_LEN)?,
+    ))
+}
+
 /// Prefix of the versions of all deleted resources of this name.
 #[must_use]
 pub fn archives(name: &ResourceName) -> Vec<u8> {

@@ -29,6 +29,14 @@ pub fn problem(tenant: TenantNo, kind: ProblemRow, name: &str) -> Vec<u8> {
     [prefix.as_slice(), &[kind as u8], name.as_bytes()].concat()
 }
 
+/// Decodes the tenant and name in a key built by [`problem`]. Returns `None` for a row of another kind.
+#[must_use]
+pub fn problem_in(key: &[u8], kind: ProblemRow) -> Option<(TenantNo, &str)> {
+    let (tenant, rest) = key.strip_prefix(&[PROBLEM])?.split_first_chunk()?;
+    let name = std::str::from_utf8(rest.strip_prefix(&[kind as u8])?).ok()?;
+    Some((TenantNo(u32::from_be_bytes(*tenant)), name))
+}
+
 /// Key that says that `host` missed a run of `schedule`. An empty schedule gives the prefix of all the host's rows.
 #[must_use]
 pub fn missed_host(tenant: TenantNo, host: &str, schedule: &str) -> Vec<u8> {

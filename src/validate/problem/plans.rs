@@ -50,7 +50,7 @@ impl From<ControlRefusal> for Error {
             ),
             ControlRefusal::PlanNotFound => Self::new(
                 Code::PlanNotFound,
-                "there is no such plan, or it is no longer kept; plan again",
+                "there is no such plan, or it is no longer kept; plan again, or undo an old plan by applying older manifests",
             ),
             ControlRefusal::Status(status) => {
                 Self::new(code(status), format!("the plan is {}", status.as_str()))

@@ -9,6 +9,7 @@ use punctual_base::time::Millis;
 use punctual_model::command::control::*;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::provider::*;
+use punctual_model::command::purge::{PurgeRecord, PurgeTarget};
 use punctual_model::command::{Command, CommandBatch, Envelope};
 use punctual_model::control::*;
 
@@ -31,8 +32,21 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
                 .commands
                 .extend(without_provider().map(Envelope::leader));
         }
+        if model.now.millis() % 7 == 0 {
+            batch.commands.extend(purges(model).map(Envelope::leader));
+        }
     }
     batch
+}
+
+/// Purges the rarely used plan, which the same entry may have replaced, and the first deleted resource.
+fn purges(model: &Model) -> [Command; 2] {
+    let found = model.control.plans.get("b");
+    let plan = PurgeTarget::Plan {
+        hash: "b".into(),
+        revision: found.map(|(plan, _)| plan.revision).unwrap_or_default(),
+    };
+    [plan, PurgeTarget::DeletedResource { number: 0 }].map(|target| PurgeRecord { target }.into())
 }
 
 /// Returns commands for a provider that does not exist. They must change nothing.
