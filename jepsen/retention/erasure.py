@@ -17,21 +17,22 @@ from nodes import DAY_SECONDS, JOBS, TENANT, Node, wait_for
 
 CLOCK_SOURCE = Path(__file__).parent.parent / "benchmarks/load/full_scale/clock.c"
 PROMISED_DAYS = 3
+RESOURCE = "/v1/resources/Schedule%2Fdefault%2Fmanaged"
 DELETED = ("deleted payload", "deleted large payload", "deleted schedule")
-EXPIRING = ("payload", "label", "id", "unique key", "result", "log")
+EXPIRING = ("payload", "label", "id", "unique key", "result", "log", "deleted manifest", "error in a problem")
 KEPT = ("dead letter", "waiting job")
 MARKERS = {name: new_marker() for name in DELETED + EXPIRING + KEPT}
 
 
 class Cluster:
-    """Three nodes with default settings, whose clocks can skip ahead."""
+    """Three nodes with default settings and `purge_after`, whose clocks can skip ahead."""
 
     def __init__(self, folder: Path, cleanup: ExitStack) -> None:
         library, self.clock, self.ahead = folder / "clock.so", folder / "clock", 0
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", CLOCK_SOURCE, "-ldl", "-o", library], check=True)
         self.clock.write_bytes(bytes(8))
         self.nodes = [Node(folder / f"node-{number}") for number in (1, 2, 3)]
-        shared = ["insecure_no_auth = true", f'peer_secret = "{secrets.token_hex(32)}"']
+        shared = ["insecure_no_auth = true", 'purge_after = "60h"', f'peer_secret = "{secrets.token_hex(32)}"']
         for number, node in enumerate(self.nodes, 1):
             shared += [
                 "[[peers]]",
@@ -95,9 +96,37 @@ def store_markers(node: Node) -> None:
     node.request("PUT", f"{TENANT}/schedules/s", schedule)
 
 
+def store_deleted_manifest(node: Node) -> None:
+    spec = {"rule": {"at": "2199-01-01T00:00:00Z"}, "payload": MARKERS["deleted manifest"]}
+    options = {"collection": "c", "prune": True, "allow_mass_prune": True, "hold": "1m"}
+    for manifests in ([{"kind": "Schedule", "name": "default/managed", "spec": spec}], []):
+        plan = node.request("POST", "/v1/plans", {**options, "manifests": manifests})
+        node.request("POST", f"/v1/plans/{plan['plan_id']}:apply", {"plan_hash": plan["plan_hash"]})
+
+
+def store_problem(node: Node) -> str:
+    """Returns the path of the failed run."""
+    node.request("PUT", f"{TENANT}/schedules/failing", {"rule": {"at": "2199-01-01T00:00:00Z"}})
+    run = node.request("POST", f"{TENANT}/schedules/failing:trigger")
+    error = {"type": "Broken", "message": MARKERS["error in a problem"]}
+    wait_for("the run to fail", lambda: node.work("w", "failed", "fail", error=error, retryable=False))
+    return f"{JOBS}/{run['execution_id']}"
+
+
+def shows(node: Node, path: str, name: str) -> bool:
+    try:
+        return MARKERS[name] in str(node.request("GET", path))
+    except OSError as error:
+        if "resource_not_found" in str(error):
+            return False
+        raise
+
+
 def check(cluster: Cluster) -> None:
     first, _, unsteady = cluster.nodes
     store_markers(first)
+    store_deleted_manifest(first)
+    failed_run = store_problem(first)
     cluster.expect(DELETED + EXPIRING + KEPT)
     for path in (f"{JOBS}/small", f"{JOBS}/large", f"{TENANT}/schedules/s"):
         first.request("DELETE", path)
@@ -106,10 +135,16 @@ def check(cluster: Cluster) -> None:
         cluster.skip_day(unsteady)
     cluster.expect(EXPIRING + KEPT)
 
+    wait_for("the hold to end", lambda: not shows(first, RESOURCE, "deleted manifest"))
+    copies = {f"{RESOURCE}/history": "deleted manifest", "/v1/problems": "error in a problem"}
+    wait_for("the copies to show", lambda: all(shows(first, *copy) for copy in copies.items()))
+    first.request("DELETE", failed_run)
     cluster.nodes.pop().kill()
     for _ in range(2):
         cluster.skip_day()
     wait_for("the job to expire", lambda: not first.request("GET", f"{JOBS}?state=succeeded")["items"])
+    wait_for("the plans to be purged", lambda: not first.request("GET", "/v1/plans")["items"])
+    wait_for("the copies to be purged", lambda: not any(shows(first, *copy) for copy in copies.items()))
     for _ in range(PROMISED_DAYS):
         cluster.skip_day()
     cluster.expect(KEPT)
