@@ -3,6 +3,7 @@
 use super::{CommandResult, Model, ModelSchedule, check_revision, timer};
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::time::Millis;
 use punctual_model::command::Actor;
 use punctual_model::command::Expect;
 use punctual_model::command::executions::CancelExecution;
@@ -325,6 +326,13 @@ impl Model {
                 if present.row.incarnation == command.incarnation
                     && at.plus(present.row.spec.keep_for) <= self.now =>
             {
+                let resource = crate::control::schedule(&self.tenants[&name.0].id, &command.id);
+                let is_managed = self.control.resources.contains_key(&resource);
+                if is_managed && self.cluster.has(feature::LASTING_COMPLETION) {
+                    let kept = self.schedules.get_mut(&name).expect("it is present");
+                    kept.status.due_key = Some(timer(self.now, self.now.plus(Millis::days(7))));
+                    return Ok(Outcome::Done);
+                }
                 self.schedules.remove(&name);
                 self.event("schedule.removed", &name);
                 Ok(Outcome::Done)
