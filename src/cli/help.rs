@@ -43,10 +43,11 @@ pub(super) fn command(at_top: bool) -> Command {
         command = command.long_version(&*version.leak());
     }
     let template = top_template(&command);
+    let examples: Vec<&str> = EXAMPLES.lines().collect();
     command
         .help_template(template)
         .mut_args(|arg| arg.hide(!at_top))
-        .mut_subcommands(|noun| with_examples(noun, "punctual"))
+        .mut_subcommands(|noun| with_examples(noun, "punctual", &examples))
 }
 
 /// The visible top-level commands by heading. A command that is in no group is listed under "Other".
@@ -91,7 +92,8 @@ fn top_template(top: &Command) -> StyledStr {
     format!("{text}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
-fn with_examples(command: Command, above: &str) -> Command {
+/// Each start of the program runs this for every command, so a command searches only its parent's `examples`.
+fn with_examples(command: Command, above: &str, examples: &[&str]) -> Command {
     /// Maximum number of examples. For a command group, the first few are enough.
     const SHOWN: usize = 3;
     let words = format!("{above} {}", command.get_name());
@@ -101,13 +103,14 @@ fn with_examples(command: Command, above: &str) -> Command {
         line.strip_prefix(&words)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
-    let lines: Vec<&str> = EXAMPLES.lines().filter(is_of_it).take(SHOWN).collect();
+    let lines: Vec<&str> = examples.iter().copied().filter(is_of_it).collect();
     if !lines.is_empty() && !text.contains("Example") {
-        text += &format!("Examples:\n  {}\n\n", lines.join("\n  "));
+        let shown = lines.get(..SHOWN).unwrap_or(&lines);
+        text += &format!("Examples:\n  {}\n\n", shown.join("\n  "));
     }
     command
         .after_help(text + GLOBAL)
-        .mut_subcommands(|verb| with_examples(verb, &words))
+        .mut_subcommands(|verb| with_examples(verb, &words, &lines))
 }
 
 #[cfg(test)]
