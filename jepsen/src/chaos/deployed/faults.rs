@@ -51,7 +51,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// The time between two submissions of an application. Nodes are probed twice as often.
+    /// The time between two submissions of an application.
     pub(super) const fn interval_ms(self) -> i64 {
         if self.is_timed { 1000 } else { 2000 }
     }

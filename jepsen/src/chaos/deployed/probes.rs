@@ -13,16 +13,18 @@ use crate::chaos::sleep_ms;
 
 /// The timeout of a health check, as in the guide's HAProxy example.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between probes. They share the CPU with the clients whose delays the run measures.
+const PAUSE_MS: i64 = 1000;
 
 /// Records the result of `probe` again and again. It maps node ids to whether they seem healthy.
-async fn repeat(site: &Site<'_>, case: Case, f: &str, probe: impl AsyncFn() -> Value) {
+async fn repeat(site: &Site<'_>, f: &str, probe: impl AsyncFn() -> Value) {
     let history = &site.run.history;
     loop {
         let mut call = history.begin(HistoryOp::new("harness", "", f, json!({})));
         call.response = probe().await;
         call.outcome = Outcome::Ok;
         history.end(call);
-        sleep_ms(case.interval_ms() / 2).await;
+        sleep_ms(PAUSE_MS).await;
     }
 }
 
@@ -40,8 +42,8 @@ async fn watch_node(site: &Site<'_>, case: Case, place: usize) {
         json!({&id: response.unwrap_or(false)})
     };
     tokio::join!(
-        repeat(site, case, "serves", serves),
-        repeat(site, case, "readyz", is_ready)
+        repeat(site, "serves", serves),
+        repeat(site, "readyz", is_ready)
     );
 }
 
@@ -57,7 +59,7 @@ pub(super) async fn watch(site: &Site<'_>, case: Case) {
         result
     };
     tokio::join!(
-        repeat(site, case, "status", status),
+        repeat(site, "status", status),
         join_all((0..size).map(|place| watch_node(site, case, place)))
     );
 }
