@@ -1555,8 +1555,8 @@ type ExplainedGate struct {
 	// Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
 	// `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
 	// `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-	// `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`,
-	// `completed`, `parents`, `quota`. The list grows.
+	// `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
+	// `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
 	Gate string `json:"gate"`
 
 	// The limit that is reached.
@@ -3536,6 +3536,11 @@ type Queue struct {
 	// Default settings for submissions and schedules in this queue.
 	Defaults *QueueDefaults `json:"defaults,omitempty"`
 
+	// Whether concurrency keys take turns within each tenant and priority. Jobs without a key share one turn. The
+	// default is `false`. A request body with `revision`, but with neither this field nor `rate_per_key`, keeps both
+	// settings.
+	FairKeys *bool `json:"fair_keys,omitempty"`
+
 	// Maximum number of concurrent leases; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
@@ -3554,6 +3559,9 @@ type Queue struct {
 
 	// Rate limit for granting leases; other executions wait. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
+
+	// Rate limit in this queue for each concurrency key that has no `rate` of its own. Omitted or `null`: no limit.
+	RatePerKey *Rate `json:"rate_per_key,omitempty"`
 
 	// How long final executions are kept.
 	Retention *QueueRetention `json:"retention,omitempty"`

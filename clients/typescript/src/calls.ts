@@ -1222,8 +1222,8 @@ export interface ExplainedGate {
    * Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
    * `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
    * `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-   * `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`,
-   * `completed`, `parents`, `quota`. The list grows.
+   * `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
+   * `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
    */
   gate: string;
   /** The limit that is reached. */
@@ -2810,6 +2810,11 @@ export interface Queue {
   allowed_tenants?: string[] | null;
   /** Default settings for submissions and schedules in this queue. */
   defaults?: QueueDefaults | null;
+  /**
+   * Whether concurrency keys take turns within each tenant and priority. Jobs without a key share one turn. The default
+   * is `false`. A request body with `revision`, but with neither this field nor `rate_per_key`, keeps both settings.
+   */
+  fair_keys?: boolean | null;
   /** Maximum number of concurrent leases; other executions wait. `null`: no limit. */
   max_leased?: number | null;
   /** `max_leased` for each concurrency key that has none of its own. `null`: no limit. */
@@ -2825,6 +2830,8 @@ export interface Queue {
   queue?: string | null;
   /** Rate limit for granting leases; other executions wait. `null`: no limit. */
   rate?: Rate | null;
+  /** Rate limit in this queue for each concurrency key that has no `rate` of its own. Omitted or `null`: no limit. */
+  rate_per_key?: Rate | null;
   /** How long final executions are kept. */
   retention?: QueueRetention | null;
   /** The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches. */

@@ -1196,8 +1196,8 @@ class ExplainedGate(TypedDict):
     """Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
     `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
     `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-    `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`,
-    `completed`, `parents`, `quota`. The list grows.
+    `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
+    `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
     """
     limit: int | None
     """The limit that is reached."""
@@ -2792,6 +2792,11 @@ class Queue(TypedDict):
     """The tenants that may use the queue. `null` means all."""
     defaults: NotRequired[QueueDefaults | None]
     """Default settings for submissions and schedules in this queue."""
+    fair_keys: NotRequired[bool | None]
+    """Whether concurrency keys take turns within each tenant and priority. Jobs without a key share one turn. The
+    default is `false`. A request body with `revision`, but with neither this field nor `rate_per_key`, keeps both
+    settings.
+    """
     max_leased: NotRequired[int | None]
     """Maximum number of concurrent leases; other executions wait. `null`: no limit."""
     max_leased_per_key: NotRequired[int | None]
@@ -2806,6 +2811,8 @@ class Queue(TypedDict):
     """The object's name. In a request, it must match the name in the path."""
     rate: NotRequired[Rate | None]
     """Rate limit for granting leases; other executions wait. `null`: no limit."""
+    rate_per_key: NotRequired[Rate | None]
+    """Rate limit in this queue for each concurrency key that has no `rate` of its own. Omitted or `null`: no limit."""
     retention: NotRequired[QueueRetention | None]
     """How long final executions are kept."""
     revision: NotRequired[str | None]
