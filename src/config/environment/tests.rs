@@ -197,3 +197,16 @@ fn a_memory_limit_that_cannot_be_kept_names_the_minimum() {
     let crowded = warnings("memory_limit = \"256MiB\"\nstore.cache_bytes = \"200MiB\"");
     assert!(crowded.unwrap().contains("lower store.cache_bytes"));
 }
+
+#[test]
+fn purging_at_a_held_feature_level_gets_a_warning() {
+    let warnings = |level: u16| {
+        let file = format!("purge_after = \"3d\"\nfeature_level_max = {level}");
+        load(&file, Environment::default())
+            .unwrap()
+            .warnings
+            .concat()
+    };
+    assert!(warnings(4).contains("purge_after has no effect"));
+    assert_eq!(warnings(5), "");
+}
