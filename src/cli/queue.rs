@@ -104,8 +104,8 @@ pub(super) struct QueueSettingsArgs {
     #[arg(long, value_name = "N", requires = "rate_per_key")]
     burst_per_key: Option<u32>,
     /// Let concurrency keys take turns, so that one key's backlog does not delay the others.
-    #[arg(long)]
-    fair_keys: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    fair_keys: Option<bool>,
     #[command(flatten)]
     rate: RateArgs,
     /// Raise an execution's priority by one each time it has waited this long.
@@ -185,7 +185,7 @@ impl QueueSettingsArgs {
         body.set_in("rate_per_key", "count", count);
         body.set_in("rate_per_key", "per", per);
         body.set_in("rate_per_key", "burst", self.burst_per_key);
-        body.set("fair_keys", self.fair_keys.then_some(true));
+        body.set("fair_keys", self.fair_keys);
         self.rate.apply_to(&mut body);
         body.set("ageing", self.ageing.clone());
         body.set("allowed_tenants", self.allowed_tenants.clone());
