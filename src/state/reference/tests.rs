@@ -503,7 +503,7 @@ fn plans_do_what_the_model_does() {
         let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=120 {
-            let batch = generate::control::batch(&model, &mut dice);
+            let batch = generate::control::insistent_batch(&model, &mut dice);
             tally.join(
                 step(&mut model, index, &batch, &real)
                     .unwrap_or_else(|why| panic!("seed {seed}: {why}")),

@@ -39,6 +39,20 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
     batch
 }
 
+/// Like [`batch`], but also tries to apply a rejected plan. Random commands nearly always reopen it first.
+pub(in crate::reference) fn insistent_batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
+    let mut batch = batch(model, dice);
+    if let Err(ControlRefusal::Status(PlanStatus::Rejected)) = model.open_plan("a") {
+        let step = StepPlan {
+            hash: "a".into(),
+            seen: u32::MAX,
+            items: Vec::new(),
+        };
+        batch.commands.push(Envelope::leader(step.into()));
+    }
+    batch
+}
+
 /// Purges the rarely used plan, which the same entry may have replaced, and the first deleted resource.
 fn purges(model: &Model) -> [Command; 2] {
     let found = model.control.plans.get("b");
