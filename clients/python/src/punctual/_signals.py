@@ -45,6 +45,7 @@ class _Relay:
 
     `faulthandler` is the only part of the standard library that installs a handler from any thread. That handler writes a
     traceback to a pipe, which a thread reads. `signal.getsignal` does not see it, and `signal.signal` replaces it.
+    The handler writes nothing in a thread that has not yet run Python code, so a starting thread can swallow a signal.
     """
 
     def __init__(self) -> None:

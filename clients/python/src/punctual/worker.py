@@ -315,9 +315,10 @@ class Worker:
         leases = self._leases
         leases.reports_lost = bool(self._handlers.failed)
         hooks = self._start(self._run_hooks)
-        claims = self._start(self._claim)
         for loop in (self._report, self._report_large_logs, self._renew, self._send_logs, *self._background):
             self._start(loop)
+        # Last, so that no job runs while these threads start: `_signals._Relay` can miss a signal then.
+        claims = self._start(self._claim)
         self._wait_until(lambda: leases.is_draining)
         log.info("worker %s is draining; it waits for %d running jobs", self.worker_id, leases.running)
         # Ends a long poll, so that the server grants nothing more.
