@@ -21,10 +21,18 @@ use punctual_store::log::divergence_marker;
 /// Exit status after a fault or a panic.
 const FAULT_STATUS: i32 = 70;
 
+/// Tokio's panic for a timer whose runtime has shut down.
+const TIMER_AFTER_SHUTDOWN: &str = "A Tokio 1.x context was found, but it is being shutdown.";
+
 /// Installs a panic hook that prints the panic and exits the process.
 pub(super) fn end_process_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
+        // A task in `block_in_place` outlives its runtime's timers, and panics at the next one. Runtimes shut down only
+        // when the node stops, and the panic cancels the task just as the shutdown would.
+        if info.payload_as_str() == Some(TIMER_AFTER_SHUTDOWN) {
+            return;
+        }
         print(info);
         std::process::exit(FAULT_STATUS);
     }));
@@ -297,5 +305,52 @@ mod tests {
             text.lines().map(key).collect()
         };
         assert_eq!(keys(shown), keys(&join_config(&told, 4)));
+    }
+
+    /// Runs `work` with the panic hook, and returns the exit status. The hook ends its process, so `test` runs again in
+    /// a child.
+    fn status_with_hook(test: &str, work: fn()) -> Option<i32> {
+        const CHILD: &str = "as-the-child";
+        if std::env::args().any(|argument| argument == CHILD) {
+            end_process_on_panic();
+            work();
+            std::process::exit(SURVIVED);
+        }
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args([test, CHILD]).output().unwrap().status.code()
+    }
+
+    const SURVIVED: i32 = 42;
+
+    #[test]
+    fn a_panic_in_a_task_ends_the_process() {
+        let status = status_with_hook("a_panic_in_a_task_ends_the_process", || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            let _failed = runtime.block_on(runtime.spawn(async { panic!("a bug") }));
+        });
+        assert_eq!(status, Some(FAULT_STATUS));
+    }
+
+    #[test]
+    fn a_task_that_outlives_its_runtime_is_no_fault() {
+        let status = status_with_hook("a_task_that_outlives_its_runtime_is_no_fault", || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            let (started, has_started) = std::sync::mpsc::channel();
+            runtime.spawn(async move {
+                let mut timer = Box::pin(tokio::time::sleep(Duration::from_secs(3_600)));
+                assert!(futures::poll!(&mut timer).is_pending());
+                tokio::task::block_in_place(|| {
+                    started.send(()).unwrap();
+                    // The shutdown fires every timer.
+                    while !timer.is_elapsed() {
+                        std::thread::yield_now();
+                    }
+                });
+                timer.await;
+            });
+            has_started.recv().unwrap();
+            drop(runtime);
+        });
+        assert_eq!(status, Some(SURVIVED));
     }
 }
