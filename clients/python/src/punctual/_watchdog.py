@@ -13,13 +13,13 @@ import sys
 _SCRIPT = """
 trap '' HUP INT QUIT TERM
 read -r line
-kill -s KILL -- "-$1"
+kill -KILL "-$1"
 for pass in 1 2 3 4 5 6 7 8 9 10; do
   found=
   for file in /proc/[0-9]*/stat; do
     read -r stat <"$file" || continue
     set -- "$1" ${stat##*) }
-    [ "$5" = "$1" ] && kill -s KILL -- "-$4" && [ "$2" != Z ] && found=yes
+    [ "$5" = "$1" ] && kill -KILL "-$4" && [ "$2" != Z ] && found=yes
   done
   [ "$found" ] || break
 done

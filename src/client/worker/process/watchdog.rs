@@ -28,7 +28,7 @@ use crate::random_id;
 pub(super) const MARK: &str = "PUNCTUAL_START";
 
 /// The watchdog's shell script. The input line `+ ID` registers a session or an environment marker, and `- ID`
-/// unregisters it.
+/// unregisters it. The script must suit BusyBox, whose `kill` rejects `--`, and whose `grep -F` stops at a NUL byte.
 const SCRIPT: &str = r#"# Ends the commands of a worker that was killed.
 trap '' HUP INT QUIT TERM
 live=' '
@@ -39,7 +39,7 @@ while read -r change one; do
   esac
 done
 kill_sessions() {
-  for one; do kill -s KILL -- "-$one"; done
+  for one; do kill -KILL "-$one"; done
   # Look again after each kill, in case a process started another group meanwhile.
   for pass in 1 2 3 4 5 6 7 8 9 10; do
     found=
@@ -49,7 +49,7 @@ kill_sessions() {
       group=${stat#* * }
       session=${group#* }
       case " $* " in
-        *" ${session%% *} "*) kill -s KILL -- "-${group%% *}" && [ "${stat%% *}" != Z ] && found=yes ;;
+        *" ${session%% *} "*) kill -KILL "-${group%% *}" && [ "${stat%% *}" != Z ] && found=yes ;;
       esac
     done
     [ "$found" ] || break
@@ -66,7 +66,7 @@ done
 [ $# = 0 ] && exit
 # The worker died while it started a command: that may still be about to take on its environment.
 sleep 1
-for one in $(grep -lF "$@" /proc/[0-9]*/environ); do
+for one in $(grep -l "$@" /proc/[0-9]*/environ); do
   one=${one#/proc/}
   one=${one%/environ}
   kill -s KILL "$one"
