@@ -1,4 +1,5 @@
-//! Measures a process's CPU time, memory and disk use, mostly from `/proc`.
+//! Measures a process's CPU time, memory and disk use, mostly from `/proc`. On macOS, where only the demo runs, those
+//! values are zero or missing.
 
 use std::fs;
 
@@ -21,10 +22,16 @@ pub fn usage(pid: u32) -> ProcessUsage {
 }
 
 /// Reads the process's CPU clock, because `/proc` has a resolution of only 10 ms.
+#[cfg(target_os = "linux")]
 fn cpu_ms(pid: u32) -> Option<u64> {
     let pid = nix::unistd::Pid::from_raw(pid.try_into().ok()?);
     let used = nix::time::clock_getcpuclockid(pid).ok()?.now().ok()?;
     std::time::Duration::from(used).as_millis().try_into().ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn cpu_ms(_: u32) -> Option<u64> {
+    None
 }
 
 /// The id of each thread with this name, and its CPU time in milliseconds.

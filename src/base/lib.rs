@@ -21,6 +21,7 @@ pub mod http_job;
 pub mod ids;
 pub mod limits;
 pub mod pace;
+mod platform;
 pub mod record;
 pub mod rt;
 pub mod rule;

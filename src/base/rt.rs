@@ -209,15 +209,10 @@ impl Clock for SystemClock {
     }
 
     fn monotonic(&self) -> Millis {
-        match nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME) {
-            Ok(t) => {
-                let secs = u64::try_from(t.tv_sec()).unwrap_or(0);
-                let millis = u64::try_from(t.tv_nsec()).unwrap_or(0) / 1_000_000;
-                Millis(secs.saturating_mul(1_000).saturating_add(millis))
-            }
-            // Falls back to the time since the first call if there is no boot-time clock. Linux has had one since
-            // 2.6.39.
-            Err(_) => {
+        match crate::platform::time_since_boot() {
+            Some(time) => time,
+            // Falls back to the time since the first call if there is no boot-time clock.
+            None => {
                 static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
                 let start = START.get_or_init(std::time::Instant::now);
                 start.elapsed().into()

@@ -63,9 +63,9 @@ mod logs;
 mod newer_server;
 mod notify;
 mod operation;
-mod orphans;
 mod output;
 mod paging;
+mod platform;
 mod preview;
 mod problem;
 mod progress;
@@ -248,7 +248,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         CliCommand::Login(args) => block_on(login::login(&args, &connection, output)),
         CliCommand::Logout => block_on(login::logout(&connection, output)),
         CliCommand::Serve(serve) => serve::run(&serve, output),
-        CliCommand::Cron(args) => block_on(orphans::reaping(Box::pin(cron::run(
+        CliCommand::Cron(args) => block_on(platform::orphans::reaping(Box::pin(cron::run(
             &args,
             &connection,
             output,

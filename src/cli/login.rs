@@ -161,11 +161,7 @@ async fn in_browser(
 
 /// Tries to open `address` in a browser. Failures are ignored, because the address is also printed.
 fn open_browser(address: &str) {
-    let usual = if cfg!(target_os = "macos") {
-        "open"
-    } else {
-        "xdg-open"
-    };
+    let usual = crate::platform::URL_OPENER;
     let mut command = Command::new(std::env::var_os("BROWSER").unwrap_or_else(|| usual.into()));
     command
         .stdin(Stdio::null())

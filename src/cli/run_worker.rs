@@ -185,14 +185,9 @@ fn can_run(program: &str, directory: &Path) -> bool {
     std::env::split_paths(&search).any(|folder| is_program(directory.join(folder).join(program)))
 }
 
-/// Returns the command that runs this binary's `exec-as`. On Linux, `/proc/self/exe` still works after an upgrade has
-/// replaced the file.
+/// Returns the command that runs this binary's `exec-as`.
 pub(super) fn switch_with() -> Vec<String> {
-    let program = if cfg!(target_os = "linux") {
-        Ok("/proc/self/exe".into())
-    } else {
-        std::env::current_exe()
-    };
+    let program = punctual_node::platform::running_program();
     let words = |path: PathBuf| {
         [&path.to_string_lossy(), "exec-as", "--"]
             .map(String::from)

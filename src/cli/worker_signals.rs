@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::failure::Failure;
 use super::output::Output;
+use super::platform::ignores_hangup;
 use punctual_client::worker::Shutdown;
 
 fn listen(kind: SignalKind) -> Result<Signal, Failure> {
@@ -62,13 +63,4 @@ pub(super) fn drain_on_hangup(shutdown: Shutdown) -> Result<(), Failure> {
         });
     }
     Ok(())
-}
-
-fn ignores_hangup() -> Option<bool> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))?;
-    // SIGHUP is signal 1, the lowest bit.
-    Some(u128::from_str_radix(mask.trim(), 16).ok()? & 1 == 1)
 }

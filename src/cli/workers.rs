@@ -52,8 +52,10 @@ pub(super) async fn run(
         .unwrap_or_else(|| WorkerCommand::Run(Box::new(words.run)))
     {
         WorkerCommand::Run(run) => {
-            return super::orphans::reaping(Box::pin(run_worker::run(*run, connection, output)))
-                .await;
+            return super::platform::orphans::reaping(Box::pin(run_worker::run(
+                *run, connection, output,
+            )))
+            .await;
         }
         WorkerCommand::Test(test) => return conformance::run(test, output).await,
         WorkerCommand::List(page) => {

@@ -7,9 +7,6 @@ use punctual_base::time::Timestamp;
 use punctual_leader::clock::TrustedTimeStore;
 use punctual_store::log::trusted_time;
 
-/// Path of the random id that Linux generates at each boot.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
 pub(super) struct BootClock {
     directory: PathBuf,
     boot: Option<String>,
@@ -17,10 +14,9 @@ pub(super) struct BootClock {
 
 impl BootClock {
     pub(super) fn new(directory: &Path) -> Self {
-        let boot = std::fs::read_to_string(BOOT_ID).ok();
         Self {
             directory: directory.to_owned(),
-            boot: boot.map(|id| id.trim().to_owned()),
+            boot: crate::platform::boot_id(),
         }
     }
 }

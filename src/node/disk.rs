@@ -31,7 +31,7 @@ const RELEASE_EVERY: Duration = Duration::from_secs(15);
 /// Size of the disk of `path`. Some network file systems report none.
 fn size_of_disk(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
-    Some(disk.blocks().saturating_mul(disk.fragment_size())).filter(|size| *size > 0)
+    Some(crate::platform::bytes_of(disk.blocks(), &disk)).filter(|size| *size > 0)
 }
 
 /// Returns the size of RocksDB table files, for both state and log, that suits the disk containing `path`.

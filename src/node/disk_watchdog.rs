@@ -197,13 +197,7 @@ impl ProbeFile {
             file.sync_data()?;
         }
         // The page cache would answer for a dead disk.
-        #[cfg(target_os = "linux")]
-        nix::fcntl::posix_fadvise(
-            file,
-            0,
-            0,
-            nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED,
-        )?;
+        crate::platform::drop_cached_pages(file)?;
         file.read_exact_at(&mut block, 0)
     }
 }

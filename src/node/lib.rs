@@ -33,6 +33,7 @@ mod log_rate_limit;
 mod logging;
 mod manual_clock;
 mod memory;
+pub mod platform;
 mod read_failures;
 mod reload;
 mod resource_limits;

@@ -75,20 +75,13 @@ pub(super) fn watch(
                 let files = blocking(node.runtime.as_ref(), backlog).await;
                 budget.set_compaction_backlog(files.unwrap_or(0));
             }
-            budget.set_resident(anonymous_bytes().unwrap_or(0));
+            budget.set_resident(crate::platform::anonymous_bytes().unwrap_or(0));
             cache.set_capacity(budget.cache_capacity(cache_bytes, cache.get_usage()));
             budget.set_measured(Part::Store, cache.get_usage() + store.memtable_usage());
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     };
     api.runtime.spawn("memory", Box::pin(task)).into()
-}
-
-/// The memory of this process that the kernel cannot reclaim. Only Linux reports it.
-fn anonymous_bytes() -> Option<usize> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kibibytes = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
-    kibibytes.parse::<usize>().ok()?.checked_mul(1_024)
 }
 
 fn measure(api: &Api, log: &RocksLog) {

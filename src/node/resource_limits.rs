@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::NodeError;
+use crate::{NodeError, platform};
 use punctual_config::ServeConfig;
 use punctual_raft::net::CONNECTIONS_MAX as PEER_CONNECTIONS_MAX;
 use punctual_rocks::RocksResourceLimits;
@@ -66,10 +66,11 @@ pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFileBudget, NodeErr
 
 fn raised_limit() -> nix::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    let highest = platform::open_files_max(hard);
     // Some sandboxes forbid raising the limit; use the soft limit there.
-    match soft < hard && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok() {
-        true => Ok(hard),
-        false => Ok(soft),
+    match soft < highest && setrlimit(Resource::RLIMIT_NOFILE, highest, hard).is_ok() {
+        true => Ok(highest),
+        false => Ok(soft.min(highest)),
     }
 }
 
@@ -99,7 +100,7 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFileBudget> {
 /// Bytes that this user may still write to the disk of `path`; `None` when the system does not say.
 pub(super) fn free_bytes(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
-    Some(disk.blocks_available().saturating_mul(disk.fragment_size()))
+    Some(platform::bytes_of(disk.blocks_available(), &disk))
 }
 
 /// Returns a version of [`free_bytes`] that caches its result for 10 ms, because every request that adds work calls it.
@@ -116,13 +117,13 @@ pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
 
 /// Warns if the store may use more memory than is available, because the node would be killed once the cache fills.
 pub(super) fn check_memory(config: &ServeConfig) {
-    if let Some(warning) = throttling_warning(config, crate::environment::memory_high()) {
+    if let Some(warning) = throttling_warning(config, platform::memory_high()) {
         tracing::warn!("{warning}");
     }
-    let Ok(system) = nix::sys::sysinfo::sysinfo() else {
+    let Some(total) = platform::total_memory() else {
         return;
     };
-    let there = crate::environment::memory_limit().unwrap_or(system.ram_total());
+    let there = platform::memory_limit().unwrap_or(total);
     let store = &config.store;
     let asked = store.cache_bytes.saturating_add(store.write_buffer_bytes);
     if asked > there {

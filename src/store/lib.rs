@@ -35,6 +35,7 @@ mod inline_key;
 pub mod log;
 pub mod mem;
 mod overlay;
+mod platform;
 mod read_error_hook;
 mod row;
 pub mod txn;

@@ -58,11 +58,7 @@ impl Drop for ChildProcess {
 /// Runs `punctual backup verify`. In a process of its own, a crash on damaged files cannot stop the leader.
 pub(super) async fn verify(backup: &Path, cache_bytes: usize) -> Result<(), String> {
     let cannot_start = |error: io::Error| format!("verification cannot start: {error}");
-    // This link still works after an upgrade has replaced the program's file.
-    let program = match Path::new("/proc/self/exe") {
-        link if link.exists() => link.to_owned(),
-        _ => std::env::current_exe().map_err(cannot_start)?,
-    };
+    let program = punctual_node::platform::running_program().map_err(cannot_start)?;
     let mut command = Command::new(program);
     command.args(["backup", "verify"]);
     command.arg(format!("--cache-bytes={cache_bytes}"));

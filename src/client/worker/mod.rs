@@ -1,5 +1,5 @@
 //! Implements the worker: a loop that claims jobs, runs a [`Handler`] for each, renews their leases and reports their
-//! outcomes. `punctual worker` is this loop with a handler that starts processes ([`process`]).
+//! outcomes. `punctual worker` is this loop with a handler that starts processes (`process`, on Unix only).
 //!
 //! Invariants:
 //! 1. A handler runs only while its lease is known to be valid. The worker uses 90 % of the lease, counted on the
@@ -58,6 +58,15 @@
 //! # }
 //! ```
 
+#![cfg_attr(
+    windows,
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "some internals serve only command workers and SIGTERM"
+    )
+)]
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
@@ -75,13 +84,14 @@ pub mod http;
 mod lease_api;
 mod log;
 mod main_loop;
+mod platform;
 mod pools;
 mod prefetch;
+#[cfg(unix)]
 pub mod process;
 mod renew;
 mod report;
 mod shutdown;
-mod sigterm;
 
 use active_leases::ActiveLease;
 pub use active_leases::Stop;
@@ -152,11 +162,10 @@ impl Settings {
     }
 }
 
-/// This machine's host name, for use as the value of [`HOST_LABEL`].
+/// This machine's host name, for use as the value of [`HOST_LABEL`]. On Windows, it is `COMPUTERNAME`.
 #[must_use]
 pub fn host_name() -> Option<String> {
-    let system = nix::sys::utsname::uname().ok()?;
-    Some(system.nodename().to_string_lossy().into_owned()).filter(|name| !name.is_empty())
+    platform::host_name().filter(|name| !name.is_empty())
 }
 
 /// Generates a worker id from the host name, the process id and random bits. It is easy to recognise, and unique for
@@ -174,7 +183,7 @@ pub fn fresh_worker_id() -> String {
     }
     let random = random_id();
     // The boot id lets the server tell two machines with one host name apart. Only Linux has it.
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let boot_id = platform::boot_id().unwrap_or_default();
     let suffix = boot_id.get(..8).map(|id| format!(".{id}"));
     format!(
         "{host}-{}-{}{}",
@@ -513,7 +522,10 @@ impl<H: Handler> Worker<H> {
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         let pools = pools::split(&self.settings, &self.queue_slots)?;
         pools.iter().try_for_each(check)?;
-        let on_sigterm = shutdown.is_abandoned().then(sigterm::drain).flatten();
+        let on_sigterm = shutdown
+            .is_abandoned()
+            .then(platform::drain_on_sigterm)
+            .flatten();
         pools::run(&self, pools, on_sigterm.unwrap_or(shutdown)).await
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use super::platform;
 use crate::Error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,8 @@ pub fn shutdown() -> (Shutdown, Drain) {
 }
 
 /// A [`Drain`] for a process whose job is to run a worker. On the first SIGTERM or SIGINT the worker finishes its jobs, and
-/// [`Worker::run`](super::Worker::run) returns. A second signal stops the jobs and gives them back.
+/// [`Worker::run`](super::Worker::run) returns. A second signal stops the jobs and gives them back. On Windows, the
+/// signals are Ctrl-C and Ctrl-Break.
 ///
 /// These signals no longer end the process by themselves. A program that handles them uses [`shutdown`] instead. Needs a tokio
 /// runtime.
@@ -43,8 +44,7 @@ pub fn shutdown() -> (Shutdown, Drain) {
 )]
 pub fn drain_on_signals() -> Result<Drain, Error> {
     let failed = |why| Error::Settings(format!("cannot install the signal handlers: {why}"));
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let (mut terminate, mut interrupt) = platform::stop_signals().map_err(failed)?;
     let (shutdown, drain) = shutdown();
     tokio::spawn(async move {
         for level in [ShutdownLevel::Drain, ShutdownLevel::Stop] {

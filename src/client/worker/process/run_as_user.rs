@@ -13,6 +13,7 @@ use nix::unistd::{self, User};
 
 use super::command::{Command, cannot_enter};
 use super::watchdog::MARK;
+use crate::worker::platform::join_groups;
 
 /// The worker label that lists the users whose commands the worker can run. Jobs require it to find a suitable worker.
 pub const USER_LABEL: &str = punctual_wire::command_job::USER_LABEL;
@@ -147,17 +148,4 @@ pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
     }
     command.envs(std::env::var_os(MARK).map(|mark| (MARK, mark)));
     Err(format!("{program:?} cannot be started: {}", command.exec()))
-}
-
-#[cfg(not(target_vendor = "apple"))]
-fn join_groups(user: &User) -> nix::Result<()> {
-    let name = std::ffi::CString::new(user.name.as_str()).map_err(|_| nix::Error::EINVAL)?;
-    unistd::initgroups(&name, user.gid)
-}
-
-/// Always fails on Apple systems, where `nix` has no `initgroups`. Continuing would leave the command with root's
-/// groups.
-#[cfg(target_vendor = "apple")]
-fn join_groups(_: &User) -> nix::Result<()> {
-    Err(nix::Error::ENOTSUP)
 }

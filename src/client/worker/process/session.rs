@@ -11,6 +11,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, getpgid, getsid};
 use process_wrap::std::{CommandWrap, CommandWrapper, ProcessSession};
 
+use crate::worker::platform::{can_list_processes, is_running, process_ids};
+
 const POLL: Duration = Duration::from_millis(20);
 /// How often a kill looks again for process groups that were started meanwhile.
 const KILL_PASSES_MAX: usize = 20;
@@ -60,7 +62,7 @@ impl Session {
                 tokio::time::sleep(POLL).await;
             }
         }
-        while !cfg!(target_os = "linux") && killpg(self.0, None).is_ok() {
+        while !can_list_processes() && killpg(self.0, None).is_ok() {
             tokio::time::sleep(POLL).await;
         }
     }
@@ -72,24 +74,10 @@ impl Session {
     }
 
     fn members(self) -> Vec<Pid> {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .map(Pid::from_raw)
-            .filter(|pid| self.has(*pid))
-            .collect()
+        process_ids().filter(|pid| self.has(*pid)).collect()
     }
 
     fn has(self, pid: Pid) -> bool {
         getsid(Some(pid)) == Ok(self.0) && is_running(pid)
     }
-}
-
-/// Zombies do not count, because a container's PID 1 may never reap them. A process also looks like a zombie when only its
-/// main thread has ended.
-fn is_running(pid: Pid) -> bool {
-    std::fs::read(format!("/proc/{pid}/status")).is_ok_and(|status| {
-        let status = String::from_utf8_lossy(&status);
-        !(status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
-    })
 }

@@ -4,7 +4,7 @@
 //! children never takes a job's exit status.
 
 /// Reaps orphans while `work` runs. Poll it on the main thread; `work` must start processes only from spawned tasks.
-pub(super) async fn reaping<T>(work: impl Future<Output = T>) -> T {
+pub(crate) async fn reaping<T>(work: impl Future<Output = T>) -> T {
     #[cfg(target_os = "linux")]
     let work = async {
         let mut work = std::pin::pin!(work);

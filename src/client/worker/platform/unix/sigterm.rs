@@ -1,5 +1,5 @@
 //! Drains workers on SIGTERM if the program has neither kept a `Shutdown` handle nor installed its own signal handler.
-//! [`super::Worker::run`] sets this up.
+//! [`crate::worker::Worker::run`] sets this up.
 //!
 //! A signal handler cannot be removed again. So a thread keeps listening for the rest of the process's life, and exits
 //! the process as the signal normally would.
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{Drain, Shutdown, shutdown};
+use crate::worker::{Drain, Shutdown, shutdown};
 
 /// How long a program may go on after SIGTERM has drained its workers.
 const EXIT_TIME: Duration = Duration::from_secs(5);
 const SIGTERM: i32 = SignalKind::terminate().as_raw_value();
 
 /// Returns a [`Drain`] that SIGTERM triggers, or `None` if the program already handles or ignores that signal.
-pub(super) fn drain() -> Option<Drain> {
+pub(crate) fn drain_on_sigterm() -> Option<Drain> {
     static SWITCH: OnceLock<Option<Shutdown>> = OnceLock::new();
     let install = || {
         // Check for an existing SIGTERM handler. Only Linux allows that without unsafe code.

@@ -1,0 +1,25 @@
+//! Supports in-process workers on Windows.
+
+use std::io;
+
+use tokio::signal::windows::{CtrlBreak, CtrlC, ctrl_break, ctrl_c};
+
+use crate::worker::Drain;
+
+/// Listens for Ctrl-Break and Ctrl-C. Supervisors send the former, because only it can be sent to one process group.
+pub(crate) fn stop_signals() -> io::Result<(CtrlBreak, CtrlC)> {
+    Ok((ctrl_break()?, ctrl_c()?))
+}
+
+/// Windows has no SIGTERM.
+pub(crate) fn drain_on_sigterm() -> Option<Drain> {
+    None
+}
+
+pub(crate) fn host_name() -> Option<String> {
+    crate::environment::variable("COMPUTERNAME")
+}
+
+pub(crate) fn boot_id() -> Option<String> {
+    None
+}

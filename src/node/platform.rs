@@ -1,0 +1,78 @@
+//! Holds the code of this crate that differs between operating systems.
+
+use std::ffi::OsStr;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statvfs::Statvfs;
+use nix::unistd::{AccessFlags, access};
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+#[cfg(target_os = "macos")]
+pub(crate) use macos::*;
+
+/// Converts a number of blocks to bytes. That number has 64 bits on Linux, and 32 on macOS.
+pub(crate) fn bytes_of(blocks: impl Into<u64>, disk: &Statvfs) -> u64 {
+    blocks.into().saturating_mul(disk.fragment_size())
+}
+
+/// A path that starts this program again. With `/proc`, it still works after an upgrade has replaced the program's file.
+///
+/// # Errors
+/// The program's file cannot be found.
+pub fn running_program() -> io::Result<PathBuf> {
+    match Path::new("/proc/self/exe") {
+        link if link.is_symlink() => Ok(link.to_owned()),
+        _ => program_path(),
+    }
+}
+
+/// The path of this program's file. Linux reports it only through `/proc`, which a chroot may lack.
+pub(crate) fn program_path() -> io::Result<PathBuf> {
+    std::env::current_exe().or_else(|error| {
+        let name = std::env::args_os().next().unwrap_or_default();
+        let search =
+            std::env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
+        find_program(&name, &search).ok_or(error)?.canonicalize()
+    })
+}
+
+/// Finds the file that a shell would run for `name`, with `search` as its `PATH`.
+fn find_program(name: &OsStr, search: &OsStr) -> Option<PathBuf> {
+    if name.as_encoded_bytes().contains(&b'/') {
+        return Some(name.into());
+    }
+    std::env::split_paths(search)
+        .map(|folder| folder.join(name))
+        .find(|path| path.is_file() && access(path, AccessFlags::X_OK).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_is_found_by_the_name_that_started_it() {
+        let first = tempfile::tempdir().unwrap();
+        std::fs::write(first.path().join("sh"), "not executable").unwrap();
+        let search = std::env::join_paths([first.path(), Path::new("/bin")]).unwrap();
+        let find = |name: &str| find_program(OsStr::new(name), &search);
+        assert_eq!(find("sh"), Some(PathBuf::from("/bin/sh")));
+        assert_eq!(find("./sh"), Some(PathBuf::from("./sh")));
+        assert_eq!(find(""), None);
+    }
+
+    #[test]
+    fn the_system_reports_its_memory_and_a_stable_boot_id() {
+        assert!(total_memory() > Some(1 << 20));
+        let id = boot_id().unwrap();
+        assert_eq!(id.len(), 36);
+        assert_eq!(boot_id(), Some(id));
+    }
+}
