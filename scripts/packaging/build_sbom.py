@@ -1,7 +1,7 @@
-"""Prints the software bill of materials in CycloneDX format: build_sbom.py VERSION [DEBIAN-PACKAGE...].
+"""Prints the software bill of materials in CycloneDX format: build_sbom.py BINARY VERSION [DEBIAN-PACKAGE...].
 
-It lists the crates in the server binary for this platform, and the Debian packages in the image. The client libraries have
-no dependencies.
+It lists the crates and the C++ runtime in the server binary for this platform, and the Debian packages in the image. The
+client libraries have no dependencies.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import quote
 
 from build_image import output
+from linkage import needed_libraries
 
 Component = dict[str, Any]
 
@@ -42,6 +43,17 @@ def crates() -> list[Component]:
     return found
 
 
+def cxx_runtime(binary: str) -> list[Component]:
+    """Zig links LLVM's runtime statically, in the version of its own Clang. Other builds load libstdc++."""
+    if "libstdc++.so.6" in needed_libraries(binary):
+        return []
+    clang = re.search(r"clang version ([\d.]+)", output("readelf", "--string-dump=.comment", binary))
+    if not clang:
+        sys.exit(f"error: the C++ runtime in {binary} is unknown; build the server with scripts/dist")
+    licences = [{"expression": "Apache-2.0 WITH LLVM-exception"}]
+    return [{**component(name, clang[1], "generic/llvm"), "licenses": licences} for name in ("libcxx", "libcxxabi", "libunwind")]
+
+
 def debian_package(name: str) -> Component:
     shown = output("dpkg-query", "--show", "--showformat", "${Version} ${Architecture}\n", name)
     version, architecture = shown.split()[:2]
@@ -50,9 +62,9 @@ def debian_package(name: str) -> Component:
     return {**package, "description": "Only in the container image"}
 
 
-def main(version: str, *packages: str) -> None:
+def main(binary: str, version: str, *packages: str) -> None:
     product = {"type": "application", "name": "punctual", "version": version, "licenses": [{"expression": "Apache-2.0 OR MIT"}]}
-    components = crates() + [debian_package(name) for name in packages]
+    components = crates() + cxx_runtime(binary) + [debian_package(name) for name in packages]
     bom = {"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": {"component": product}}
     json.dump({**bom, "components": components}, sys.stdout, indent=1)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import platform
 import stat
 import sys
 import zipfile
 from pathlib import Path
 
+from linkage import wheel_platform
 from names import configured_repository
 
 HERE = Path(__file__).parent
@@ -30,9 +30,7 @@ def record_line(name: str, content: bytes) -> str:
 
 
 def main(binary: str, version: str, directory: str) -> None:
-    # The binary may use anything in this machine's glibc, so pip must reject the wheel on an older one.
-    glibc = "_".join(platform.libc_ver()[1].split(".")[:2])
-    tag = f"py3-none-manylinux_{glibc}_{platform.machine()}"
+    tag = f"py3-none-{wheel_platform(binary)}"
     name = f"punctual_server-{version}"
     info, script = f"{name}.dist-info", f"{name}.data/scripts/punctual"
     files = {f"punctual_server/{path.name}": path.read_bytes() for path in sorted(HERE.glob("punctual_server/*.py"))}

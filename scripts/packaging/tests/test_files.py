@@ -76,6 +76,15 @@ def test_the_archive_runs_a_scheduled_job(archive):
     runs_a_scheduled_job([archive / "punctual"], ["serve", "--dev"])
 
 
+def test_chaos_runs_wherever_the_server_does(archive: Path) -> None:
+    def needs(program: str) -> dict[str, list[int]]:
+        versions = re.findall(r"Name: ([A-Z]+)_([\d.]+) +Flags", output("readelf", "--version-info", archive / program))
+        return dict(sorted((library, [int(part) for part in number.split(".")]) for library, number in versions))
+
+    server, chaos = needs("punctual"), needs("chaos")
+    assert chaos and all(version <= server.get(library, []) for library, version in chaos.items()), (chaos, server)
+
+
 def test_the_configurations_in_the_compose_file_are_valid(archive, tmp_path):
     (tmp_path / "admin-token").write_text(TOKEN)
     text = (archive / "container/compose.yml").read_text().split("\nconfigs:\n")[1]
@@ -145,3 +154,4 @@ def test_the_bill_of_materials_is_valid_and_lists_what_is_shipped(release):
     names = {component["name"] for component in json.loads(text)["components"]}
     assert {"openraft", "librocksdb-sys", "rustls", "libc6", "ca-certificates"} <= names
     assert "proptest" not in names
+    assert len({"libcxx", "libstdc++6"} & names) == 1
