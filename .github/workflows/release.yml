@@ -1,6 +1,6 @@
-# For a tag vVERSION: builds and tests the release on x86-64 and arm64, attaches it to a draft release, and publishes it to
-# each configured registry. `scripts/checks/release --workflow` runs these commands locally, except the "Set up" steps
-# and the tests that scripts/checks/binary starts.
+# For a tag vVERSION: builds and tests the release on x86-64 Linux, arm64 Linux and macOS, attaches it to a draft release,
+# and publishes it to each configured registry. `scripts/checks/release --workflow` runs these commands locally, except the
+# "Set up" steps, scripts/checks/platforms and the tests that scripts/checks/binary starts.
 name: release
 
 on:
@@ -21,11 +21,11 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      # The binaries need the glibc that they were built with or a later one, so they are built on Debian 12.
+      # The container image takes its shell and libraries from this system.
       image: rust:1-bookworm
       # The tests of the packages create mount and network namespaces.
       options: --privileged --init
-    timeout-minutes: 240
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -34,6 +34,8 @@ jobs:
         with:
           node-version: 22
       - uses: azure/setup-helm@9bc31f4ebc9c6b171d7bfbaa5d006ae7abdb4310 # v5.0.1
+      # It installs the old glibc for scripts/checks/platforms.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       - name: Set up git and Rust
         # The checkout belongs to the runner's user, and the container runs as root.
         run: |
@@ -42,14 +44,37 @@ jobs:
       - run: scripts/release --out target/files
       - run: scripts/checks/release target/files
       - run: scripts/checks/binary target/files
+      - run: PUNCTUAL_BIN=target/shipped/punctual STATIC_BIN=target/static/punctual scripts/checks/platforms glibc static
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: build-${{ matrix.runner }}
           path: target/files
           if-no-files-found: error
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Set up GNU's tools
+        run: brew install coreutils gnu-tar
+      - run: scripts/release --out target/files
+      - name: Run a job with the archive
+        run: |
+          mkdir target/shipped
+          cd target/shipped
+          tar --strip-components 1 -xzf ../files/punctual-*-macos.tar.gz
+          ../../scripts/checks/platform-jobs job ./punctual
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: build-macos
+          path: target/files
+          if-no-files-found: error
+
   draft:
-    needs: build
+    needs: [build, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

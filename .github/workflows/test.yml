@@ -1,4 +1,4 @@
-# Runs both test suites for each pull request, and for each push to main.
+# For each pull request and each push to main: both test suites on x86-64 Linux, and the demo on macOS and arm64 Linux.
 name: test
 
 on:
@@ -40,3 +40,18 @@ jobs:
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt --no-self-update
       - run: .ci/run
+
+  # An unoptimised build, then three nodes, two workers and a failover.
+  demo:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      # On macOS, this is bash 3.2.
+      - run: /bin/bash scripts/demo

@@ -30,14 +30,28 @@ def add_second_platform(built: Path, other: Path) -> None:
     shell(script, OTHER=str(other), NAME=next(other.glob("*.oci.tar")).name, MACHINE=platform.machine())
 
 
+def imitate_macos(folder: Path) -> dict[str, str]:
+    """Returns variables that make the scripts package the Linux binary as they would a Mac's."""
+    folder.mkdir()
+    programs = {"uname": '[ "$1" = -s ] && echo Darwin || echo arm64', "otool": "echo minos $MACOSX_DEPLOYMENT_TARGET"}
+    for name in ("brew", "gtar", "grealpath", *programs):
+        (folder / name).write_text(f"#!/bin/sh\n{programs.get(name, '')}\n")
+        (folder / name).chmod(0o755)
+    (folder / "sitecustomize.py").write_text("import platform as p; p.system = lambda: 'Darwin'; p.machine = lambda: 'arm64'")
+    return {"PATH": f"{folder}:{os.environ['PATH']}", "PYTHONPATH": str(folder)}
+
+
 @pytest.fixture(scope="module")
 def runner(tmp_path_factory: pytest.TempPathFactory) -> Runner:
-    """Has run the jobs `build` and `draft` for a new tag."""
+    """Has run the jobs `build`, `macos` and `draft` for a new tag."""
     folder = tmp_path_factory.mktemp("workflow")
     runner = Runner(folder, origin=folder / "origin", tag=f"v{VERSION}")
     manual.commit_checkout(runner.origin)
     # A stand-in for the test suite, which would be compiled from nothing here. It keeps the binary that it is given.
     (runner.origin / "scripts/test").write_text(f'#!/bin/sh\n[ "$*" = --binary ] && cp "$PUNCTUAL_BIN" "{folder}/tested"\n')
+    # Stand-ins for the cross build and its check, which scripts/acceptance runs as a part of their own.
+    (runner.origin / "scripts/build-static").write_text('#!/bin/sh\ninstall -D "$PUNCTUAL_BIN" target/static/punctual\n')
+    (runner.origin / "scripts/checks/platforms").write_text('#!/bin/sh\n"$PUNCTUAL_BIN" -V && "$STATIC_BIN" -V\n')
     settings = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
     output("git", "-C", runner.origin, *settings, "commit", "--all", "--message", "stand-in")
     output("git", "-C", runner.origin, "tag", "--no-sign", runner.tag)
@@ -45,6 +59,7 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Runner:
     runner.run("build", {"matrix.runner": "here"}, **BINARIES)
     (built,) = runner.artifacts.iterdir()
     add_second_platform(built, built.with_name(built.name.replace("here", "other")))
+    runner.run("macos", {}, **BINARIES, **imitate_macos(folder / "mac"), PORT=manual.free_address().split(":")[1])
     runner.run("draft", {})
     return runner
 
@@ -79,9 +94,14 @@ def publish_after_a_wrong_token(runner: Runner, target: str, registry: str, toke
     assert publish(runner, target, registry, token) == f"published {VERSION} to {target}\n"
 
 
-def test_the_draft_has_the_files_of_both_platforms_and_their_checksums(runner: Runner, release: Finder) -> None:
+def test_the_draft_has_the_files_of_all_platforms_and_their_checksums(runner: Runner, release: Finder) -> None:
     built = {path.name for path in runner.artifacts.glob("build-*/punctual*")}
     assert len([name for name in built if name.endswith(".oci.tar")]) == 2
+    assert {
+        f"punctual-{VERSION}-{platform.machine()}-linux-static.tar.gz",
+        f"punctual-{VERSION}-arm64-macos.tar.gz",
+        f"punctual_server-{VERSION}-py3-none-macosx_14_0_arm64.whl",
+    } <= built
     checked = output("sha256sum", "--check", "SHA256SUMS", cwd=runner.artifacts / "release")
     assert {line.split(":")[0] for line in checked.splitlines()} == built
     arguments = (runner.folder / "gh.arguments").read_text().splitlines()
