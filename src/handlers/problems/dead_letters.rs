@@ -42,7 +42,8 @@ impl Finder<'_> {
                 Some(row) if name == name_of_expired(row.queue) => {
                     self.expired_jobs(tenant, row)?
                 }
-                row => row.and_then(|row| self.describe(tenant, &name, &row)),
+                Some(row) => self.describe_tracked(tenant, &name, &row)?,
+                None => None,
             };
             if let Some(mut problem) = problem {
                 problem.failed_jobs = Some(name);
@@ -50,6 +51,24 @@ impl Finder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Such a problem stays open after retention has removed its dead letters, which then cannot be replayed.
+    fn describe_tracked(
+        &self,
+        tenant: TenantNo,
+        name: &str,
+        jobs: &FailedJobs,
+    ) -> Result<Option<FoundProblem>, Fault> {
+        let mut problem = self.describe(tenant, name, jobs);
+        if let Some(problem) = &mut problem
+            && let (Some(_), Some(latest)) = (jobs.error_group, &jobs.execution)
+            && self.api.replica.read().execution(tenant, latest)?.is_none()
+        {
+            problem.shown.next_step +=
+                "; if they have expired, submit the work again and acknowledge this problem";
+        }
+        Ok(problem)
     }
 
     /// Describes the one-off jobs that expired without a worker, unless their queue has one again.

@@ -39,6 +39,21 @@ async fn an_error_goes_when_its_job_is_deleted_or_expires() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_advice_changes_when_dead_letters_expire() {
+    let site = Site::with(rarely()).await;
+    let advises_submitting = async || {
+        let problems = json!(site.problems().await);
+        problems.to_string().contains("submit the work again")
+    };
+    fail_both(&site).await;
+    assert!(!advises_submitting().await);
+    site.pass(100 * 24 * 60).await;
+    assert!(advises_submitting().await);
+    site.node.purge(site.node.find_purgeable()).await;
+    assert!(advises_submitting().await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_during_the_purge_keeps_its_error() {
     let site = Site::with(rarely()).await;
     fail_both(&site).await;
