@@ -60,6 +60,7 @@ mod job_kind;
 mod logging;
 mod login;
 mod logs;
+mod machine_zone;
 mod newer_server;
 mod notify;
 mod operation;

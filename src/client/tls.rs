@@ -69,7 +69,8 @@ fn provider() -> Arc<CryptoProvider> {
 /// uses HTTPS.
 pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<ClientConfig, Error> {
     let settings = |error: rustls::Error| {
-        let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE";
+        let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE. \
+             For HTTP jobs and notifications, install ca-certificates on the node, or set SSL_CERT_FILE there";
         Error::Settings(format!(
             "cannot load trusted CA certificates: {error}; {hint}"
         ))

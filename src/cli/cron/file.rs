@@ -83,16 +83,20 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
     let time_zone = args
         .time_zone
         .clone()
-        .map_or_else(|| local_zone(&zones), Ok)?;
+        .map_or_else(crate::machine_zone::name, Ok);
     let options = Options {
         user_column: args.user_column.into(),
         flavour: Some(args.flavour.into()),
         dialect: Dialect::Unix,
         path: path.to_str(),
-        time_zone: &time_zone,
+        time_zone: time_zone.as_deref().unwrap_or_default(),
     };
     let plan = crontab::plan(bytes, &options, &|cron, zone| {
-        compile(cron, zone, &zones).map(drop)
+        // Lines with a `CRON_TZ` do not need the machine's zone.
+        match &time_zone {
+            Err(why) if zone.is_empty() => Err(why.clone()),
+            _ => compile(cron, zone, &zones).map(drop),
+        }
     });
     check_job_limit(plan.jobs.len())?;
     let file = args.file.display();
@@ -120,25 +124,4 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
         }
     }
     Ok(plan)
-}
-
-/// The zone in `TZ`, or else the machine's. A container often has no zone files, and is then in UTC.
-fn local_zone(zones: &ZoneData) -> Result<String, Failure> {
-    let variable = std::env::var_os("TZ").unwrap_or_default();
-    let variable = variable
-        .to_str()
-        .unwrap_or_default()
-        .trim_start_matches(':');
-    if zones.names().any(|name| name == variable) {
-        return Ok(variable.to_owned());
-    }
-    let system = jiff::tz::TimeZone::system();
-    let epoch = jiff::Timestamp::UNIX_EPOCH;
-    let is_utc = system.to_offset(epoch).seconds() == 0 && system.following(epoch).next().is_none();
-    let name = system
-        .iana_name()
-        .or((is_utc && variable.is_empty()).then_some("UTC"));
-    name.map(str::to_owned).ok_or_else(|| {
-        Failure::usage("the zone in TZ or /etc/localtime has no IANA name; pass --time-zone Europe/Berlin, or UTC")
-    })
 }

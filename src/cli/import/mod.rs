@@ -332,11 +332,8 @@ pub(super) fn now() -> Timestamp {
 
 /// Returns the time zone from `--time-zone`, or else this machine's.
 fn zone_of(machine: &SourceHostArgs) -> Result<String, Failure> {
-    let zone = jiff::tz::TimeZone::system();
-    match machine.time_zone.as_deref().or(zone.iana_name()) {
-        Some(name) => Ok(name.to_owned()),
-        None => Err(Failure::usage(
-            "this machine's time zone has no IANA name; pass --time-zone Europe/Berlin, or UTC",
-        )),
-    }
+    let given = machine.time_zone.clone();
+    given
+        .map_or_else(crate::machine_zone::name, Ok)
+        .map_err(Failure::usage)
 }
