@@ -254,3 +254,17 @@ fn a_signal_while_the_node_starts_is_a_clean_exit() {
     terminate(&cron);
     assert!(cron.0.wait().expect("a status").success());
 }
+
+#[test]
+fn only_jobs_without_cron_tz_need_the_machines_zone() {
+    let machine = Machine::new();
+    for (first_line, is_valid) in [("CRON_TZ=Asia/Tokyo", true), ("", false)] {
+        machine.write("tab", &format!("{first_line}\n0 2 * * * true\n"));
+        let mut command = machine.command("cron tab --test");
+        command.env("TZ", "CST-8").stderr(Stdio::piped());
+        let done = command.output().expect("the binary starts");
+        let errors = String::from_utf8_lossy(&done.stderr);
+        assert_eq!(done.status.success(), is_valid, "{errors}");
+        assert_eq!(errors.contains("TZ=CST-8"), !is_valid, "{errors}");
+    }
+}

@@ -92,12 +92,14 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
         time_zone: time_zone.as_deref().unwrap_or_default(),
     };
     let plan = crontab::plan(bytes, &options, &|cron, zone| {
-        // Lines with a `CRON_TZ` do not need the machine's zone.
-        match &time_zone {
-            Err(why) if zone.is_empty() => Err(why.clone()),
-            _ => compile(cron, zone, &zones).map(drop),
-        }
+        compile(cron, if zone.is_empty() { "UTC" } else { zone }, &zones).map(drop)
     });
+    // Jobs with a `CRON_TZ` do not need the machine's zone.
+    if plan.jobs.iter().any(|job| job.time_zone.is_empty()) {
+        return Err(Failure::usage(time_zone.err().unwrap_or_else(|| {
+            "--time-zone is empty; pass a name such as Europe/Berlin".into()
+        })));
+    }
     check_job_limit(plan.jobs.len())?;
     let file = args.file.display();
     let rejected = plan.refusals.iter().map(|it| (it.line, it.reason.clone()));
