@@ -69,8 +69,7 @@ fn provider() -> Arc<CryptoProvider> {
 /// uses HTTPS.
 pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<ClientConfig, Error> {
     let settings = |error: rustls::Error| {
-        let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE. \
-             For HTTP jobs and notifications, install ca-certificates on the node, or set SSL_CERT_FILE there";
+        let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE";
         Error::Settings(format!(
             "cannot load trusted CA certificates: {error}; {hint}"
         ))
@@ -115,7 +114,8 @@ fn describe_tls_error(error: &rustls::Error) -> String {
     let certificate = "the server's certificate";
     match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
-            "{certificate} is signed by an untrusted CA; pass that CA's certificate with --ca-file or PUNCTUAL_CA_FILE"
+            "{certificate} is signed by an untrusted CA; pass that CA's certificate with --ca-file or PUNCTUAL_CA_FILE. \
+             For HTTP jobs and notifications, install ca-certificates on the node, or set SSL_CERT_FILE there"
         ),
         rustls::Error::InvalidCertificate(why) => format!("{certificate} was rejected: {why}"),
         rustls::Error::InvalidMessage(_) => {
