@@ -35,7 +35,7 @@ struct Options {
     /// concurrency), w15 (data growth), w16 (disruptions), w17 (an hour of full load), replan (calendar and time zone
     /// changes), replay (w10 with dead letters), hot (w13 with schedules), logs (a flood of job output), labels (a
     /// search among ten million executions), mission (bursts among 50 million schedules), submit, claim and batches
-    /// (CPU time per job), fair (100,000 keys with and without fair turns).
+    /// (CPU time per job), idle (CPU time without jobs), fair (100,000 keys with and without fair turns).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -57,7 +57,7 @@ struct Options {
     /// For `mission`: how often to measure each burst (default: 1; 0 only loads). For w7: the failovers (default: 50).
     #[arg(long)]
     rounds: Option<usize>,
-    /// For `submit`, `claim` and `batches`: the shortest time to measure.
+    /// For `submit`, `claim`, `batches` and `idle`: the shortest time to measure.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// For `mission`: do not fail when a result misses its target.
@@ -232,6 +232,7 @@ async fn measure(
             .chain(options.full.then_some(full / scale))
     };
     match workload {
+        "idle" => print(job_cost::idle(&fresh().await?, options.seconds).await),
         "w1" => {
             print(workloads::create_minimal(&fresh().await?, 50_000 / scale).await?);
             let lines = workloads::create_and_drain(&fresh().await?, 50_000 / scale).await?;

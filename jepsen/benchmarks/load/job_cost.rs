@@ -1,6 +1,8 @@
-//! Implements the benchmarks `submit`, `claim` and `batches`, which measure the CPU time per job for a given duration.
+//! Implements the benchmarks `submit`, `claim` and `batches`, which measure the CPU time per job for a given duration,
+//! and `idle`.
 //!
-//! They work in passes of a fixed number of jobs, as the peers' drivers do. So a faster server gets no longer backlog.
+//! The first three work in passes of a fixed number of jobs, as the peers' drivers do. So a faster server gets no
+//! longer backlog.
 
 use std::time::Duration;
 
@@ -55,6 +57,17 @@ pub async fn run(
         metrics[&name] = json!((10.0 * sum / passes.len() as f64).round() / 10.0);
     }
     Ok((format!("Cost: {workload}"), metrics))
+}
+
+/// Measures the CPU time of all nodes while they have no jobs and no clients.
+pub async fn idle(cluster: &Cluster, seconds: u64) -> (String, Value) {
+    const SETTLE: Duration = Duration::from_secs(3);
+    tokio::time::sleep(SETTLE).await;
+    let (before, seconds) = (cluster.usage().cpu_ms, seconds.max(1));
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+    let used = cluster.usage().cpu_ms.saturating_sub(before);
+    let metrics = json!({"server_cpu_ms_per_minute": used * 60 / seconds});
+    ("Cost: idle".into(), metrics)
 }
 
 async fn submit_singly(api: Api, jobs: usize) -> Result<(), String> {

@@ -18,11 +18,13 @@ from processes import DISK, Result, bench, digest, exit_on_sigterm, log
 from tables import ratio, table
 
 ROWS = {
-    "burst": "p95 lateness of 50,000 schedules among five million (ms)",
+    "burst": "p95 lateness of {burst:,} schedules among five million (ms)",
     "load": "Server CPU to load a schedule (µs)",
     "batches": "Server CPU to claim and complete in batches (µs)",
     "submit": "Server CPU for a single submission (µs)",
     "claim": "Server CPU for a single claim and completion (µs)",
+    "idle": "CPU time of an idle node (ms per minute)",
+    "idle_cluster": "CPU time of three idle nodes (ms per minute)",
 }
 
 
@@ -35,9 +37,10 @@ def copy_or_link(source: str, target: str) -> None:
 
 
 def burst(binary: str, options: argparse.Namespace) -> Result:
-    sizes = "--resting 50000 --quick" if options.smoke else "--resting 5000000"
+    sizes = "--resting 50000 --quick" if options.smoke else f"--resting 5000000 --burst {options.burst} --age-days {options.age_days}"
     arguments = f"--only mission --report-only {sizes}"
-    loaded = options.keep / f"{digest(options.binary)}{'-smoke' if options.smoke else ''}"
+    contents = "smoke" if options.smoke else f"{options.burst}-{options.age_days}"
+    loaded = options.keep / f"{digest(options.binary)}-{contents}"
     if not (loaded / "complete").exists():
         log(f"loading {loaded}, which later runs reuse")
         log(str(bench(f"{arguments} --rounds 0", options.binary, loaded)))
@@ -54,7 +57,14 @@ def measure(row: str, binary: str, options: argparse.Namespace) -> Result:
         count = 20_000 if options.smoke else options.schedules
         # With --quick, the run ends without waiting for an idle node.
         return bench(f"--only mission --report-only --quick --resting {count} --burst 10 --age-days 0 --rounds 0", binary)[0]
-    return bench(f"--only {row} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
+    workload = "idle --nodes 3" if row == "idle_cluster" else row
+    return bench(f"--only {workload} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
+
+
+def compared_value(row: str, result: Result) -> float:
+    if row == "burst":
+        return float(result["burst_lateness_ms"]["p95"])
+    return float(result["server_cpu_ms_per_minute" if row.startswith("idle") else "server_cpu_us_per_item"])
 
 
 def main() -> None:
@@ -62,7 +72,9 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath, help="the earlier server")
     parser.add_argument("--only", nargs="+", choices=ROWS, default=list(ROWS), help="default: all rows")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=3, metavar="N", help="default: 3")
-    parser.add_argument("--seconds", type=int, default=5, help="length of batches, submit and claim (default: 5)")
+    parser.add_argument("--seconds", type=int, default=5, help="length of all rows but burst and load (default: 5)")
+    parser.add_argument("--burst", type=int, default=50_000, help="schedules that are due at once (default: 50000)")
+    parser.add_argument("--age-days", type=int, default=30, help="days on which they have run before (default: 30)")
     parser.add_argument("--schedules", type=int, default=500_000, help="size of load (default: 500000)")
     parser.add_argument("--keep", type=Path, default=f"{DISK}/punctual-baseline", help="burst's data (default: %(default)s)")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, to test this program")
@@ -78,9 +90,10 @@ def main() -> None:
         for number in range(options.rounds):
             for binary, values in reversed(sides) if number % 2 else sides:
                 result = measure(row, binary, options)
-                values.append(result["burst_lateness_ms"]["p95"] if row == "burst" else result["server_cpu_us_per_item"])
+                values.append(compared_value(row, result))
                 log(f"round {number + 1}, {row}, {binary}: {result}")
-        lines.append([ROWS[row], *(f"{statistics.median(side):,.1f}" for side in (ours, theirs)), ratio(ours, theirs)])
+        title = ROWS[row].format(burst=options.burst)
+        lines.append([title, *(f"{statistics.median(side):,.1f}" for side in (ours, theirs)), ratio(ours, theirs)])
     sys.stdout.write(table(["Work", "This build", "Baseline", "Ratio (range)"], lines) + "\n")
 
 
