@@ -12,6 +12,7 @@ use crate::Api;
 use crate::actions::WriteContext;
 use crate::request::Call;
 use punctual_base::feature;
+use punctual_base::ticks::next_tick;
 use punctual_model::command::admin::RecordMembers;
 use punctual_model::command::{Command, Envelope};
 
@@ -41,7 +42,7 @@ impl MembershipChange<'_> {
 /// Audits membership changes that no request made, such as the replacement of a lost disk. Runs until it is dropped.
 pub async fn audit_members(api: Arc<Api>) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        next_tick(INTERVAL).await;
         if api.leader.is_leading() && Arc::strong_count(&api.member_changes) == 1 {
             record_members(&api, None, None).await;
         }

@@ -20,6 +20,7 @@ use punctual_api::request::Request;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::rt::blocking;
+use punctual_base::ticks::next_tick;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_budget::{MemoryBudget, Part, Permit};
 use punctual_calendar::CompiledRule;
@@ -93,7 +94,7 @@ struct BackupScheduler {
 impl BackupScheduler {
     async fn run(mut self, rule: CompiledRule) {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            next_tick(INTERVAL).await;
             let started_at = self.api.leader.now();
             let is_wanted = self.api.leader.is_leading() && {
                 let state = self.api.replica.memory();

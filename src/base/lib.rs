@@ -28,6 +28,7 @@ pub mod rule;
 pub mod system;
 pub mod terminal;
 pub mod text;
+pub mod ticks;
 pub mod time;
 pub mod vocabulary;
 pub mod width;

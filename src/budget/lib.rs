@@ -298,12 +298,25 @@ impl MemoryBudget {
         }
     }
 
+    /// The memory that the rows of a burst may use, of which they now use `held`. They grow until the process uses two
+    /// thirds of its limit. Returns `None` if other work needs the memory, or if the process is not measured.
+    #[must_use]
+    pub fn burst_loan(&self, held: usize) -> Option<usize> {
+        let (resident, wanted) = (self.resident.load(Ordering::Relaxed), self.wanted());
+        let unused = (self.limit.total / 3 * 2).saturating_sub(resident + wanted);
+        (resident > 0 && self.excess(wanted, false) == 0).then_some(held + unused)
+    }
+
+    /// The memory that large requests have permits for, and may not have allocated yet.
+    fn wanted(&self) -> usize {
+        self.pool(Part::Store).lent() + self.pool(Part::Requests).lent()
+    }
+
     /// The capacity for a block cache of at most `max` bytes, which now holds `used` bytes.
     #[must_use]
     pub fn cache_capacity(&self, max: usize, used: usize) -> usize {
-        let wanted = self.pool(Part::Store).lent() + self.pool(Part::Requests).lent();
         // Shrink in steps, because evicted blocks leave the process only after a delay.
-        let fitting = match self.excess(wanted, false) {
+        let fitting = match self.excess(self.wanted(), false) {
             0 => max,
             excess => used.saturating_sub(excess / 4),
         };
@@ -337,6 +350,24 @@ mod tests {
         };
         assert_eq!([250, 290, 900].map(|it| capacity(300, it)), [40, 20, 5]);
         assert_eq!(capacity(128, 900), 40);
+    }
+
+    #[test]
+    fn a_burst_borrows_unused_memory_and_returns_it_for_other_work() {
+        let budget = MemoryBudget::new(MemoryLimit::of_mebibytes(600));
+        let loan = |resident| {
+            budget.set_resident(resident * MIB);
+            budget.burst_loan(50 * MIB).map(|bytes| bytes / MIB)
+        };
+        assert_eq!(
+            [0, 100, 490, 510].map(loan),
+            [None, Some(350), Some(50), None]
+        );
+        let _request = budget
+            .pool(Part::Requests)
+            .try_take(&None, 15 * MIB)
+            .unwrap();
+        assert_eq!([100, 490].map(loan), [Some(335), None]);
     }
 
     #[test]

@@ -58,7 +58,9 @@ pub struct DueIndex {
     /// Number of occurrences being processed, by due time.
     occurrences: BTreeMap<Timestamp, usize>,
     loaded_until: [Timestamp; Level::ALL.len()],
-    spills: BTreeMap<(TenantNo, Level), Timestamp>,
+    /// The first entry that was left out. With only its time, each read of a burst would scan the tombstones of all
+    /// timers that have fired.
+    spills: BTreeMap<(TenantNo, Level), DueEntry>,
     /// The backlog in `spills` that was checked last. Backlogs of timers that did not fit in memory are checked
     /// round-robin.
     spill_turn: (TenantNo, Level),
@@ -107,7 +109,7 @@ impl DueIndex {
     pub fn tenant_max(&self) -> usize {
         let fair = self.total_max / self.tenants.len().max(1);
         // While memory is mostly free, a tenant may exceed its share. Loading many simultaneous timers in small parts
-        // is slow, because each read starts at their due time and scans the tombstones of those that have fired.
+        // is slow, because each read fetches a whole page.
         let spare = (self.total_max / 4).saturating_sub(self.len);
         let guaranteed = TENANT_MIN * self.total_max / TOTAL_MAX;
         self.tenant_max.min(fair.max(spare).max(guaranteed))
@@ -179,20 +181,15 @@ impl DueIndex {
                 .range(after)
                 .next()
                 .or_else(|| self.spills.first_key_value());
-            let (turn, from) = next.map(|(turn, from)| (*turn, *from))?;
+            let (turn, from) = next.map(|(turn, first)| (*turn, first.key.at))?;
             self.spill_turn = turn;
             let (tenant, level) = turn;
             let held = self.tenants.get(&tenant);
             let is_low = held.map_or(0, BTreeMap::len) <= self.tenant_max() / 2;
             let holds_later = held.and_then(last_waiting).is_some_and(|e| e.key.at > from);
             if is_low || holds_later {
-                self.spills.remove(&turn);
-                return Some(DueScan::of_tenant(
-                    level,
-                    tenant,
-                    from,
-                    self.loaded_until(level),
-                ));
+                let first = self.spills.remove(&turn)?;
+                return Some(DueScan::starting_at(&first, self.loaded_until(level)));
             }
         }
         None
@@ -200,9 +197,11 @@ impl DueIndex {
 
     /// Whether a tenant's scan can stop at `last`, because no further entries of the tenant fit in memory.
     #[must_use]
-    pub fn is_spilled(&self, scan: &DueScan, last: Option<Timestamp>) -> bool {
+    pub fn is_spilled(&self, scan: &DueScan, last: Option<&DueEntry>) -> bool {
         let spill = scan.tenant.and_then(|t| self.spills.get(&(t, scan.level)));
-        spill.zip(last).is_some_and(|(from, last)| *from <= last)
+        spill
+            .zip(last)
+            .is_some_and(|(first, last)| stored_order(first) <= stored_order(last))
     }
 
     /// Sets a timer for the entry. Entries beyond the loaded range are ignored, because a later scan will find them.
@@ -221,18 +220,17 @@ impl DueIndex {
             return;
         }
         let spill = self.spills.get(&(tenant, level));
-        if spill.is_some_and(|from| at >= *from) {
-            return;
+        if spill.is_some_and(|first| at >= first.key.at) {
+            return self.spill(&entry);
         }
         let held = self.tenants.entry(tenant).or_default();
         if held.len() >= max {
             let last = last_waiting(held).filter(|last| last.key.at > at);
             let Some(last) = last else {
-                self.spill(tenant, level, at);
-                return;
+                return self.spill(&entry);
             };
             self.disarm(&last);
-            self.spill(tenant, last.key.level, last.key.at);
+            self.spill(&last);
         }
         let entry = Arc::new(entry);
         let key = self.wheel.insert(at, Arc::clone(&entry));
@@ -241,9 +239,12 @@ impl DueIndex {
         self.len += 1;
     }
 
-    fn spill(&mut self, tenant: TenantNo, level: Level, at: Timestamp) {
-        let from = self.spills.entry((tenant, level)).or_insert(at);
-        *from = at.min(*from);
+    fn spill(&mut self, entry: &DueEntry) {
+        let backlog = (entry.tenant, entry.key.level);
+        let first = self.spills.get(&backlog);
+        if first.is_none_or(|first| stored_order(entry) < stored_order(first)) {
+            self.spills.insert(backlog, entry.clone());
+        }
     }
 
     /// Cancels the timer of an entry that was deleted before it was due.
@@ -346,13 +347,18 @@ impl DueIndex {
                 floor = floor.min(key.at);
             }
         }
-        for ((_, spilled), from) in &self.spills {
+        for ((_, spilled), first) in &self.spills {
             if *spilled == level {
-                floor = floor.min(*from);
+                floor = floor.min(first.key.at);
             }
         }
         floor
     }
+}
+
+/// The order of one tenant's stored keys within a level.
+fn stored_order(entry: &DueEntry) -> (Timestamp, u8, &str) {
+    (entry.key.at, entry.kind as u8, &entry.id)
 }
 
 /// Returns a range bound that sorts before all timers of `level` that are due at or after `at`.

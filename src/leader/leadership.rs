@@ -49,6 +49,7 @@ use crate::leadership::term::TermContext;
 use crate::metrics::LeaderMetric;
 use crate::timing_wheel::tick_for;
 use punctual_base::fault::Fault;
+use punctual_base::ticks::tick_after;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_budget::Part;
 use punctual_model::command::outcome::Outcome;
@@ -90,7 +91,8 @@ pub(super) async fn follow(shared: Arc<SharedLeaderState>) {
         if !status.is_leader() {
             shared.observe_clock();
             let changed = shared.consensus.changed(status.revision);
-            let _quiet = tokio::time::timeout(OBSERVE, changed).await;
+            let next = tick_after(Instant::now(), OBSERVE);
+            let _quiet = tokio::time::timeout_at(next, changed).await;
             continue;
         }
         match lead_term(&shared, status.term).await {
@@ -271,7 +273,7 @@ impl Leadership {
         if now < self.next_check {
             return;
         }
-        self.next_check = now + CHECK_INTERVAL;
+        self.next_check = tick_after(now, CHECK_INTERVAL);
         self.watch_clock();
         self.watch_quorum();
     }
@@ -356,7 +358,7 @@ impl Leadership {
     /// When the event loop must run next if no message arrives.
     fn next_wake(&self) -> Instant {
         let now = Instant::now();
-        let mut wake = now + CHECK_INTERVAL;
+        let mut wake = tick_after(now, CHECK_INTERVAL);
         let mut look = |at: Instant| wake = wake.min(at);
         let timers = [
             self.scheduler.next_due(),
@@ -413,7 +415,7 @@ impl Leadership {
         if now < self.next_gauges {
             return;
         }
-        self.next_gauges = now + CHECK_INTERVAL;
+        self.next_gauges = tick_after(now, CHECK_INTERVAL);
         let board = &self.term.shared.metrics;
         board.set(LeaderMetric::Queued, self.term.commands.len());
         board.set(LeaderMetric::InFlight, self.pipeline.in_flight());

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::resource_limits::free_bytes;
 use punctual_api::disk::DiskSpace;
+use punctual_base::ticks::next_tick;
 use punctual_base::width;
 use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
@@ -96,7 +97,7 @@ pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consen
     let (mut released_at, mut most_free) = (Instant::now(), 0);
     let mut pause = LOOK_EVERY;
     loop {
-        sleep(pause).await;
+        next_tick(pause).await;
         let Some(free) = free_bytes(&path) else {
             continue;
         };

@@ -17,6 +17,7 @@ use crate::resource_limits::free_bytes;
 use punctual_api::Api;
 use punctual_base::fault::Fault;
 use punctual_base::rt::{AbortOnDrop, blocking};
+use punctual_base::ticks::next_tick;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::cleanup::chosen_ids;
 use punctual_leader::due_index::DueScan;
@@ -103,7 +104,7 @@ impl Eraser {
                         }
                     }
                 }
-                sleep(LOOK_EVERY).await;
+                next_tick(LOOK_EVERY).await;
             }
         };
         runtime.spawn("erasure", Box::pin(task)).into()

@@ -145,6 +145,7 @@ fn run_node(
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
     stop::end_process_on_panic();
+    punctual_base::ticks::align();
     let files = resource_limits::open_files(&config)?;
     config.bounds.connections_max = files.connections;
     resource_limits::check_memory(&config);

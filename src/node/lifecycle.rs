@@ -66,7 +66,7 @@ pub(super) async fn serve(
     let signals = StopRequest::listen(embedding)?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let store = memory::store_limits(&config).with_open_files(open_files);
-    let (replica, unreadable, rocks) = open_state(&config, data, store.clone())?;
+    let (replica, unreadable, rocks, rows) = open_state(&config, data, store.clone())?;
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
@@ -109,7 +109,7 @@ pub(super) async fn serve(
     let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
     start_watchdog(&config, &api, &raft, &listener, &tls)?;
     let _erasure = start_erasure(data, &api, &raft, &rocks);
-    let _memory = memory::watch(&config, &api, store, rocks, raft.log);
+    let _memory = memory::watch(&config, &api, store, (rocks, rows), raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
     let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
     let stop = shut_down_on_signal(signals, told, node, Arc::clone(&api), Arc::clone(&rt));
@@ -265,7 +265,12 @@ fn listening(
     listener.map_err(|source| NodeError::Listen { address, source })
 }
 
-type OpenedState = (Arc<Replica>, Arc<ReadFailureHandler>, Weak<RocksStore>);
+type OpenedState = (
+    Arc<Replica>,
+    Arc<ReadFailureHandler>,
+    Weak<RocksStore>,
+    Weak<WriteBackStore<RocksStore>>,
+);
 
 fn open_state(
     config: &ServeConfig,
@@ -279,6 +284,7 @@ fn open_state(
     let store = WriteBackStore::new(Arc::clone(&rocks), memory::write_back_bytes(config))
         .with_read_ahead(memory::read_ahead_bytes(config));
     let store = store_maintenance::start_writer(store, |fault| end_process(fault))?;
+    let rows = Arc::downgrade(&store);
     let store = ErrorReportingStore::new(store, Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     let level = replica.memory().cluster.level();
@@ -287,7 +293,7 @@ fn open_state(
             "feature_level_max = {max} cannot lower the cluster's feature level, which is already {level}"
         );
     }
-    Ok((Arc::new(replica), unreadable, Arc::downgrade(&rocks)))
+    Ok((Arc::new(replica), unreadable, Arc::downgrade(&rocks), rows))
 }
 
 fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore> {

@@ -4,11 +4,13 @@ use std::sync::{Arc, Weak};
 
 use punctual_api::Api;
 use punctual_base::rt::{AbortOnDrop, blocking};
+use punctual_base::ticks::next_tick;
 use punctual_base::width::to_usize;
 use punctual_budget::{MEASURE_INTERVAL, MemoryLimit, Part};
 use punctual_config::ServeConfig;
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksResourceLimits, RocksStore};
+use punctual_store::WriteBackStore;
 
 /// The replicated state is measured once in this many intervals, because the state machine waits meanwhile.
 const STATE_INTERVALS: u32 = 100;
@@ -51,7 +53,7 @@ pub(super) fn watch(
     config: &ServeConfig,
     api: &Arc<Api>,
     store: RocksResourceLimits,
-    state: Weak<RocksStore>,
+    (state, rows): (Weak<RocksStore>, Weak<WriteBackStore<RocksStore>>),
     log: Weak<RocksLog>,
 ) -> AbortOnDrop {
     let (node, cache_bytes) = (Arc::clone(api), block_cache_bytes(config));
@@ -60,7 +62,7 @@ pub(super) fn watch(
         if !budget.is_limited() {
             return;
         }
-        let mut cache = store.cache().clone();
+        let (mut cache, mut is_lending) = (store.cache().clone(), false);
         for round in (0..STATE_INTERVALS).cycle() {
             if round == 0
                 && let Some(log) = log.upgrade()
@@ -78,10 +80,31 @@ pub(super) fn watch(
             budget.set_resident(crate::platform::anonymous_bytes().unwrap_or(0));
             cache.set_capacity(budget.cache_capacity(cache_bytes, cache.get_usage()));
             budget.set_measured(Part::Store, cache.get_usage() + store.memtable_usage());
-            tokio::time::sleep(MEASURE_INTERVAL).await;
+            if (is_lending || node.leader.is_burst_near())
+                && let Some(rows) = rows.upgrade()
+            {
+                let api = Arc::clone(&node);
+                let lend = move || lend_to_burst(&api, &rows, is_lending);
+                is_lending = blocking(node.runtime.as_ref(), lend).await == Some(true);
+            }
+            next_tick(MEASURE_INTERVAL).await;
         }
     };
     api.runtime.spawn("memory", Box::pin(task)).into()
+}
+
+/// Lends unused memory to the rows of a burst, or takes it back. Returns whether they have a loan now.
+fn lend_to_burst(api: &Api, rows: &WriteBackStore<RocksStore>, is_lending: bool) -> bool {
+    let loan = api.budget().burst_loan(rows.memory_bytes());
+    if let Some(bytes) = loan.filter(|_| api.leader.is_burst_near()) {
+        rows.set_loan(bytes);
+        return true;
+    }
+    if is_lending {
+        rows.end_loan()
+            .unwrap_or_else(|fault| crate::stop::end_process(&fault));
+    }
+    false
 }
 
 fn measure(api: &Api, log: &RocksLog) {

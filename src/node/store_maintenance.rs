@@ -9,11 +9,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use punctual_api::Api;
+use punctual_api::disk::DiskSpace;
 use punctual_base::fault::Fault;
 use punctual_base::rt::{AbortOnDrop, Runtime, blocking};
+use punctual_base::ticks::next_tick;
 use punctual_rocks::RocksStore;
 use punctual_state::digest::below_watermarks;
 use punctual_state::replica::Replica;
@@ -68,7 +70,7 @@ pub(super) fn run(
         let mut flushed_at = Instant::now();
         let mut discarded_at = Instant::now();
         loop {
-            sleep(LOOK_EVERY).await;
+            next_tick(LOOK_EVERY).await;
             let waiting = replica.unflushed_weight();
             let due = flushed_at.elapsed() >= FLUSH_AFTER && waiting > 0;
             if due || waiting >= FLUSH_WEIGHT {
@@ -99,15 +101,19 @@ pub(super) fn defer_compaction_in_bursts(api: &Arc<Api>, store: Weak<RocksStore>
     let task = async move {
         let mut is_deferred = false;
         loop {
-            sleep(LOOK_EVERY).await;
-            if node.leader.is_burst_near() != is_deferred
+            next_tick(LOOK_EVERY).await;
+            // Compaction frees disk space, so it never waits on a disk that is short of it.
+            let is_wanted = node.leader.is_burst_near()
+                && (node.free_bytes)().is_none_or(|free| {
+                    DiskSpace::of(free, node.config.disk_reserve) == DiskSpace::Enough
+                });
+            if (is_wanted || is_deferred)
                 && let Some(store) = store.upgrade()
             {
-                is_deferred = !is_deferred;
-                let changed = blocking(node.runtime.as_ref(), move || {
-                    store.defer_compaction(is_deferred)
-                });
-                if let Some(Err(fault)) = changed.await {
+                let defer = move || store.defer_compaction(is_wanted);
+                let result = blocking(node.runtime.as_ref(), defer).await;
+                is_deferred = !matches!(result, Some(Ok(false)));
+                if let Some(Err(fault)) = result {
                     tracing::warn!(%fault, "cannot change when compaction starts");
                 }
             }

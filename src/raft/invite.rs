@@ -16,6 +16,7 @@ use super::node::{RaftNode, SharedRaftState};
 use super::replace::{ANY_NODE, configured_id, responded_recently};
 use super::runtime::NodeRuntime;
 use super::transport::ConnectionKind;
+use punctual_base::ticks::next_tick;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -49,7 +50,7 @@ impl<R: NodeRuntime> RaftNode<R> {
     pub async fn invite_replacements(&self) {
         let shared = &self.shared;
         loop {
-            tokio::time::sleep(PAUSE).await;
+            next_tick(PAUSE).await;
             let status = shared.status();
             if !status.is_leader() {
                 continue;
@@ -71,7 +72,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             if let Some(invitation) = self.shared.invitation.lock().take() {
                 return invitation;
             }
-            tokio::time::sleep(PAUSE).await;
+            next_tick(PAUSE).await;
         }
     }
 }

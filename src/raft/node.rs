@@ -392,7 +392,7 @@ fn watch<R: NodeRuntime>(
     let mut server = shared.raft.server_metrics();
     let changes = shared.changes.clone();
     let leaders = Arc::clone(&shared.leaders);
-    let stop = shared.stop.clone();
+    let (stop, weak) = (shared.stop.clone(), Arc::downgrade(shared));
     let task = async move {
         let mut seen = None;
         loop {
@@ -416,6 +416,11 @@ fn watch<R: NodeRuntime>(
                     && metrics.membership_config == now.3
             };
             if seen.as_ref() != Some(&now) {
+                if let Some(shared) = weak.upgrade() {
+                    // Without other members, the heartbeat timer would only wake an idle node.
+                    let has_peers = now.3.nodes().any(|(id, _)| *id != shared.id);
+                    shared.raft.runtime_config().heartbeat(has_peers);
+                }
                 seen = Some(now);
                 leaders.signal.notify_waiters();
                 changes.bump();

@@ -9,12 +9,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rocksdb::{
     ColumnFamily, DBWithThreadMode, ErrorKind, Options, ReadOptions, SingleThreaded,
     SnapshotWithThreadMode,
 };
 use self_cell::self_cell;
 
+use super::compaction::CompactionState;
 use super::directory::Directory;
 use super::options::{self, RocksResourceLimits};
 use punctual_base::fault::Fault;
@@ -40,6 +42,7 @@ pub(super) struct RocksInstance {
     read: ReadOptions,
     directory: Arc<Directory>,
     sequence_at_open: u64,
+    pub(super) compaction: Mutex<CompactionState>,
 }
 
 impl RocksInstance {
@@ -89,6 +92,7 @@ impl RocksInstance {
         let read = options::read();
         Ok(Self {
             sequence_at_open: db.latest_sequence_number(),
+            compaction: Mutex::default(),
             db,
             read,
             directory,

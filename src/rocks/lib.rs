@@ -7,7 +7,7 @@
 //! 3. A database with unknown column families or an unknown format marker is not opened.
 //!
 //! Suggested reading order: `options` (memory and tuning), `directory` (layout on disk), `instance` (opening and
-//! reading), `checkpoints` and `file_list` (snapshots), then `erasure` and `statistics`.
+//! reading), `checkpoints` and `file_list` (snapshots), then `compaction`, `erasure` and `statistics`.
 
 #![cfg_attr(
     test,
@@ -21,6 +21,7 @@
 )]
 
 mod checkpoints;
+mod compaction;
 mod directory;
 mod erasure;
 mod file_list;
@@ -96,37 +97,6 @@ impl RocksStore {
     /// [`Fault::Storage`].
     pub fn statistics(&self) -> Result<RocksStatistics, Fault> {
         statistics::collect(&self.live(), &self.memory)
-    }
-
-    /// The number of new files that wait for compaction, beyond the 19 that RocksDB allows by default before it slows
-    /// writes down.
-    #[must_use]
-    pub fn compaction_backlog(&self) -> u64 {
-        let live = self.live();
-        let files = |family| {
-            let handle = live.family(family).ok()?;
-            live.db()
-                .property_int_value_cf(handle, "rocksdb.num-files-at-level0")
-                .ok()?
-        };
-        Family::ALL
-            .into_iter()
-            .filter_map(files)
-            .max()
-            .map_or(0, |count| count.saturating_sub(19))
-    }
-
-    /// Lets more new files collect before a compaction starts, or ends that. They stay too few to slow writes.
-    ///
-    /// # Errors
-    /// [`Fault::Storage`].
-    pub fn defer_compaction(&self, is_deferred: bool) -> Result<(), Fault> {
-        let (live, files) = (self.live(), if is_deferred { "14" } else { "4" });
-        let trigger = [("level0_file_num_compaction_trigger", files)];
-        Family::ALL.into_iter().try_for_each(|family| {
-            let changed = live.db().set_options_cf(live.family(family)?, &trigger);
-            changed.map_err(|e| fault("defer compaction", e))
-        })
     }
 
     fn live(&self) -> Arc<RocksInstance> {

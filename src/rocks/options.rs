@@ -96,6 +96,11 @@ impl RocksResourceLimits {
         self
     }
 
+    /// The numbers of new files at which RocksDB slows writes down, and stops them. The lower ones are its defaults.
+    pub(super) const fn stall_files(&self) -> [u8; 2] {
+        if self.stalls_late { [64, 96] } else { [20, 36] }
+    }
+
     /// The shared block cache.
     #[must_use]
     pub fn cache(&self) -> &Cache {
@@ -196,10 +201,9 @@ fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
         .unwrap_or_default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
-    if memory.stalls_late {
-        options.set_level_zero_slowdown_writes_trigger(64);
-        options.set_level_zero_stop_writes_trigger(96);
-    }
+    let [slowdown, stop] = memory.stall_files();
+    options.set_level_zero_slowdown_writes_trigger(slowdown.into());
+    options.set_level_zero_stop_writes_trigger(stop.into());
     // Keep arena blocks small, because each of the ten column families allocates one on its first write.
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);

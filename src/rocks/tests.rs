@@ -537,25 +537,3 @@ fn the_checkpoint_of_a_start_does_not_wait_for_compaction() {
         b"3"
     );
 }
-
-#[test]
-fn deferred_compaction_catches_up_afterwards() {
-    let (_dir, store) = opened();
-    let new_files = || {
-        let live = store.live();
-        live.db().wait_for_compact(&Default::default()).unwrap();
-        let family = live.family(Family::History).unwrap();
-        live.db()
-            .property_int_value_cf(family, "rocksdb.num-files-at-level0")
-            .unwrap()
-            .unwrap()
-    };
-    store.defer_compaction(true).unwrap();
-    for n in 0..6 {
-        store.write(puts(Family::History, &[(b"k", &[n])])).unwrap();
-        store.flush().unwrap();
-    }
-    assert_eq!(new_files(), 6);
-    store.defer_compaction(false).unwrap();
-    assert!(new_files() <= 1);
-}

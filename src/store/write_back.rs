@@ -16,7 +16,7 @@ mod read_ahead;
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{
     Condvar, Mutex, MutexGuard, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard,
@@ -35,6 +35,9 @@ use read_ahead::ReadAheadCache;
 const BULK_ROWS: usize = 256;
 /// A batch bypasses the buffer only if that holds at most this many bytes, because the caller must write them first.
 const BULK_DRAIN_BYTES: usize = 1 << 20;
+/// The factor by which a loan may enlarge a buffer. More jobs then end before their rows are written, but writing a buffer
+/// needs memory for two more copies of it.
+const BUFFER_GROWTH_MAX: usize = 4;
 
 /// The rows in memory. Those in `ahead` are always current, and `buffer` takes precedence over `sealed`.
 #[derive(Default)]
@@ -81,6 +84,8 @@ pub struct WriteBackStore<S> {
     written: Condvar,
     limit: usize,
     ahead_limit: usize,
+    /// See [`Self::set_loan`].
+    loan: AtomicUsize,
     bulk_rows: usize,
     bulk_loads: AtomicU64,
     rows_read_ahead: AtomicU64,
@@ -97,6 +102,7 @@ impl<S: StateStore> WriteBackStore<S> {
             written: Condvar::new(),
             limit,
             ahead_limit: limit,
+            loan: AtomicUsize::new(0),
             bulk_rows: BULK_ROWS,
             bulk_loads: AtomicU64::new(0),
             rows_read_ahead: AtomicU64::new(0),
@@ -123,6 +129,41 @@ impl<S: StateStore> WriteBackStore<S> {
     pub fn with_bulk_rows(mut self, rows: usize) -> Self {
         self.bulk_rows = rows;
         self
+    }
+
+    /// The memory of all buffered rows and of those that were read ahead.
+    pub fn memory_bytes(&self) -> usize {
+        let memory = self.memory.read();
+        memory.buffer.bytes + memory.sealed.bytes + memory.ahead.bytes
+    }
+
+    /// Lets [`Self::memory_bytes`] grow to about `bytes`, if that is more than the store's own limits allow.
+    pub fn set_loan(&self, bytes: usize) {
+        self.loan.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Ends the loan, and frees the memory that was borrowed. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::write_sealed`].
+    pub fn end_loan(&self) -> Result<(), Fault> {
+        self.set_loan(0);
+        let mut memory = self.memory.write();
+        let evicted = (memory.ahead.bytes > self.ahead_limit).then(|| mem::take(&mut memory.ahead));
+        drop(memory);
+        drop(evicted);
+        self.drain(&mut self.writer.lock())
+    }
+
+    fn buffer_limit(&self) -> usize {
+        let share = self.loan.load(Ordering::Relaxed) / 8;
+        share.clamp(self.limit, self.limit.saturating_mul(BUFFER_GROWTH_MAX))
+    }
+
+    fn read_ahead_limit(&self) -> usize {
+        let loan = self.loan.load(Ordering::Relaxed);
+        let left = loan.saturating_sub(self.buffer_limit().saturating_mul(2));
+        left.max(self.ahead_limit)
     }
 
     /// Counts the batches that bypassed the buffer and the rows that were read ahead, since the last call.
@@ -284,7 +325,7 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
             memory.ahead.remove_written(&batch);
         }
         memory.buffer.write(batch);
-        let is_full = memory.buffer.bytes > self.limit;
+        let is_full = memory.buffer.bytes > self.buffer_limit();
         drop(memory);
         if is_full {
             self.seal(&mut self.wait_for_writer())?;

@@ -13,6 +13,7 @@ use crate::Api;
 use crate::access::recorder::flush_records;
 use punctual_base::ids::TokenId;
 use punctual_base::rt::Runtime;
+use punctual_base::ticks::next_tick;
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken};
 use punctual_model::command::{Command, Envelope, Expect};
@@ -60,7 +61,7 @@ pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
         } else {
             RETRY_INTERVAL
         };
-        tokio::time::sleep(pause).await;
+        next_tick(pause).await;
         since_notes += pause;
         if since_notes >= FLUSH_INTERVAL {
             since_notes = Duration::ZERO;

@@ -99,6 +99,15 @@ impl DueScan {
         }
     }
 
+    /// Like [`Self::of_tenant`], but begins at the key of `first`, which need not exist any more.
+    pub(super) fn starting_at(first: &DueEntry, to: Timestamp) -> Self {
+        let mut scan = Self::of_tenant(first.key.level, first.tenant, first.key.at, to);
+        if let Some(range) = scan.ranges.last_mut() {
+            range.from = due_keys::encode(first);
+        }
+        scan
+    }
+
     /// Reads the next page. May block on the disk.
     ///
     /// # Errors

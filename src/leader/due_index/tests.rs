@@ -17,7 +17,11 @@ fn entry(inserted: Timestamp, due_at: Timestamp, tenant: u32, id: u64) -> DueEnt
     DueEntry {
         key: DueKey::new(inserted, due_at),
         tenant: TenantNo(tenant),
-        kind: DueKind::Execution,
+        kind: if id.is_multiple_of(3) {
+            DueKind::Alarm
+        } else {
+            DueKind::Execution
+        },
         id: format!("e{id}"),
     }
 }
@@ -96,7 +100,14 @@ enum TestAction {
 }
 
 fn op() -> impl Strategy<Value = TestAction> {
-    let ahead = prop_oneof![0_u64..5_000, 0_u64..400_000, 0_u64..8_000_000];
+    // Timers with the same due time are stored by kind and id, not in the order in which they were written.
+    let ahead = prop_oneof![
+        Just(3_000),
+        Just(3_000),
+        0_u64..5_000,
+        0_u64..400_000,
+        0_u64..8_000_000
+    ];
     prop_oneof![
         6 => (ahead.clone(), 1_u32..4).prop_map(|(a, t)| TestAction::Write(a, t)),
         1 => any::<usize>().prop_map(TestAction::Delete),
@@ -149,11 +160,13 @@ impl DueIndexFixture {
             return false;
         };
         let page = scan.read(self.store.snapshot().as_ref()).expect("readable");
-        let last = page.entries.last().map(|e| e.key.at);
+        let last = page.entries.last().cloned();
         for entry in page.entries {
             self.index.arm(entry);
         }
-        let rest = page.rest.filter(|rest| !self.index.is_spilled(rest, last));
+        let rest = page
+            .rest
+            .filter(|rest| !self.index.is_spilled(rest, last.as_ref()));
         self.scans.extend(rest);
         true
     }
@@ -260,6 +273,42 @@ fn a_hundred_thousand_entries_of_one_tenant_are_held_in_bounded_memory() {
         assert!(bench.index.len() <= 1_001);
     }
     assert_eq!(bench.handed.len(), 20_001);
+}
+
+#[test]
+fn reading_resumes_at_the_first_timer_that_was_left_out() {
+    let mut bench = DueIndexFixture::new(10);
+    (0..25).for_each(|_| _ = bench.write(5_000, 1));
+    while bench.read() {}
+    // These stay in the store, to show whether the next scan passes over their keys.
+    let fired = bench.index.advance(t0().plus(Millis(5_010)));
+    fired.iter().for_each(|entry| bench.index.done(entry));
+    let rest = read_all(&bench.store, bench.index.begin_refill().unwrap());
+    assert_eq!((fired.len(), rest.len()), (10, 15));
+    assert!(fired.iter().all(|entry| !rest.contains(entry)));
+}
+
+#[test]
+fn timers_that_join_a_burst_while_it_is_read_all_fire() {
+    let mut bench = DueIndexFixture::new(PAGE_ENTRIES + 500);
+    let due_at = t0().plus(Millis(10));
+    (0..3 * PAGE_ENTRIES).for_each(|_| _ = bench.write(10, 1));
+    for round in 0..40 {
+        bench.read();
+        // These ids sort before, among and after the others.
+        let mut late = entry(t0(), due_at, 1, round);
+        late.id = format!("e{}x{round}", round * 7 % 10);
+        put(&bench.store, &late);
+        bench.live.insert(late.clone());
+        bench.index.arm(late);
+        if round % 8 == 7 {
+            bench.pass(20);
+        }
+    }
+    while bench.read() || !bench.index.is_empty() {
+        bench.pass(20);
+    }
+    assert_eq!(bench.live.first(), None);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use punctual_store::{Family, StateStore, keys};
 
 /// Counting a burst's timers stops here. So many rows never fit in memory decoded.
 const COUNTED_MAX: usize = 250_000;
-/// Few bursts take longer.
+/// A burst lasts this long after its timers have fired, because its jobs must still be claimed and completed.
 const BURST_TIME: Millis = Millis::secs(20);
 
 impl Leader {
@@ -30,6 +30,12 @@ impl Leader {
         let end = *self.shared.burst_end.lock();
         self.now() < end
     }
+}
+
+/// Records that many timers fire at the time `at`.
+pub(super) fn extend_burst(term: &TermContext, at: Timestamp) {
+    let mut end = term.shared.burst_end.lock();
+    *end = at.plus(BURST_TIME).max(*end);
 }
 
 #[derive(Default)]
@@ -80,7 +86,7 @@ impl BurstPrefetcher {
     /// Starts prefetching rows for the next window of timers, once those are due within [`LeaderSettings::burst_lead`].
     pub(super) fn read_next(&mut self, term: &TermContext, due: &DueIndex) {
         if let Some(burst) = self.begin_read(term.now, due, &term.shared.settings) {
-            *term.shared.burst_end.lock() = burst.due.end.plus(BURST_TIME);
+            extend_burst(term, burst.due.end);
             let store = Arc::clone(term.shared.replica.store());
             term.spawn_job(move || burst.read(store.as_ref()).map(|()| Message::BurstRead));
         }

@@ -7,7 +7,7 @@ use crate::command_queues::QueuedCommand;
 use crate::due_index::{DueIndex, DuePage, DueScan};
 use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
 use crate::inbox::{Message, Reply};
-use crate::leadership::burst_prefetch::BurstPrefetcher;
+use crate::leadership::burst_prefetch::{BurstPrefetcher, extend_burst};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
 use crate::pacing::PacingKey;
@@ -58,6 +58,9 @@ impl Scheduler {
                 );
                 self.due.done(&entry);
             }
+        }
+        if self.backlog() >= term.shared.settings.burst_timers_min {
+            extend_burst(term, term.now);
         }
         self.process_due(term);
     }
@@ -219,11 +222,13 @@ impl Scheduler {
 
     pub(super) fn take_due_page(&mut self, page: DuePage) {
         self.reading = false;
-        let last = page.entries.last().map(|e| e.key.at);
+        let last = page.entries.last().cloned();
         for entry in page.entries {
             self.due.arm(entry);
         }
-        let rest = page.rest.filter(|rest| !self.due.is_spilled(rest, last));
+        let rest = page
+            .rest
+            .filter(|rest| !self.due.is_spilled(rest, last.as_ref()));
         self.scans.extend(rest);
     }
 

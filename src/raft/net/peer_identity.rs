@@ -26,6 +26,7 @@ use super::stream::PeerTls;
 use punctual_base::canary::planted;
 use punctual_base::record;
 use punctual_base::rt::{Runtime, TaskHandle, blocking};
+use punctual_base::ticks::next_tick;
 use punctual_state::state_machine::AppliedPosition;
 use punctual_store::log::directory_ids::{DirectoryIdMatch, DirectoryIds};
 
@@ -341,7 +342,7 @@ impl LocalPeer {
         let (own, transport, tasks) = (self.clone(), transport.clone(), Arc::clone(rt));
         let task = async move {
             for round in 1_u32.. {
-                tokio::time::sleep(GREET_EVERY).await;
+                next_tick(GREET_EVERY).await;
                 let Some(consensus) = consensus.upgrade() else {
                     return;
                 };

@@ -152,7 +152,7 @@ impl<S: StateStore> WriteBackStore<S> {
         keys.sort_unstable();
         keys.dedup();
         // Reading a row takes longer than decoding it, so scarce memory holds more rows rather than decoded ones.
-        let decode = total.saturating_mul(DECODED_ROW_BYTES) <= self.ahead_limit;
+        let decode = total.saturating_mul(DECODED_ROW_BYTES) <= self.read_ahead_limit();
         for keys in keys.chunks(READ_AHEAD_KEYS) {
             let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
             if !self.keep_ahead(family, &self.read_unlocked(family, &keys, decode)?) {
@@ -164,9 +164,9 @@ impl<S: StateStore> WriteBackStore<S> {
 
     /// Returns whether there is space for more rows.
     pub(super) fn keep_ahead(&self, family: Family, read: &RowsAtVersion) -> bool {
-        let mut memory = self.memory.write();
+        let (limit, mut memory) = (self.read_ahead_limit(), self.memory.write());
         for one in &read.unbuffered {
-            if memory.ahead.bytes >= self.ahead_limit {
+            if memory.ahead.bytes >= limit {
                 return false;
             }
             if let Some(row) = read.current(&memory, family, one) {
@@ -182,11 +182,11 @@ impl<S: StateStore> WriteBackStore<S> {
         if read.unbuffered.is_empty() {
             return;
         }
-        let mut memory = self.memory.write();
+        let (limit, mut memory) = (self.buffer_limit(), self.memory.write());
         for one in &read.unbuffered {
             memory.ahead.remove(family, &one.1);
             // Only a write seals a full buffer, so allow for the rows that arrive before the next one.
-            if memory.buffer.bytes <= self.limit + self.limit / 4
+            if memory.buffer.bytes <= limit + limit / 4
                 && let Some(row) = read.current(&memory, family, one)
             {
                 memory.buffer.keep(family, &one.1, row.clone());

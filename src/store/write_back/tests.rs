@@ -270,6 +270,35 @@ fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
 }
 
 #[test]
+fn a_loan_holds_more_rows_until_it_ends() {
+    let store = buffered(4_096);
+    bulk_load(&store, 1);
+    let read_all = || {
+        let keys = (0..=u8::MAX).map(|key| vec![key]).collect();
+        store.read_ahead(Family::Live, keys, 256).unwrap()
+    };
+    assert!(!read_all());
+    store.set_loan(20_000);
+    assert!(!read_all());
+    assert!((10_000..20_000).contains(&store.memory_bytes()));
+    store.set_loan(1 << 20);
+    assert!(read_all());
+
+    for key in [b"a", b"b", b"c"] {
+        store
+            .write(puts(Family::Body, &[(key, &[7; 4_096])]))
+            .unwrap();
+    }
+    assert_eq!(contents(&*store.store).len(), 256);
+    store.end_loan().unwrap();
+    assert_eq!(
+        (store.memory_bytes(), contents(&*store.store).len()),
+        (0, 259)
+    );
+    assert!(!read_all());
+}
+
+#[test]
 fn a_row_that_changes_while_it_is_read_ahead_is_not_kept() {
     for (is_bulk, limit) in [(false, 0), (false, 4_096), (true, 0)] {
         let store = buffered(limit).with_read_ahead(4_096);
@@ -311,6 +340,8 @@ proptest! {
                         6 => store.write_sealed().unwrap(),
                         // Another thread flushes while an entry is applied.
                         4 if number < 64 => store.flush().unwrap(),
+                        4 if number < 128 => store.end_loan().unwrap(),
+                        4 if number < 192 => store.set_loan(usize::from(number) << 9),
                         _ => drop(txn.share::<ScheduleStatus>(Family::Live, &key).unwrap()),
                     }
                 }

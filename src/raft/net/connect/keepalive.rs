@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::{Connection, TransportState};
 use crate::net::frame::FRAME_TIMEOUT;
 use crate::transport::ConnectionKind;
+use punctual_base::ticks::tick_after;
 use punctual_base::width;
 
 /// A connection with waiting requests is pinged when it has received nothing for this long.
@@ -40,7 +41,7 @@ pub(super) async fn watch(
         let due = heard + if is_idle { QUIET_WHILE_IDLE } else { QUIET };
         if Instant::now() < due {
             drop(open);
-            sleep_until(due.min(Instant::now() + QUIET)).await;
+            sleep_until(due.min(tick_after(Instant::now(), QUIET))).await;
             continue;
         }
         let looks_dead = async {
