@@ -40,12 +40,13 @@ jobs:
         # The checkout belongs to the runner's user, and the container runs as root.
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          rustup toolchain install stable --no-self-update
+          rustup toolchain install "$(cat .ci/rust-version)" --component clippy,rustfmt --no-self-update
+          echo "RUSTUP_TOOLCHAIN=$(cat .ci/rust-version)" >>"$GITHUB_ENV"
       - run: scripts/release --out target/files
       - run: scripts/checks/release target/files
       - run: scripts/checks/binary target/files
       - run: PUNCTUAL_BIN=target/shipped/punctual STATIC_BIN=target/static/punctual scripts/checks/platforms glibc static
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: build-${{ matrix.runner }}
           path: target/files
@@ -67,7 +68,7 @@ jobs:
           cd target/shipped
           tar --strip-components 1 -xzf ../files/punctual-*-macos.tar.gz
           ../../scripts/checks/platform-jobs job ./punctual
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: build-macos
           path: target/files
@@ -88,7 +89,7 @@ jobs:
           pattern: build-*
           path: target/built
       - run: scripts/packaging/merge-release target/files target/built/*
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: release
           path: target/files
@@ -107,9 +108,7 @@ jobs:
           - { target: pypi, secret: PYPI_TOKEN }
           - { target: npm, secret: NPM_TOKEN }
           - { target: crates, secret: CRATES_TOKEN }
-          # A GitHub token that may write this repository's contents.
           - { target: go, secret: GO_TOKEN }
-          # A classic GitHub token with the scope write:packages. Make the image and the chart public after their first push.
           - { target: oci, secret: OCI_TOKEN }
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -38,7 +38,8 @@ jobs:
         # The checkout belongs to the runner's user, and the container runs as root.
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          rustup toolchain install stable --component clippy,rustfmt --no-self-update
+          rustup toolchain install "$(cat .ci/rust-version)" --component clippy,rustfmt --no-self-update
+          echo "RUSTUP_TOOLCHAIN=$(cat .ci/rust-version)" >>"$GITHUB_ENV"
       - run: .ci/run
 
   # An unoptimised build, then three nodes, two workers and a failover.

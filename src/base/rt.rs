@@ -68,7 +68,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Returns 256 unpredictable bits, or `None` if the system's random source fails.
     fn secret(&self) -> Option<[u8; 32]> {
         let mut bytes = [0; 32];
-        for part in bytes.chunks_exact_mut(8) {
+        for part in bytes.as_chunks_mut::<8>().0 {
             part.copy_from_slice(&self.random_u64().to_le_bytes());
         }
         Some(bytes)

@@ -63,8 +63,10 @@ fn encode_head(head: &ChainHead) -> Vec<u8> {
 
 fn decode_head(bytes: &[u8]) -> Result<ChainHead, Fault> {
     let numbers: Vec<u64> = bytes
-        .chunks_exact(8)
-        .filter_map(|c| c.try_into().ok().map(u64::from_le_bytes))
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .map(|c| u64::from_le_bytes(*c))
         .collect();
     let [term, leader, index, chain] = numbers[..] else {
         return Err(Fault::corrupt("head of the chronicle"));

@@ -174,7 +174,7 @@ impl PeerSecrets {
         proofs: &[u8],
     ) -> Option<Secret> {
         let proven = |secret: &Secret| {
-            let mut each = proofs.chunks_exact(PROOF);
+            let mut each = proofs.as_chunks::<PROOF>().0.iter();
             each.any(|proof| secret.mac(side, said).verify_slice(proof).is_ok())
         };
         self.keys().accepted.into_iter().find(proven)
