@@ -394,7 +394,7 @@ fn watch<R: NodeRuntime>(
     let leaders = Arc::clone(&shared.leaders);
     let (stop, weak) = (shared.stop.clone(), Arc::downgrade(shared));
     let task = async move {
-        let mut seen = None;
+        let (mut seen, mut was_alone) = (None, false);
         loop {
             let (now, stopped) = {
                 let metrics = full.borrow_watched();
@@ -418,8 +418,10 @@ fn watch<R: NodeRuntime>(
             if seen.as_ref() != Some(&now) {
                 if let Some(shared) = weak.upgrade() {
                     // Without other members, the heartbeat timer would only wake an idle node.
-                    let has_peers = now.3.nodes().any(|(id, _)| *id != shared.id);
-                    shared.raft.runtime_config().heartbeat(has_peers);
+                    let is_alone = now.3.nodes().map(|(id, _)| *id).eq([shared.id]);
+                    if std::mem::replace(&mut was_alone, is_alone) != is_alone {
+                        shared.raft.runtime_config().heartbeat(!is_alone);
+                    }
                 }
                 seen = Some(now);
                 leaders.signal.notify_waiters();
