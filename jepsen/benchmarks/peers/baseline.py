@@ -37,7 +37,8 @@ def copy_or_link(source: str, target: str) -> None:
 
 
 def burst(binary: str, options: argparse.Namespace) -> Result:
-    sizes = "--resting 50000 --quick" if options.smoke else f"--resting 5000000 --burst {options.burst} --age-days {options.age_days}"
+    full = f"--resting 5000000 --burst {options.burst} --age-days {options.age_days}"
+    sizes = "--resting 50000 --quick" if options.smoke else full
     arguments = f"--only mission --report-only {sizes}"
     contents = "smoke" if options.smoke else f"{options.burst}-{options.age_days}"
     loaded = options.keep / f"{digest(options.binary)}-{contents}"
