@@ -13,6 +13,7 @@ from celery import chord
 from celery.exceptions import ChordError
 from celery_site import Site
 from conftest import PATIENCE, free_port, problem, until
+from kombu import Connection, Exchange, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
@@ -192,6 +193,24 @@ def test_a_publish_that_celery_retries_keeps_its_idempotency_key(celery_site, mo
     celery_site.send("echo", countdown=0.001)
     first, second = [(request.headers["Idempotency-Key"], request.body) for request in server.requests if request.body]
     assert first == second
+
+
+def test_only_our_producers_skip_a_queue_that_they_have_declared(celery_site, monkeypatch):
+    copies, bind = [], Queue.bind
+    monkeypatch.setattr(Queue, "bind", lambda queue, channel: copies.append(queue) or bind(queue, channel))
+
+    def count_copies(connection, **options):
+        copies.clear()
+        queue = Queue("letters", Exchange("post", "topic"), "letter.#", **options)
+        with connection:
+            for _ in range(3):
+                connection.Producer().publish({}, exchange="post", routing_key="letter.a", declare=[queue], retry=True)
+        return len(copies)
+
+    assert count_copies(celery_site.app.connection()) == 1
+    assert count_copies(celery_site.app.connection(), auto_delete=True) == 3
+    assert len(celery_site.jobs()) == 6
+    assert count_copies(Connection("memory://")) == 3
 
 
 CHECKED = """

@@ -9,12 +9,13 @@ import secrets
 import socket
 from collections import deque
 from datetime import timedelta
-from functools import cache, partial
+from functools import cache, partial, wraps
 from time import monotonic
 from typing import Any, Callable
 
 from amqp.protocol import queue_declare_ok_t
 from celery import _state, current_app
+from kombu import Producer
 from kombu.transport import virtual
 
 from ..client import pages
@@ -63,6 +64,10 @@ class Channel(virtual.Channel):
         if exchange == current_app.conf.event_exchange:
             raise Unsupported(_check.NO_EVENTS)
         super().queue_bind(queue, exchange, *more, **options)
+
+    def has_declared(self, entity: Any) -> bool:
+        client = self.connection and self.connection.client
+        return bool(client and entity.can_cache_declaration and hash(entity) in client.declared_entities)
 
     def after_reply_message_received(self, queue: str) -> None:
         """A reply queue exists only while it is consumed, so there is nothing to delete."""
@@ -223,6 +228,23 @@ class Channel(virtual.Channel):
         return message
 
 
+@cache
+def _skip_repeated_declarations() -> None:
+    """Makes producers on our channels check kombu's cache of declarations first. Other brokers are not affected.
+
+    For every task, kombu copies the queue and its exchange before it checks that cache, and has no hook to avoid this.
+    """
+    declare = Producer.maybe_declare
+
+    @wraps(declare)
+    def maybe_declare(self: Any, entity: Any, *more: Any, **options: Any) -> Any:
+        if entity and isinstance(channel := self.channel, Channel) and channel.has_declared(entity):
+            return False
+        return declare(self, entity, *more, **options)
+
+    Producer.maybe_declare = maybe_declare
+
+
 class Transport(virtual.Transport):
     """Set `broker_transport = "punctual.celery:Transport"` and `broker_url = "punctual://HOST:PORT/TENANT"`."""
 
@@ -257,6 +279,7 @@ class Transport(virtual.Transport):
         self.options = _config.options(self.client.transport_options)
         self.cluster = _config.cluster(self.client.alt or self.client.hostname or "punctual://", self.client.ssl)
         self.cluster.verify()
+        _skip_repeated_declarations()
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:
