@@ -46,6 +46,8 @@ impl RocksStore {
             Running | CatchingUp => Running,
         };
         if next != *state {
+            // A failed attempt may leave some column families paused, and a later call must resume them.
+            *state = Paused;
             self.configure(&live, next)?;
             *state = next;
         }

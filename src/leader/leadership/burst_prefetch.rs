@@ -18,7 +18,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_store::{Family, StateStore, keys};
 
-/// Counting a burst's timers stops here. So many rows never fit in memory decoded.
+/// Counting a burst's timers stops here. So many rows need over a gigabyte when they are decoded.
 const COUNTED_MAX: usize = 250_000;
 /// A burst lasts this long after its timers have fired, because its jobs must still be claimed and completed.
 const BURST_TIME: Millis = Millis::secs(20);
