@@ -3,14 +3,15 @@
 //! reads.
 //!
 //! Invariants:
-//! 1. Memory and store change together under the write lock, so a [`StateReader`] sees both at the same entry.
-//! 2. Effects are delivered after the entry is in the store.
+//! 1. The write lock is held until no read of the store can miss the entry, so a [`StateReader`] sees memory and store at
+//!    the same entry.
+//! 2. Effects are delivered after that point.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 
 use crate::apply::apply_prefetched;
 use crate::cost::weight;
@@ -42,8 +43,8 @@ pub struct CommandBatchResult {
     pub outcomes: Vec<Outcome>,
 }
 
-/// Receives the state machine's hints for the leader (effects), such as timers to set, after their log entry is in the
-/// store. It is called on the apply thread, and must not block.
+/// Receives the state machine's hints for the leader (effects), such as timers to set, once reads see their log
+/// entry. It is called on the apply thread, and must not block or read the state.
 pub trait EffectSink: Send + Sync + 'static {
     /// Delivers one log entry's hints for the leader, such as timers to set. The sink may drop them.
     fn deliver(&self, entry: Position, effects: Vec<Effect>);
@@ -194,18 +195,24 @@ impl Replica {
         let before = memory.applied.now;
         let applied = apply_prefetched(&mut memory, txn, position, &batch)?;
         self.published.write().update(&memory, &applied.writes);
-        self.store.write(applied.writes)?;
-        self.digests.mark(before, &memory, self.store.as_ref());
-        self.publish_time(&memory);
         let token = log_index_of(&memory);
-        drop(memory);
+        // The leader mostly reads the in-memory state, so it can continue while the rows go into the store.
+        let mut shared = None;
+        let publish = || {
+            self.publish_time(&memory);
+            shared = Some(RwLockWriteGuard::downgrade(memory));
+            if !applied.effects.is_empty() {
+                let sink = Arc::clone(&*self.sink.read());
+                sink.deliver(position, applied.effects);
+            }
+        };
+        self.store.write_then(applied.writes, Box::new(publish))?;
+        if let Some(memory) = shared {
+            self.digests.mark(before, &memory, self.store.as_ref());
+        }
         let weights = batch.commands.iter().map(|it| weight(&it.command).max(1));
         self.unflushed_weight
             .fetch_add(width::to_u64(weights.sum()), Ordering::Relaxed);
-        if !applied.effects.is_empty() {
-            let sink = Arc::clone(&*self.sink.read());
-            sink.deliver(position, applied.effects);
-        }
         let answer = CommandBatchResult {
             log_index: token,
             now: applied.now,

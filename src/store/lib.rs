@@ -260,6 +260,9 @@ pub trait StagingArea: Send + Sync {
     fn into_any(self: Box<Self>) -> Box<dyn std::any::Any>;
 }
 
+/// See [`StateStore::write_then`].
+pub type OnVisible<'a> = Box<dyn FnOnce() + 'a>;
+
 /// Stores one node's copy of the replicated state. It holds no node-specific data.
 pub trait StateStore: View + 'static {
     /// Applies `batch` atomically. Visible at once to every reader; durable after the next flush.
@@ -267,6 +270,15 @@ pub trait StateStore: View + 'static {
     /// # Errors
     /// [`Fault::Storage`]; the caller stops the node.
     fn write(&self, batch: WriteBatch) -> Result<(), Fault>;
+
+    /// [`Self::write`], which calls `on_visible` as soon as no new read can miss `batch`. Such a read may still have to
+    /// wait for the write, so `on_visible` must not use the store.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    fn write_then(&self, batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
+        self.write(batch).map(|()| on_visible())
+    }
 
     /// Makes everything written so far durable. Blocks.
     ///

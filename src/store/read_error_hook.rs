@@ -8,8 +8,8 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::{
-    Checkpoint, Direction, Family, KeyRange, Row, ScanVisitor, StagingArea, StateStore, View,
-    WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, OnVisible, Row, ScanVisitor, StagingArea, StateStore,
+    View, WriteBatch,
 };
 use punctual_base::fault::Fault;
 
@@ -72,6 +72,10 @@ impl<V: View + ?Sized> View for ErrorReportingStore<V> {
 impl<S: StateStore + ?Sized> StateStore for ErrorReportingStore<S> {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
         self.inner.write(batch)
+    }
+
+    fn write_then(&self, batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
+        self.inner.write_then(batch, on_visible)
     }
 
     fn flush(&self) -> Result<(), Fault> {

@@ -23,8 +23,8 @@ use parking_lot::{
 };
 
 use crate::{
-    Checkpoint, Direction, Family, InlineKey, KeyRange, Row, ScanVisitor, StagingArea, StateStore,
-    View, WriteBatch, keys, overlay,
+    Checkpoint, Direction, Family, InlineKey, KeyRange, OnVisible, Row, ScanVisitor, StagingArea,
+    StateStore, View, WriteBatch, keys, overlay,
 };
 use buffer::RowBuffer;
 use punctual_base::canary::planted;
@@ -301,7 +301,11 @@ impl<S: StateStore> View for WriteBackStore<S> {
 }
 
 impl<S: StateStore> StateStore for WriteBackStore<S> {
-    fn write(&self, mut batch: WriteBatch) -> Result<(), Fault> {
+    fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
+        self.write_then(batch, Box::new(|| {}))
+    }
+
+    fn write_then(&self, mut batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
         // This costs a read for each insert, so only test builds do it.
         if cfg!(any(test, feature = "testing")) {
             batch.check_new_keys(|family, key| Ok(self.row(family, key)?.is_some()))?;
@@ -309,10 +313,14 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
         if is_bulk_load(&batch, self.bulk_rows) {
             match self.bypass_buffer(batch)? {
                 Some(returned) => batch = returned,
-                None => return Ok(()),
+                None => {
+                    on_visible();
+                    return Ok(());
+                }
             }
         }
         let mut memory = self.memory.write();
+        on_visible();
         // A leased job's row stays decoded until the lease ends, unless that would crowd out the rows of a burst.
         let is_job =
             |(_, key, _): &mut (Family, InlineKey, Row)| key.first() == Some(&keys::EXECUTION);

@@ -55,6 +55,26 @@ fn a_row_that_is_created_changed_and_deleted_never_reaches_the_store() {
 }
 
 #[test]
+fn a_read_or_flush_that_begins_once_a_write_is_visible_includes_it() {
+    for bulk_rows in [1, usize::MAX] {
+        let store = buffered(4_096).with_bulk_rows(bulk_rows);
+        let read_and_flush = || {
+            assert_eq!(contents(&store).len(), 1);
+            store.flush().unwrap();
+        };
+        std::thread::scope(|scope| {
+            let on_visible = || {
+                assert!(store.memory.is_locked_exclusive() || contents(&store).len() == 1);
+                scope.spawn(read_and_flush);
+            };
+            let batch = puts(Family::Body, &[(b"a", b"1")]);
+            store.write_then(batch, Box::new(on_visible)).unwrap();
+        });
+        assert_eq!(contents(&store.store.crash(0)).len(), 1);
+    }
+}
+
+#[test]
 fn a_second_full_buffer_waits_for_the_writing_thread() {
     let (wake, woken) = std::sync::mpsc::channel();
     let store = buffered(4_096).on_sealed(move || wake.send(()).unwrap());
