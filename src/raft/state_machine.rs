@@ -2,7 +2,7 @@
 //! builds and installs snapshots.
 //!
 //! Invariants:
-//! 1. A proposer gets its response only after the batch with its entry is applied.
+//! 1. A proposer gets its response only after its entry is applied.
 //! 2. A snapshot's log position is read from the snapshot itself, never from memory.
 //! 3. At most one snapshot is kept for sending.
 
@@ -141,22 +141,23 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
     }
 
     fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
-        let count = chunk.entries.len();
-        let apply = || -> Result<_, Fault> {
-            let mut answers = Vec::with_capacity(count);
-            for (entry, responder) in chunk.entries.into_iter().zip(&chunk.responders) {
-                // A result holds the granted jobs, so it can be far larger than its entry. Keep only awaited ones.
-                let results = self.machine.apply(vec![entry])?.into_iter();
-                answers.extend(results.map(|result| result.filter(|_| responder.is_some())));
+        let apply = || -> Result<(), Fault> {
+            for (entry, responder) in chunk.entries.into_iter().zip(chunk.responders) {
+                let result = self.machine.apply(vec![entry])?.pop();
+                let result = result.ok_or_else(|| Fault::invariant("every entry has a result"))?;
+                // Respond at once, so that this entry's clients can work while the next entries are applied.
+                if let Some(responder) = responder {
+                    responder.send(ApplyResponse(result));
+                }
             }
-            Ok(answers)
+            Ok(())
         };
         let (is_small, began) = (
             chunk.bytes <= APPLY_IN_PLACE_MAX,
             tokio::time::Instant::now(),
         );
         // During a flush, RocksDB syncs a directory under its lock. So even a small entry can wait for the disk.
-        let answers = if is_small && self.applies.is_quick() && !self.disk.is_slow() {
+        let result = if is_small && self.applies.is_quick() && !self.disk.is_slow() {
             apply()
         } else {
             R::blocking(apply)
@@ -164,17 +165,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         if is_small {
             self.applies.note(began.elapsed());
         }
-        let answers = answers.map_err(|f| io_error(&f))?;
-        if answers.len() != count {
-            let fault = Fault::invariant("apply answered another number of entries than it got");
-            return Err(io_error(&fault));
-        }
-        for (responder, answer) in chunk.responders.into_iter().zip(answers) {
-            if let Some(responder) = responder {
-                responder.send(ApplyResponse(answer));
-            }
-        }
-        Ok(())
+        result.map_err(|f| io_error(&f))
     }
 
     fn build(&self) -> Result<RaftSnapshot, Fault> {
