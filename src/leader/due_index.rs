@@ -212,7 +212,11 @@ impl DueIndex {
             return;
         }
         let max = self.tenant_max();
-        let held = self.tenants.get_mut(&tenant);
+        // A burst's timers arrive in order, so most need no search.
+        let held = (self.tenants.get_mut(&tenant)).filter(|held| {
+            held.last_key_value()
+                .is_some_and(|(last, _)| **last >= entry)
+        });
         if let Some(armed) = held.and_then(|held| held.get_mut(&entry)) {
             if let DueEntryState::InProgress { again } = armed {
                 *again = true;

@@ -87,7 +87,7 @@ pub struct FiringQueue {
     batches_in_flight: usize,
     schedules: FairQueue<FiringCheck>,
     settling: VecDeque<FiringCheck>,
-    busy: BTreeMap<ScheduleKey, ScheduleInFlight>,
+    busy: foldhash::HashMap<ScheduleKey, ScheduleInFlight>,
 }
 
 impl FiringQueue {
@@ -236,7 +236,8 @@ impl FiringQueue {
 
     /// Removes and returns all requests that wait for a schedule, so that they can be rejected.
     pub fn drain_waiters(&mut self) -> impl Iterator<Item = Reply<()>> + use<> {
-        std::mem::take(&mut self.busy)
+        // Sorted, so that the simulation is repeatable.
+        BTreeMap::from_iter(self.busy.drain())
             .into_values()
             .flat_map(|busy| busy.waiters)
     }

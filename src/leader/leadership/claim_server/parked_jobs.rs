@@ -108,6 +108,9 @@ impl ClaimServer {
             return;
         }
         self.free_slots.changed = false;
+        if self.free_slots.keys.is_empty() {
+            return;
+        }
         let replica = Arc::clone(&term.shared.replica);
         let memory = replica.memory();
         let now = Instant::now();
