@@ -58,7 +58,7 @@ impl Api {
             }
             let (route, mut call) = self.route(request)?;
             self.admit(route, &mut call, origin).await?;
-            (route.handler.run)(Arc::clone(self), call).await
+            (route.handler.run)(Arc::clone(self), *call).await
         };
         let reply = result.await.unwrap_or_else(|error| {
             self.metrics.count_rejection(error.code);

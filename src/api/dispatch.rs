@@ -169,7 +169,7 @@ impl Api {
         reply.with("x-request-id", id)
     }
 
-    pub(crate) fn route(&self, request: Request) -> Result<(&Route, Call), Error> {
+    pub(crate) fn route(&self, request: Request) -> Result<(&Route, Box<Call>), Error> {
         let (route, path) = match self.routes.find(&request.method, &request.path) {
             RouteMatch::Route(route, path) => (route, path),
             RouteMatch::OtherMethods(methods) => {
@@ -216,13 +216,14 @@ impl Api {
             rights: Arc::new(CallerPermissions::everything()),
             dry_run: None,
         };
-        Ok((route, call))
+        // Boxed, because each async function that passes it on keeps two copies in its future.
+        Ok((route, Box::new(call)))
     }
 
     async fn run(
         self: &Arc<Self>,
         route: &Route,
-        mut call: Call,
+        mut call: Box<Call>,
         origin: RequestOrigin,
     ) -> Result<Reply, Error> {
         let fresh = ReadFreshness::of(route, &call)?;
@@ -235,7 +236,7 @@ impl Api {
             ServedBy::Read if !waits => Box::pin(self.read(route, call, fresh)).await,
             _ if self.leader.is_leading() => {
                 if let Some(index) = fresh.min_index {
-                    self.wait_for_index(index).await?;
+                    Box::pin(self.wait_for_index(index)).await?;
                 }
                 if route.handler.cost.adds_work() && !call.is_dry_run()? {
                     self.check_disk()?;
@@ -259,11 +260,11 @@ impl Api {
     }
 
     /// Runs the request on this node, within the caller's limits on threads and concurrent dry runs.
-    async fn execute(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
+    async fn execute(self: &Arc<Self>, route: &Route, call: Box<Call>) -> Result<Reply, Error> {
         let caller = Caller::of(route, &call);
         if call.is_dry_run()? {
             // Each dry run holds a copy of the in-memory state.
-            let _copy = self.shares.dry_runs.take(&caller.name, 1).await?;
+            let _copy = Box::pin(self.shares.dry_runs.take(&caller.name, 1)).await?;
             return Box::pin(self.offload(&caller, self.handle_dry_run(route, call))).await;
         }
         match is_expensive(route, &call) {
@@ -274,13 +275,11 @@ impl Api {
 
     /// Runs the handler. For a person in several groups, a request that is denied is tried with the next grant, because
     /// only the handler knows which objects the body names.
-    async fn handle(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
+    async fn handle(self: &Arc<Self>, route: &Route, call: Box<Call>) -> Result<Reply, Error> {
         let mut denial: Option<Error> = None;
         for view in call.rights.views_for(route, &call) {
-            let call = Call {
-                rights: Arc::new(view),
-                ..call.clone()
-            };
+            let mut call = call.clone();
+            call.rights = Arc::new(view);
             match Box::pin(self.run_handler(route, call)).await {
                 Err(error) if matches!(error.code.status(), 403 | 404) => {
                     denial.take_if(|first| first.code.status() > error.code.status());
@@ -295,9 +294,9 @@ impl Api {
         }
     }
 
-    async fn run_handler(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
+    async fn run_handler(self: &Arc<Self>, route: &Route, call: Box<Call>) -> Result<Reply, Error> {
         check_path_object(self, route, &call)?;
-        let mut handling = (route.handler.run)(Arc::clone(self), call);
+        let mut handling = (route.handler.run)(Arc::clone(self), *call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
             handling = Box::pin(std::future::poll_fn(move |context| {
@@ -311,7 +310,7 @@ impl Api {
     async fn handle_dry_run(
         self: &Arc<Self>,
         route: &Route,
-        mut call: Call,
+        mut call: Box<Call>,
     ) -> Result<Reply, Error> {
         let copy = self.long_read(|api| Ok(api.replica.dry_run()?)).await?;
         call.dry_run = Some(Arc::new(copy));
@@ -329,7 +328,7 @@ impl Api {
     async fn read(
         self: &Arc<Self>,
         route: &Route,
-        call: Call,
+        call: Box<Call>,
         fresh: ReadFreshness,
     ) -> Result<Reply, Error> {
         if let Some(index) = fresh.min_index {

@@ -68,8 +68,8 @@ impl Reply {
     /// # Errors
     /// `internal` if serialisation fails, which does not happen for the types in `wire`.
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
-        // 1 KiB fits the most common responses: one execution or one lease.
-        let mut body = Vec::with_capacity(1_024);
+        // 2 KiB fits the most common responses: one execution or one lease.
+        let mut body = Vec::with_capacity(2_048);
         serde_json::to_writer(&mut body, value).map_err(|error| serialisation_error(&error))?;
         Ok(Self::raw(status, JSON, body))
     }

@@ -104,7 +104,7 @@ impl RequestLimit {
             return Ok(None);
         };
         let amount = items.max(call.request.body.len() / 1_024);
-        self.take(share, amount).await.map(Some)
+        Box::pin(self.take(share, amount)).await.map(Some)
     }
 }
 

@@ -136,6 +136,11 @@ impl Lane {
         {
             return permit;
         }
+        // Boxed, because every request's future would otherwise include the space for waiting.
+        Box::pin(self.take_in_turn(share, amount)).await
+    }
+
+    async fn take_in_turn(self: &Arc<Self>, share: &Share, amount: usize) -> Permit {
         let own_turn = self.turn_of(share);
         let _first_of_tenant = own_turn.lock().await;
         if self.sharing == Sharing::Separate {

@@ -185,7 +185,7 @@ fn reads() -> Vec<Route> {
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::SubmitExecution = call.body()?;
+    let body: Box<wire::SubmitExecution> = call.body()?;
     let tenant = call.tenant()?;
     let purpose = api.write_context(&call, None)?;
     let warnings = warnings_about(

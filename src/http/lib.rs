@@ -167,7 +167,7 @@ impl ServerState {
         bytes: usize,
     ) -> Result<Option<Permit>, Error> {
         match share.filter(|_| bytes > SMALL_BODY) {
-            Some(share) => self.buffers.take(share, bytes).await.map(Some),
+            Some(share) => Box::pin(self.buffers.take(share, bytes)).await.map(Some),
             None => Ok(None),
         }
     }
@@ -453,10 +453,10 @@ async fn handle_request(
         .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
     if manner.lists {
         if let Some(index) = manner.min_index {
-            shared.api.wait_for_index(index).await?;
+            Box::pin(shared.api.wait_for_index(index)).await?;
         }
         if !budget.is_limited() {
-            exchange.reserve_buffer(LIST_BYTES).await?;
+            Box::pin(exchange.reserve_buffer(LIST_BYTES)).await?;
         }
     }
     if let Some(pages) = shared.api.pages_at(&request.path) {
@@ -468,6 +468,14 @@ async fn handle_request(
     if !manner.waits {
         return Ok(answered.await);
     }
+    Box::pin(long_poll(shared, answered)).await
+}
+
+/// Waits for a response for as long as this node can serve.
+async fn long_poll(
+    shared: &ServerState,
+    answered: impl Future<Output = Reply>,
+) -> Result<Reply, Error> {
     tokio::select! {
         biased;
         reply = answered => Ok(reply),

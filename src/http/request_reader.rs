@@ -275,7 +275,7 @@ pub(super) async fn body(
             exchange.reserve_body(budget, share, reserved).await?;
         }
         match length > SMALL_BODY {
-            true => exchange.reserve_buffer(length).await?,
+            true => Box::pin(exchange.reserve_buffer(length)).await?,
             false => exchange.set_buffered(length),
         }
         all.extend_from_slice(&data);

@@ -104,12 +104,12 @@ pub(crate) fn check_payload_level(api: &Api, payload: &[u8]) -> Result<(), Error
     issues.finish()
 }
 
-/// Submits one execution.
+/// Submits one execution. The body is boxed to keep this future small, because it is copied several times.
 pub async fn submit_execution(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,
-    body: wire::SubmitExecution,
+    body: Box<wire::SubmitExecution>,
     purpose: WriteContext,
 ) -> Result<WriteResult, Error> {
     // If this is a retry, return the stored outcome before validating. Otherwise `past: reject` could reject the retry
@@ -122,7 +122,7 @@ pub async fn submit_execution(
         api,
         call,
         &FieldPath::Root,
-        body,
+        *body,
         SubmitDestination {
             tenant,
             target: target.as_ref(),

@@ -33,6 +33,7 @@ use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Idempotency};
 use punctual_state::cost::rows::UNIT_BYTES;
+use punctual_state::dry_run::DryRunState;
 use punctual_state::reader::StateReader;
 use punctual_state::replica::CommandBatchResult;
 use punctual_validate::problem::{Code, Error};
@@ -181,32 +182,39 @@ impl Api {
                 self.admit_definitions(call, &commands)?;
                 self.leader.submit(commands).await?
             }
-            Some(copy) => {
-                let needs = commands
-                    .iter()
-                    .flat_map(Frame::encode)
-                    .map(|frame| frame.level());
-                feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
-                let mut weight = 0;
-                for envelope in &commands {
-                    weight += self.leader.row_weight(&envelope.command).await;
-                }
-                let _rows = self.memory_for_dry_run(call, weight * UNIT_BYTES).await?;
-                let (copy, now) = (Arc::clone(copy), self.leader.now());
-                let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
-                let CommandBatchResult {
-                    log_index: token,
-                    outcomes,
-                    ..
-                } = applied.await?;
-                let answer = |outcome| CommittedOutcome {
-                    index: token,
-                    outcome,
-                };
-                outcomes.into_iter().map(answer).collect()
-            }
+            Some(copy) => Box::pin(self.apply_to_copy(call, copy, commands)).await?,
         };
         Ok(answers.into_iter().map(WriteResult::of).collect())
+    }
+
+    async fn apply_to_copy(
+        self: &Arc<Self>,
+        call: &Call,
+        copy: &Arc<DryRunState>,
+        commands: Vec<Envelope>,
+    ) -> Result<Vec<CommittedOutcome>, Error> {
+        let needs = commands
+            .iter()
+            .flat_map(Frame::encode)
+            .map(|frame| frame.level());
+        feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
+        let mut weight = 0;
+        for envelope in &commands {
+            weight += self.leader.row_weight(&envelope.command).await;
+        }
+        let _rows = self.memory_for_dry_run(call, weight * UNIT_BYTES).await?;
+        let (copy, now) = (Arc::clone(copy), self.leader.now());
+        let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
+        let CommandBatchResult {
+            log_index: token,
+            outcomes,
+            ..
+        } = applied.await?;
+        let answer = |outcome| CommittedOutcome {
+            index: token,
+            outcome,
+        };
+        Ok(outcomes.into_iter().map(answer).collect())
     }
 
     /// Takes memory for the `bytes` of stored rows that a dry run changes, because it keeps all of them until it ends.
