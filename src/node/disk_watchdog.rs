@@ -21,6 +21,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use punctual_api::Api;
 use punctual_api::quorum::REPORT_MAX_AGE;
+use punctual_base::ticks::next_tick;
 use punctual_http::StandbyServer;
 use punctual_raft::{ConsensusStatus, TokioNode};
 use punctual_store::log::LogStore;
@@ -81,7 +82,7 @@ impl DiskWatchdog {
             let before = detector.is_stalled;
             while detector.is_stalled == before {
                 self.send_pulse(&api_pulse);
-                tokio::time::sleep(TICK).await;
+                next_tick(TICK).await;
                 let is_probing = probe.as_ref().is_some_and(|it| !it.is_finished());
                 if let Some(kind) = detector.tick(&self.observe(is_probing, &api_pulse)) {
                     let file = Arc::clone(&file);

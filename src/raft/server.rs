@@ -120,6 +120,7 @@ async fn respond<R: NodeRuntime>(
     from: u64,
     request: Request,
 ) -> Reply {
+    // Rare branches are boxed, because every heartbeat's future is as large as the largest branch.
     match request {
         Request::Append {
             vote,
@@ -147,7 +148,7 @@ async fn respond<R: NodeRuntime>(
         } => {
             let mut rpc = VoteRequest::new(from_vote(&vote), last.map(|p| from_position(&p)));
             rpc.leadership_transfer_from = transfer.then(|| from_vote(&shared.vote()));
-            vote_on(shared, rpc, pre).await
+            Box::pin(vote_on(shared, rpc, pre)).await
         }
         Request::Transfer { from, to, last } => {
             shared
@@ -156,15 +157,25 @@ async fn respond<R: NodeRuntime>(
                 .store(from.term, Ordering::Relaxed);
             let last = last.map(|p| from_position(&p));
             let rpc = TransferLeaderRequest::new(from_vote(&from), to, last);
-            take_over(shared, rpc).await
+            Box::pin(take_over(shared, rpc)).await
         }
-        Request::ReadIndex => read_index(shared).await,
+        Request::ReadIndex => Box::pin(read_index(shared)).await,
         Request::Clock => clock(shared, from),
         Request::Invite(invitation) => super::invite::receive(shared, invitation),
-        Request::Reach { node, peer } => super::connectivity::respond(shared, node, peer).await,
-        Request::SetAddress(change) => super::addresses::respond(shared, from, change).await,
+        Request::Reach { node, peer } => {
+            Box::pin(super::connectivity::respond(shared, node, peer)).await
+        }
+        Request::SetAddress(change) => {
+            Box::pin(super::addresses::respond(shared, from, change)).await
+        }
         Request::Replace { peer, api, auto } => {
-            let step = replace::step(shared, from, super::NodeAddress { peer, api }, auto).await;
+            let step = Box::pin(replace::step(
+                shared,
+                from,
+                super::NodeAddress { peer, api },
+                auto,
+            ))
+            .await;
             Reply::Replacing(step.unwrap_or_else(|why| Progress::Waits(why.to_string())))
         }
         Request::SnapshotBegin {
@@ -183,7 +194,7 @@ async fn respond<R: NodeRuntime>(
             checksum,
             bytes,
         } => incoming.chunk(session, file, offset, checksum, &bytes),
-        Request::SnapshotEnd { session } => incoming.end(session).await,
+        Request::SnapshotEnd { session } => Box::pin(incoming.end(session)).await,
         Request::Forward(bytes) => Reply::Forwarded(shared.forwards.handle(from, bytes).await),
     }
 }

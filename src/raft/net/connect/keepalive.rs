@@ -35,10 +35,17 @@ pub(super) async fn watch(
     kind: ConnectionKind,
     address: String,
 ) {
+    // When the response to the latest ping arrived.
+    let mut pong = None;
     while let Some(open) = connection.upgrade().filter(|it| it.is_usable()) {
         let heard = *open.heard.lock();
         let is_idle = open.pending.lock().is_empty();
-        let due = heard + if is_idle { QUIET_WHILE_IDLE } else { QUIET };
+        let quiet = if is_idle { QUIET_WHILE_IDLE } else { QUIET };
+        // An idle worker's claim needs pings all day, so they share the wake-ups of other periodic tasks.
+        let due = match pong == Some(heard) {
+            true => tick_after(heard, quiet),
+            false => heard + quiet,
+        };
         if Instant::now() < due {
             drop(open);
             sleep_until(due.min(tick_after(Instant::now(), QUIET))).await;
@@ -56,7 +63,8 @@ pub(super) async fn watch(
             () = ping(Arc::clone(&open)) => {}
             () = looks_dead => {}
         }
-        if *open.heard.lock() == heard {
+        pong = Some(*open.heard.lock());
+        if pong == Some(heard) {
             tracing::info!(
                 node = to,
                 ?kind,
