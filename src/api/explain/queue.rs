@@ -13,9 +13,21 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::execution::Labels;
 use punctual_model::queue::DeadLetterState;
-use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
+use punctual_state::grant_conditions::{GrantCondition, GrantSubject, first_blocking};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
+
+/// The queue's settings that apply to every key. Each is one cause, however many keys it blocks.
+const LIMITS_PER_KEY: [(GrantCondition, &str); 2] = [
+    (
+        GrantCondition::QueueKeyRate,
+        "the queue's rate_per_key limits their keys",
+    ),
+    (
+        GrantCondition::QueueKeyLimit,
+        "the queue's max_leased_per_key limits their keys",
+    ),
+];
 
 /// Explains whether a queue's jobs can run, and if not, why.
 pub fn explain_queue(
@@ -41,20 +53,31 @@ pub fn explain_queue(
         Some(pause) => ("paused", Some(pause.since)),
         None => ("active", None),
     };
-    let waiting = QueueScan {
+    let scan = QueueScan {
         sight: &sight,
         crew: &crew,
         queue: no,
     };
-    let waiting = waiting.groups()?;
-    let held = waiting.iter().find_map(|group| {
-        let why = group.waiting_for.as_ref()?.detail.as_ref()?;
-        let at_least = if group.at_least { "at least " } else { "" };
-        Some(match group.count {
-            1 => format!("{at_least}1 ready execution waits: {why}"),
-            n => format!("{at_least}{n} ready executions wait: {why}"),
+    let (mut groups, unseen) = scan.groups()?;
+    let totals = LIMITS_PER_KEY.map(|(condition, why)| scan.total(&groups, condition, why));
+    let most = limits::EXPLAIN_GROUPS.longest();
+    let cut = (groups.len() > most)
+        .then(|| format!("only the {most} largest groups of ready executions are listed"));
+    groups.truncate(most);
+    let shown = groups
+        .into_iter()
+        .map(|(need, group)| scan.shown(need, group));
+    let waiting: Vec<_> = shown.chain(unseen).collect();
+    let largest = waiting.iter().find_map(|group| {
+        Some(WaitCause {
+            why: group.waiting_for.as_ref()?.detail.as_ref()?,
+            count: group.count,
+            at_least: group.at_least,
         })
     });
+    // A single group is last, so that its more detailed cause wins a tie.
+    let causes = totals.into_iter().flatten().chain(largest);
+    let held = causes.max_by_key(|it| it.count).map(WaitCause::sentence);
     let otherwise = held.unwrap_or_else(|| {
         let sentence = match waiting.is_empty() {
             true => "the queue has no ready executions",
@@ -70,6 +93,7 @@ pub fn explain_queue(
     let turns = sight.fair_keys_note(no);
     let mut explanation = sight.finish(state, since, conditions, &otherwise);
     explanation.waiting = waiting;
+    explanation.notes.extend(cut);
     explanation.notes.extend(turns);
     explanation.notes.extend(removed.and_then(removed_note));
     Ok(explanation)
@@ -95,12 +119,42 @@ struct JobRequirements {
     key: Option<String>,
 }
 
+impl JobRequirements {
+    fn subject(&self, queue: QueueNo) -> GrantSubject<'_> {
+        GrantSubject {
+            tenant: Some(self.tenant),
+            queue: Some(queue),
+            kind: Some(&self.kind),
+            key: self.key.as_deref(),
+        }
+    }
+}
+
 /// A summary of the waiting jobs that have the same requirements.
 #[derive(Clone, Copy, Debug)]
 struct WaitingJobGroup {
     since: Timestamp,
     count: u64,
     at_least: bool,
+}
+
+type GroupedJobs = (JobRequirements, WaitingJobGroup);
+
+/// A reason for waiting, and the number of jobs that it blocks.
+struct WaitCause<'a> {
+    why: &'a str,
+    count: u64,
+    at_least: bool,
+}
+
+impl WaitCause<'_> {
+    fn sentence(self) -> String {
+        let (at_least, why) = (if self.at_least { "at least " } else { "" }, self.why);
+        match self.count {
+            1 => format!("{at_least}1 ready execution waits: {why}"),
+            n => format!("{at_least}{n} ready executions wait: {why}"),
+        }
+    }
 }
 
 struct QueueScan<'a> {
@@ -111,7 +165,8 @@ struct QueueScan<'a> {
 
 impl QueueScan<'_> {
     /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
-    fn groups(&self) -> Result<Vec<wire::WaitingWork>, Fault> {
+    /// Also returns the jobs whose keys the scan did not reach.
+    fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
         let reader = &self.sight.reader;
         let by_tenant = reader.tenant_counts(self.queue);
         let reached = by_tenant.filter(|(tenant, counts)| {
@@ -135,11 +190,36 @@ impl QueueScan<'_> {
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
         groups.sort_by_key(|(_, group)| (std::cmp::Reverse(group.count), group.since));
-        groups.truncate(limits::EXPLAIN_GROUPS.longest());
-        let shown = groups
-            .into_iter()
-            .map(|(need, group)| self.shown(need, group));
-        Ok(shown.chain(unseen).collect())
+        Ok((groups, unseen))
+    }
+
+    /// Adds up the groups that wait for `condition`, if there are any.
+    fn total<'w>(
+        &self,
+        groups: &[GroupedJobs],
+        condition: GrantCondition,
+        why: &'w str,
+    ) -> Option<WaitCause<'w>> {
+        let (reader, now) = (&self.sight.reader, self.sight.now);
+        let mut total = WaitCause {
+            why,
+            count: 0,
+            at_least: false,
+        };
+        for (need, group) in groups {
+            let first = first_blocking(
+                GrantCondition::ALL,
+                reader,
+                now,
+                need.subject(self.queue),
+                0,
+            );
+            if first.is_some_and(|(blocking, _)| blocking == condition) {
+                total.count += group.count;
+                total.at_least |= group.at_least;
+            }
+        }
+        (total.count > 0).then_some(total)
     }
 
     /// Adds a tenant's first `most` ready jobs to `groups`. `ready` is the tenant's total number of ready jobs in this
@@ -222,12 +302,7 @@ impl QueueScan<'_> {
     }
 
     fn shown(&self, need: JobRequirements, group: WaitingJobGroup) -> wire::WaitingWork {
-        let subject = GrantSubject {
-            tenant: Some(need.tenant),
-            queue: Some(self.queue),
-            kind: Some(&need.kind),
-            key: need.key.as_deref(),
-        };
+        let subject = need.subject(self.queue);
         let wanted = WorkerRequirements {
             tenant: need.tenant,
             kind: &need.kind,

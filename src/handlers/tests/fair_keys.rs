@@ -55,6 +55,30 @@ async fn a_key_uses_the_queue_rate_unless_it_has_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn explain_adds_up_the_keys_that_one_setting_blocks() {
+    let rate = json!({"count": 1, "per": "1h"});
+    for (setting, limit) in [("rate_per_key", rate), ("max_leased_per_key", json!(1))] {
+        let nodes = TwoNodeFixture::two(943).await;
+        nodes.good(PUT, &json!({setting: limit})).await;
+        nodes.good(&format!("POST {KEY}:pause"), &json!({})).await;
+        for key in ["db", "a", "b"] {
+            nodes.add(key, 3, &json!({"concurrency_key": key})).await;
+        }
+        let claim = json!({"worker_id": "w", "request_id": "r", "max": 9, "lease_ms": 60_000, "wait_ms": 1_000});
+        let claimed = nodes.good("POST /v1/queues/q/leases:claim", &claim).await;
+        assert_eq!(claimed["leases"].as_array().unwrap().len(), 2);
+        let explain = async || nodes.good("GET /v1/queues/q:explain", &Value::Null).await;
+        let summary = format!("4 ready executions wait: the queue's {setting} limits their keys");
+        assert_eq!(explain().await["summary"], summary);
+        for key in (0..50).map(|n| format!("k{n}")) {
+            nodes.add(&key, 1, &json!({"concurrency_key": key})).await;
+        }
+        let notes = explain().await["notes"].to_string();
+        assert!(notes.contains("only the 50 largest groups"), "{notes}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_edit_by_an_older_client_keeps_the_settings_that_it_lacks() {
     let nodes = TwoNodeFixture::two(942).await;
     let both = json!({"fair_keys": true, "rate_per_key": {"count": 1, "per": "1s"}});
