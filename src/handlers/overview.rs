@@ -37,7 +37,9 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 hour.join(minute);
                 answer.minutes.push(activity_out(*from, minute));
             }
-            answer.hour = minutes.first().map(|(from, _)| activity_out(*from, &hour));
+            answer.hour = minutes
+                .first()
+                .map(|(from, _)| activity_out(api.leader.counted_from(*from), &hour));
         }
         answer.more = width::to_u64(all.len().saturating_sub(SHOWN));
         all.truncate(SHOWN);

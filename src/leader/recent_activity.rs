@@ -55,8 +55,8 @@ impl ActivityCounts {
 /// Activity per minute of the last hour, by this node's wall clock.
 #[derive(Debug, Default)]
 pub struct RecentActivity {
-    /// The minute since 1970 in which counting began.
-    first: i64,
+    /// When counting began.
+    began: Timestamp,
     minutes: BTreeMap<i64, ActivityCounts>,
 }
 
@@ -69,7 +69,7 @@ impl RecentActivity {
     #[must_use]
     pub const fn since(now: Timestamp) -> Self {
         Self {
-            first: minute_of(now),
+            began: now,
             minutes: BTreeMap::new(),
         }
     }
@@ -108,6 +108,15 @@ impl RecentActivity {
         }
     }
 
+    /// The time from which the minute that starts at `minute` was counted. A leader misses part of its first minute.
+    #[must_use]
+    pub const fn counted_from(&self, minute: Timestamp) -> Timestamp {
+        match minute_of(self.began) == minute_of(minute) {
+            true => self.began,
+            false => minute,
+        }
+    }
+
     /// Returns the start time and activity of each minute up to `now`, oldest first, including empty minutes.
     #[must_use]
     pub fn list(&self, now: Timestamp) -> Vec<(Timestamp, ActivityCounts)> {
@@ -116,7 +125,7 @@ impl RecentActivity {
             let activity = self.minutes.get(&minute).cloned().unwrap_or_default();
             (Timestamp::from_millis(minute * MINUTE_MS), activity)
         };
-        (self.first.clamp(last - MINUTES + 1, last)..=last)
+        (minute_of(self.began).clamp(last - MINUTES + 1, last)..=last)
             .map(one)
             .collect()
     }
@@ -135,6 +144,14 @@ mod tests {
         let minute = &hour.list(Timestamp::EPOCH)[0].1;
         assert_eq!(minute.started(), 1_000);
         assert_eq!([1, 50, 99].map(|p| minute.lateness(p).0), [10, 511, 1_023]);
+    }
+
+    #[test]
+    fn a_new_leader_does_not_claim_to_have_counted_its_whole_first_minute() {
+        let at = |seconds| Timestamp::EPOCH.plus(Millis::secs(seconds));
+        let hour = RecentActivity::since(at(90));
+        let from = |now| hour.counted_from(hour.list(at(now))[0].0);
+        assert_eq!([100, 3_659, 3_660].map(from), [90, 90, 120].map(at));
     }
 
     #[test]

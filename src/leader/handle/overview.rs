@@ -15,6 +15,12 @@ impl Leader {
             .list(self.shared.runtime.clock().wall())
     }
 
+    /// The time from which one of the minutes of [`Self::last_hour`] was counted.
+    #[must_use]
+    pub fn counted_from(&self, minute: Timestamp) -> Timestamp {
+        self.shared.metrics.hour.lock().counted_from(minute)
+    }
+
     /// Due time of the oldest occurrence that waits to be fired or skipped.
     #[must_use]
     pub fn oldest_due(&self) -> Option<Timestamp> {
