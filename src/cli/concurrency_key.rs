@@ -136,7 +136,15 @@ pub(super) async fn run(
             write.put::<KeyLimits>(&body, client, output).await?;
             return Ok(Code::Ok);
         }
-        ConcurrencyKeyCommand::Get { key } => client.get_key(&key).await?,
+        ConcurrencyKeyCommand::Get { key } => {
+            output.response(&client.get_key(&key).await?, |key| {
+                output.record(&fields(key));
+                if key.rate.is_none() || key.max_leased.is_none() {
+                    output.note("where the key has no limit of its own, a queue's rate_per_key or max_leased_per_key may apply");
+                }
+            });
+            return Ok(Code::Ok);
+        }
         ConcurrencyKeyCommand::Pause { key, pause } => {
             client.pause_key(&key, true, &pause.body()).await?
         }
