@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::super::NodeAddress;
@@ -76,6 +76,8 @@ struct Connection {
     receiving_bytes: AtomicUsize,
     /// When the last request was sent, not counting pings.
     used: Mutex<Instant>,
+    /// Wakes [`keepalive`] after such a request.
+    requested: Arc<Notify>,
     broken: AtomicBool,
     tasks: Mutex<Vec<AbortOnDrop>>,
 }
@@ -131,7 +133,6 @@ impl PeerTransport for TcpTransport {
             let connection = shared
                 .connection(&link, to, priority, &address, until)
                 .await?;
-            *connection.used.lock() = Instant::now();
             let response = connection.call(request, until).await?;
             shared.unreachable.lock().remove(&to);
             Ok(response)
@@ -350,6 +351,7 @@ impl Connection {
             heard: Mutex::new(Instant::now()),
             receiving_bytes: AtomicUsize::new(0),
             used: Mutex::new(Instant::now()),
+            requested: Arc::default(),
             broken: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
@@ -397,6 +399,11 @@ impl Connection {
         let (answer, answered) = oneshot::channel();
         let heard = *self.heard.lock();
         self.pending.lock().insert(call, (answer, body.len()));
+        let is_ping = body.is_empty();
+        if !is_ping {
+            *self.used.lock() = Instant::now();
+            self.requested.notify_one();
+        }
         let mut guard = RequestGuard {
             connection: &self,
             call,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Connection, TransportState};
 use crate::net::frame::FRAME_TIMEOUT;
@@ -20,7 +20,7 @@ use punctual_base::width;
 
 /// A connection with waiting requests is pinged when it has received nothing for this long.
 const QUIET: Duration = Duration::from_millis(250);
-/// The same for a connection without requests.
+/// The same for a connection without requests, or with only long polls. An idle node always has one of those waiting.
 const QUIET_WHILE_IDLE: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -39,16 +39,21 @@ pub(super) async fn watch(
     let mut pong = None;
     while let Some(open) = connection.upgrade().filter(|it| it.is_usable()) {
         let heard = *open.heard.lock();
-        let is_idle = open.pending.lock().is_empty();
+        let has_only_long_polls = heard >= *open.used.lock() + QUIET_WHILE_IDLE;
+        let is_idle = has_only_long_polls || open.pending.lock().is_empty();
         let quiet = if is_idle { QUIET_WHILE_IDLE } else { QUIET };
-        // An idle worker's claim needs pings all day, so they share the wake-ups of other periodic tasks.
+        // Pings continue all day, so they share the wake-ups of other periodic tasks.
         let due = match pong == Some(heard) {
             true => tick_after(heard, quiet),
             false => heard + quiet,
         };
         if Instant::now() < due {
+            let requested = Arc::clone(&open.requested);
             drop(open);
-            sleep_until(due.min(tick_after(Instant::now(), QUIET))).await;
+            // Most requests have their response by the next tick, and then need no ping.
+            if !is_idle || timeout_at(due, requested.notified()).await.is_ok() {
+                sleep_until(due.min(tick_after(Instant::now(), QUIET))).await;
+            }
             continue;
         }
         let looks_dead = async {
@@ -113,4 +118,69 @@ async fn try_second_connection(
         ping(Connection::start(stream, kind, transport.runtime(kind))).await;
     }
     sleep(PATIENCE).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::net::frame::{FrameHeader, FrameKind, write_all};
+    use crate::net::stream::stream_of;
+    use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
+
+    const KIND: ConnectionKind = ConnectionKind::Forward;
+
+    /// The times of the pings in the first five seconds, if a long poll starts at each of `polls`. All are in
+    /// milliseconds.
+    async fn pings(polls: &[u64]) -> Vec<u128> {
+        let rt = TokioRuntime::new(tokio::runtime::Handle::current(), Arc::new(SystemClock));
+        let (near, far) = tokio::io::duplex(1_024);
+        let connection = Connection::start(stream_of(near), KIND, &rt);
+        let (start, seen) = (Instant::now(), Mutex::new(Vec::new()));
+        let ((mut reader, writer), (responses, frames)) = (tokio::io::split(far), mpsc::channel(1));
+        let respond_to_pings = async {
+            while let Ok(header) = FrameHeader::read(&mut reader, 100).await {
+                let mut frame = header.with_body(&mut reader).await.unwrap();
+                if frame.body.is_empty() {
+                    seen.lock().push(start.elapsed().as_millis());
+                    frame.kind = FrameKind::Response;
+                    responses.send(frame).await.unwrap();
+                }
+            }
+        };
+        let polls = polls.iter().map(async |&ms| {
+            sleep(Duration::from_millis(ms)).await;
+            let poll = Arc::clone(&connection).call("poll".into(), start + FRAME_TIMEOUT);
+            panic!("a poll ended with {:?}", poll.await);
+        });
+        let all = futures::future::join4(
+            futures::future::join_all(polls),
+            watch(
+                Arc::downgrade(&connection),
+                Weak::new(),
+                2,
+                KIND,
+                String::new(),
+            ),
+            respond_to_pings,
+            write_all(writer, frames, KIND),
+        );
+        assert!(timeout(Duration::from_millis(5_100), all).await.is_err());
+        seen.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_poll_needs_frequent_pings_only_in_its_first_second() {
+        assert_eq!(pings(&[]).await, [1_000, 2_000, 3_000, 4_000, 5_000]);
+        let expected = [250, 500, 750, 1_000, 2_000, 3_000, 4_000, 5_000];
+        assert_eq!(pings(&[0]).await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_request_brings_the_frequent_pings_back() {
+        let pings = pings(&[0, 2_300]).await;
+        assert_eq!(pings[4..], [2_000, 2_550, 2_800, 3_050, 3_300, 4_300]);
+    }
 }
