@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::net::frame::{FrameHeader, FrameKind, write_all};
     use crate::net::stream::stream_of;
-    use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
+    use punctual_base::rt::{SystemClock, TokioRuntime};
 
     const KIND: ConnectionKind = ConnectionKind::Forward;
 
