@@ -48,8 +48,9 @@ direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
+    """A closed connection keeps the port from other callers for a minute (TIME_WAIT), but a server can bind it."""
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        probe.accept()[0].close()
         return f"127.0.0.1:{probe.getsockname()[1]}"
 
 

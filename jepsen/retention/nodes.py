@@ -17,7 +17,9 @@ DAY_SECONDS = 86_400
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
+    """A closed connection keeps the port from other callers for a minute (TIME_WAIT), but a server can bind it."""
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        probe.accept()[0].close()
         return f"127.0.0.1:{probe.getsockname()[1]}"
 
 

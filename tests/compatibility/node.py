@@ -37,8 +37,9 @@ class Node:
 @contextlib.contextmanager
 def running(binary, data_dir):
     """Starts a node, and ends it with SIGKILL so that its newest state exists only in the log."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        # TIME_WAIT keeps the port from other tests until the node binds it.
+        probe.accept()[0].close()
         port = probe.getsockname()[1]
     command = [binary, "serve", "--dev", "--clock", "manual", "--listen", f"127.0.0.1:{port}", "--data-dir", data_dir]
     with tempfile.TemporaryFile("w+") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:

@@ -155,7 +155,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=150)
     seeds, binary = parser.parse_args().seeds, os.environ["PUNCTUAL_BIN"]
-    with socket.create_server(("127.0.0.1", 0)) as probe:
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        # TIME_WAIT keeps the port from other tests until the node binds it.
+        probe.accept()[0].close()
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     put = [binary, "calendar", "put", "days", "--server", f"http://{address}", "-o", "json"]
     with tempfile.TemporaryDirectory() as folder:

@@ -5,7 +5,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from commands import eventually, output
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
+from manual import free_address
 
 TOKEN = f"punctual_{7:064}"
 
@@ -30,8 +30,7 @@ def running(*command, env):
 
 def runs_a_scheduled_job(punctual, serve, **variables):
     """Starts a node and a worker, and waits for the result of a schedule's run. `punctual` is the command, as a list."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = free_address()
     env = {
         "PATH": "/usr/local/bin:/usr/bin:/bin",
         "PUNCTUAL_LISTEN": address,
