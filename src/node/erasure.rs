@@ -229,7 +229,11 @@ impl Pass<'_> {
         // The old snapshot has hard links to the files that were just replaced.
         self.node.raft.snapshot_and_purge(log_index).await?;
         let log = Arc::clone(&self.log);
-        self.step(move |_| log.erase_purged()).await
+        self.step(move |state| {
+            state.finish_removals();
+            log.erase_purged()
+        })
+        .await
     }
 
     /// Waits until the node is not busy, runs `work`, and rests.

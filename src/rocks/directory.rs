@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::remover::{Remover, remove_tree};
 use punctual_base::fault::Fault;
 
 const POINTER: &str = "CURRENT";
@@ -35,12 +36,17 @@ const POINTER_HEAD: &str = "punctual state directory, format 1";
 pub(super) struct Directory {
     path: PathBuf,
     remove: AtomicBool,
+    remover: Option<Arc<Remover>>,
 }
 
 impl Directory {
-    pub(super) fn new(path: PathBuf, remove: bool) -> Arc<Self> {
-        let remove = AtomicBool::new(remove);
-        Arc::new(Self { path, remove })
+    /// A directory that is never deleted.
+    pub(super) fn kept(path: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            path,
+            remove: AtomicBool::new(false),
+            remover: None,
+        })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -56,10 +62,9 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if *self.remove.get_mut()
-            && let Err(error) = remove_tree(&self.path)
+            && let Some(remover) = &self.remover
         {
-            // This only wastes space until the next start removes the directory.
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove an unused directory of the store; the next start will try again");
+            remover.remove(self.path.clone());
         }
     }
 }
@@ -67,6 +72,7 @@ impl Drop for Directory {
 /// The `state` directory of a node.
 pub(super) struct StateDirLayout {
     root: PathBuf,
+    pub(super) remover: Arc<Remover>,
 }
 
 impl StateDirLayout {
@@ -75,7 +81,17 @@ impl StateDirLayout {
         let root = data_dir.join("state");
         fs::create_dir_all(&root).map_err(|e| io_fault("create", &root, e))?;
         sync_dir(data_dir)?;
-        Ok(Self { root })
+        let remover = Arc::new(Remover::start()?);
+        Ok(Self { root, remover })
+    }
+
+    /// Returns a handle to `path`. `remove` says whether the directory is deleted when the handle is dropped.
+    pub(super) fn directory(&self, path: PathBuf, remove: bool) -> Arc<Directory> {
+        Arc::new(Directory {
+            path,
+            remove: AtomicBool::new(remove),
+            remover: Some(Arc::clone(&self.remover)),
+        })
     }
 
     pub(super) fn generation(&self, number: u64) -> PathBuf {
@@ -141,8 +157,17 @@ impl StateDirLayout {
         sync_dir(&self.root)
     }
 
-    /// Removes old database directories, checkpoints and temporary files. Keeps the database numbered `current` and any
-    /// unrecognised files.
+    /// Returns the highest number of an existing checkpoint, or 0.
+    pub(super) fn last_checkpoint(&self) -> Result<u64, Fault> {
+        let names = self.names()?;
+        let numbers = names
+            .iter()
+            .filter_map(|name| number(name.strip_prefix(CHECKPOINT_PREFIX)?));
+        Ok(numbers.max().unwrap_or(0))
+    }
+
+    /// Starts to remove old database directories, checkpoints and temporary files. Keeps the database numbered `current`
+    /// and any unrecognised files.
     pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), Fault> {
         for name in self.names()? {
             let leftover = match number(&name) {
@@ -152,8 +177,7 @@ impl StateDirLayout {
                 }
             };
             if leftover {
-                let path = self.root.join(&name);
-                remove_tree(&path).map_err(|e| io_fault("remove", &path, e))?;
+                self.remover.remove(self.root.join(&name));
             }
         }
         Ok(())
@@ -180,19 +204,6 @@ pub(super) fn sync_dir(path: &Path) -> Result<(), Fault> {
 /// Converts a file system error to a fault that names the action and the path.
 pub(super) fn io_fault(doing: &str, path: &Path, error: io::Error) -> Fault {
     Fault::storage(format!("{doing} {}", path.display()), error)
-}
-
-/// Removes a file or directory if it exists.
-fn remove_tree(path: &Path) -> io::Result<()> {
-    let removed = match fs::symlink_metadata(path) {
-        Ok(meta) if meta.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) => Err(error),
-    };
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 /// Parses a database directory's name as its number. Rejects non-canonical forms such as `07`.

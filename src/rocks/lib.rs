@@ -7,7 +7,7 @@
 //! 3. A database with unknown column families or an unknown format marker is not opened.
 //!
 //! Suggested reading order: `options` (memory and tuning), `directory` (layout on disk), `instance` (opening and
-//! reading), `checkpoints` and `file_list` (snapshots), then `compaction`, `erasure` and `statistics`.
+//! reading), `checkpoints` and `file_list` (snapshots), then `compaction`, `erasure`, `remover` and `statistics`.
 
 #![cfg_attr(
     test,
@@ -28,6 +28,7 @@ mod file_list;
 mod instance;
 pub mod log;
 mod options;
+mod remover;
 mod statistics;
 
 use std::path::Path;
@@ -65,7 +66,7 @@ struct NextDirectoryNumbers {
 
 impl RocksStore {
     /// Opens the store below `data_dir`, creating an empty one if there has never been one, and
-    /// removes what a killed process left behind. Blocks.
+    /// starts to remove what a killed process left behind. Blocks.
     ///
     /// # Errors
     /// [`Fault::UnknownFormat`] when a newer build wrote it; [`Fault::Corrupt`] when
@@ -77,8 +78,10 @@ impl RocksStore {
             Some(number) => number,
             None => first_generation(&layout, memory)?,
         };
-        let directory = Directory::new(layout.generation(number), false);
+        let directory = layout.directory(layout.generation(number), false);
         let instance = RocksInstance::open(directory, memory)?;
+        // Continue after the old checkpoints, which may still exist when the next one is taken.
+        let checkpoint = layout.last_checkpoint()?;
         layout.remove_leftovers(number)?;
         Ok(Self {
             layout,
@@ -86,7 +89,7 @@ impl RocksStore {
             live: RwLock::new(Arc::new(instance)),
             numbers: Mutex::new(NextDirectoryNumbers {
                 generation: number,
-                checkpoint: 0,
+                checkpoint,
             }),
         })
     }
@@ -99,6 +102,11 @@ impl RocksStore {
         statistics::collect(&self.live(), &self.memory)
     }
 
+    /// Blocks until the checkpoints and databases that are no longer used have been deleted.
+    pub fn finish_removals(&self) {
+        self.layout.remover.wait();
+    }
+
     fn live(&self) -> Arc<RocksInstance> {
         Arc::clone(&self.live.read())
     }
@@ -109,7 +117,7 @@ impl RocksStore {
 /// # Errors
 /// See [`RocksStore::open`].
 pub fn read_image(path: &Path, memory: &RocksResourceLimits) -> Result<Arc<dyn View>, Fault> {
-    let directory = Directory::new(path.to_owned(), false);
+    let directory = Directory::kept(path.to_owned());
     Ok(Arc::new(RocksInstance::open_read_only(directory, memory)?))
 }
 
@@ -124,7 +132,7 @@ fn first_generation(layout: &StateDirLayout, memory: &RocksResourceLimits) -> Re
         }
         [only] => {
             // Open the database only to validate it, because CURRENT must never name an invalid one.
-            let directory = Directory::new(layout.generation(*only), false);
+            let directory = Directory::kept(layout.generation(*only));
             RocksInstance::open(directory, memory)?;
             *only
         }
@@ -179,18 +187,20 @@ impl StateStore for RocksStore {
             numbers.checkpoint = numbers.checkpoint.saturating_add(1);
             numbers.checkpoint
         };
-        let directory = Directory::new(self.layout.checkpoint(number), true);
+        let directory = self.layout.directory(self.layout.checkpoint(number), true);
         let checkpoint = RocksCheckpoint::take(&self.live(), directory, &self.memory)?;
         Ok(Arc::new(checkpoint))
     }
 
     fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
+        // The new database needs the space of the unused ones, and may reuse the name of a leftover.
+        self.finish_removals();
         let number = {
             let mut numbers = self.numbers.lock();
             numbers.generation = numbers.generation.saturating_add(1);
             numbers.generation
         };
-        let directory = Directory::new(self.layout.generation(number), true);
+        let directory = self.layout.directory(self.layout.generation(number), true);
         let staging = RocksStagingArea::new(number, directory, &self.memory)?;
         Ok(Box::new(staging))
     }

@@ -2,6 +2,7 @@
 
 mod crash;
 mod erasure;
+mod removal;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -211,6 +212,7 @@ fn checkpoints_stagings_and_replaced_generations_go_with_their_last_user() {
     copy(&*checkpoint, &mut *staging, 1 << 20);
     let view = checkpoint.view().unwrap();
     drop(checkpoint);
+    store.finish_removals();
     assert!(
         names(dir.path()).contains("checkpoint-1"),
         "the view needs it"
@@ -219,10 +221,13 @@ fn checkpoints_stagings_and_replaced_generations_go_with_their_last_user() {
     drop(staging.seal().unwrap());
     let snapshot = store.snapshot();
     store.install(staging).unwrap();
+    store.finish_removals();
     assert_eq!(names(dir.path()), set(&["1", "2", "CURRENT"]));
     drop(snapshot);
+    store.finish_removals();
     assert_eq!(names(dir.path()), set(&["2", "CURRENT"]));
     drop(store.stage().unwrap());
+    store.finish_removals();
     assert_eq!(names(dir.path()), set(&["2", "CURRENT"]));
 }
 
@@ -318,7 +323,7 @@ fn a_flipped_byte_never_returns_wrong_data() {
         fs::write(table, &bad).unwrap();
         let read = || {
             let memory = memory();
-            let directory = Directory::new(instance.clone(), false);
+            let directory = Directory::kept(instance.clone());
             let opened = RocksInstance::open_read_only(directory, &memory)?;
             let mut rows = punctual_store::conformance::ExpectedContents::new();
             let all = KeyRange::prefix(b"");

@@ -197,6 +197,7 @@ fn an_install_killed_at_any_step_leaves_the_old_or_the_new_content() {
             let content = store.get(Family::Live, b"content").unwrap();
             assert_eq!(content.as_deref(), Some(expected), "after {step}");
             let number = if expected == b"old" { "1" } else { "2" };
+            store.finish_removals();
             assert_eq!(names(&target), set(&[number, "CURRENT"]), "after {step}");
         }
     }
