@@ -24,3 +24,7 @@ mod release_deb716f9 {
 mod release_05482e69 {
     include!("compatibility/05482e69/library.in");
 }
+
+mod release_b818e4c4 {
+    include!("compatibility/b818e4c4/library.in");
+}
