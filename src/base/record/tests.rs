@@ -376,8 +376,5 @@ fn additions_give_the_field_counts_of_format_1() {
     assert_eq!(added::fields_in_format_1(GROWN, "Policy", "", 4), 2);
     assert_eq!(added::fields_in_format_1(GROWN, "Row", "", 5), 4);
     assert_eq!(added::fields_in_format_1(GROWN, "Window", "", 2), 2);
-    assert_eq!(
-        added::LEVEL,
-        added::ADDED.iter().fold(1, |l, r| l.max(r.level))
-    );
+    assert!(added::ADDED.iter().all(|row| row.level <= added::LEVEL));
 }

@@ -2,8 +2,8 @@
 //! type definitions.
 //!
 //! `values.txt` and `commands.txt` hold format 1, which is no longer written. `values2.txt` and `commands2.txt` hold
-//! format 2 up to feature level 2, and the files numbered 3 and 4 hold data of those levels. All these are released and
-//! never change. `values5.txt` and `commands5.txt` hold data that needs level 5.
+//! format 2 up to feature level 2, and the files numbered 3 to 5 hold data of those levels. All these are released and
+//! never change. `values6.txt` and `commands6.txt` hold data that needs level 6.
 //!
 //! Each line is `kind version hex debug`: the bytes of one value or one-command batch, and its `Debug` text. Decoding
 //! must give that text, apart from fields added later, and encoding must give the same bytes (in format 2). Lines are
@@ -23,6 +23,7 @@ use super::generate::{self, TestRng};
 use crate::replica::Replica;
 use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::rows;
+use punctual_base::record::{ADDED, LEVEL};
 use punctual_model::access::Token;
 use punctual_model::batch::{FollowUps, JobBatch, Member};
 use punctual_model::calendars::{Calendar, CalendarUse, Zones};
@@ -60,18 +61,24 @@ const SHAPES_MAX: usize = 8;
 const BYTES_MAX: usize = 900;
 /// The highest feature level (version of the stored data) that has been released. New golden lines are written only for
 /// data that needs a higher one.
-const RELEASED_LEVEL: u16 = 4;
+const RELEASED_LEVEL: u16 = 5;
+const _: () = assert!(LEVEL == RELEASED_LEVEL + 1);
 /// The released golden files in the current format, each with its highest feature level.
-const RELEASED_VALUES: [(&str, u16); 3] =
-    [("values2.txt", 2), ("values3.txt", 3), ("values4.txt", 4)];
-const RELEASED_COMMANDS: [(&str, u16); 3] = [
+const RELEASED_VALUES: [(&str, u16); 4] = [
+    ("values2.txt", 2),
+    ("values3.txt", 3),
+    ("values4.txt", 4),
+    ("values5.txt", 5),
+];
+const RELEASED_COMMANDS: [(&str, u16); 4] = [
     ("commands2.txt", 2),
     ("commands3.txt", 3),
     ("commands4.txt", 4),
+    ("commands5.txt", 5),
 ];
 /// The golden files for data that needs a feature level above [`RELEASED_LEVEL`].
-const VALUES: &str = "values5.txt";
-const COMMANDS_FILE: &str = "commands5.txt";
+const VALUES: &str = "values6.txt";
+const COMMANDS_FILE: &str = "commands6.txt";
 
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../tests", "golden", name]
@@ -389,7 +396,12 @@ fn golden_bytes_keep_their_meaning() {
     for (name, reread, is_present) in first.into_iter().chain(values).chain(commands) {
         let lines = lines(name);
         let is_new = [VALUES, COMMANDS_FILE].contains(&name);
-        let least = if is_new { 1 } else { 50 };
+        let has_additions = ADDED.iter().any(|row| row.level > RELEASED_LEVEL);
+        let least = if is_new {
+            usize::from(has_additions)
+        } else {
+            50
+        };
         assert!(lines.len() >= least, "{name} has {} lines", lines.len());
         for line in lines {
             let (meaning, bytes) = reread(&line);

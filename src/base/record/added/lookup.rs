@@ -2,17 +2,6 @@
 
 use super::{Added, FIRST_LEVEL};
 
-pub(super) const fn highest(mut rows: &[Added]) -> u16 {
-    let mut level = FIRST_LEVEL;
-    while let [row, rest @ ..] = rows {
-        if row.level > level {
-            level = row.level;
-        }
-        rows = rest;
-    }
-    level
-}
-
 /// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
 #[inline]
 fn of<'a>(rows: &'a [Added], to: &'a str, variant: &'a str) -> impl Iterator<Item = &'a Added> {

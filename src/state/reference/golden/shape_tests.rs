@@ -1,5 +1,5 @@
 //! Tests that the definitions of stored and logged types only grow. `tests/golden/shapes.txt` has one line for each
-//! struct and variant up to feature level 2. `shapes3.txt` to `shapes5.txt` hold the lines that differ at those
+//! struct and variant up to feature level 2. `shapes3.txt` to `shapes6.txt` hold the lines that differ at those
 //! levels. Only the last file may change.
 //!
 //! Each addition needs a row in [`ADDED`], which is used to decode old bytes. A field that is moved, renamed, retyped
@@ -12,7 +12,6 @@ use std::fs;
 use bincode::Options;
 
 use super::*;
-use punctual_base::record::ADDED;
 use punctual_base::record::testing::{Sampler, decode_fixed};
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
@@ -20,8 +19,8 @@ use punctual_model::control::PlanStatus;
 
 /// The files with the released type definitions. The newest comes first, so the first line for each type is its latest
 /// released definition.
-const RELEASED_SHAPES: [&str; 3] = ["shapes4.txt", "shapes3.txt", "shapes.txt"];
-const SHAPES: &str = "shapes5.txt";
+const RELEASED_SHAPES: [&str; 4] = ["shapes5.txt", "shapes4.txt", "shapes3.txt", "shapes.txt"];
+const SHAPES: &str = "shapes6.txt";
 /// Number of random samples needed to see every variant of a type. Outcomes are nested more deeply, and need more.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
@@ -100,22 +99,25 @@ fn stored_types_are_those_of_the_file() {
 fn shapes_are_written() {
     let now = grown();
     let head = "# struct or variant, then its fields; written by `cargo test -p punctual-state golden -- --ignored`\n";
-    fs::write(file(SHAPES), format!("{head}{}\n", now.join("\n"))).expect("writes");
+    let text = now
+        .iter()
+        .fold(head.to_owned(), |text, line| text + line + "\n");
+    fs::write(file(SHAPES), text).expect("writes");
 }
 
 #[test]
 fn additions_must_be_marked_with_a_new_level() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
-    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@5/B::C=0/B::D=1@5/E@5 z:u8@5"] {
+    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@6/B::C=0/B::D=1@6/E@6 z:u8@6"] {
         assert!(broken(&then, &lines(good)).is_empty(), "{good}");
     }
     for bad in [
         "A x:u8 y:u8/B::C=0",
-        "A x:u8 y:?u8@4/B::C=0",
-        "A y:?u8@5 x:u8/B::C=0",
+        "A x:u8 y:?u8@5/B::C=0",
+        "A y:?u8@6 x:u8/B::C=0",
         "A x:u16/B::C=0",
-        "A x:u8/B::D=0@5/B::C=1",
+        "A x:u8/B::D=0@6/B::C=1",
         "A x:u8",
         "A x:u8/B::C=0/E z:u8",
     ] {
