@@ -214,7 +214,7 @@ func (b *batcher) tryBatch(batch []*submission, withStates bool) ([]batchResult,
 	r := &request{Request: batch[0].request.Request, content: content}
 	r.Path, r.Header = r.Path+":batch", header
 	var response struct{ Items []batchResult }
-	content, err = b.client.try(context.Background(), r, least(tryTimeMax, b.client.timeout))
+	content, err = b.client.try(context.Background(), r, least(b.client.tryTime(batch[0].request), b.client.timeout))
 	err = decodeResponse(content, err, &response)
 	return response.Items, err
 }

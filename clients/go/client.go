@@ -22,7 +22,9 @@ import (
 )
 
 const (
+	defaultTimeout   = 30 * time.Second
 	tryTimeMax       = 10 * time.Second
+	longRetryMax     = 5 * time.Minute
 	responseBytesMax = 256 << 20
 )
 
@@ -89,7 +91,7 @@ type Client struct {
 func NewClient(config Config) (*Client, error) {
 	c := &Client{
 		tenant:    or(config.Tenant, os.Getenv("PUNCTUAL_TENANT"), "default"),
-		timeout:   or(config.Timeout, 30*time.Second),
+		timeout:   or(config.Timeout, defaultTimeout),
 		transport: config.Transport, outboxTable: or(config.OutboxTable, defaultOutboxTable),
 	}
 	if !isTableName(c.outboxTable) {
@@ -181,6 +183,7 @@ type request struct {
 	api.Request
 	content     json.RawMessage
 	wait        time.Duration // how long the server was asked to wait
+	began       time.Time
 	backoff     backoff
 	failedNodes int
 	lastTry     error
@@ -188,7 +191,7 @@ type request struct {
 }
 
 func newRequest(given api.Request) (r *request, err error) {
-	r = &request{Request: given}
+	r = &request{Request: given, began: time.Now()}
 	r.Header = http.Header{}
 	for name, values := range given.Header {
 		for _, value := range values {
@@ -223,9 +226,18 @@ func newRequest(given api.Request) (r *request, err error) {
 
 func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
 
+// tryTime is the limit for the next try. The first is short, because its connection may be dead.
+func (c *Client) tryTime(r *request) time.Duration {
+	spent := time.Since(r.began)
+	if c.timeout <= defaultTimeout || r.wait > 0 || spent < tryTimeMax {
+		return tryTimeMax
+	}
+	return greatest(tryTimeMax, least((c.timeout-spent)/10*9, longRetryMax))
+}
+
 func (c *Client) send(ctx context.Context, r *request) ([]byte, error) {
 	for {
-		content, err := c.try(ctx, r, tryTimeMax)
+		content, err := c.try(ctx, r, c.tryTime(r))
 		if err == nil {
 			return content, nil
 		}

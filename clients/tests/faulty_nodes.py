@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 SLOW_SECONDS = 2.0
+VERY_SLOW_SECONDS = 11
 SLOW_PROBE_SECONDS = 0.45
 
 
@@ -27,6 +28,7 @@ class Node(ThreadingHTTPServer):
     - `old route cut off` is cut off on the old connections, like a TCP balancer that has dropped a node.
     - `a third frozen` never responds to every third request of each kind, like a balancer with a frozen node.
     - `slow` delays each submission.
+    - `very slow` delays each submission for longer than a client's first attempt.
     - `overloaded` delays each probe.
     """
 
@@ -95,6 +97,8 @@ class Handler(BaseHTTPRequestHandler):
             return self.reply(503, json.dumps(problem).encode())
         if fault == "slow" and kind == "executions":
             time.sleep(SLOW_SECONDS)
+        if fault == "very slow" and kind == "executions":
+            time.sleep(VERY_SLOW_SECONDS)
         if fault == "overloaded" and kind == "readyz":
             time.sleep(SLOW_PROBE_SECONDS)
         with closing(http.client.HTTPConnection(node.real)) as real:

@@ -195,6 +195,15 @@ def a_slow_node_keeps_its_requests(site: Site) -> Iterator[None]:
     assert site.enqueued() == 2
 
 
+def a_longer_timeout_reaches_a_slow_request(site: Site) -> Iterator[None]:
+    site.in_use().fault = "very slow"
+    arguments = "execution submit --kind first --queue rules --timeout 60s --attempt-timeout 1m"
+    producer = site.start(arguments, do="enqueue", fake=False, timeout_ms=60_000, jobs=[test_rules.job()])
+    until(lambda: site.count("executions"))
+    yield
+    assert producer.wait(PATIENCE) == 0 if site.is_cli else "id" in test_rules.next_line(producer)
+
+
 def checks_back_off_when_every_node_is_slow(site: Site) -> Iterator[None]:
     site.start_worker(0)
     yield
@@ -219,6 +228,7 @@ CASES: list[tuple[str, Callable[[Site], Iterator[None]]]] = [
     ("name", a_lease_is_renewed_elsewhere),
     ("balancer", partial(work_continues, "old route cut off")),
     ("balancer", partial(work_continues, "a third frozen")),
+    ("balancer", a_longer_timeout_reaches_a_slow_request),
 ]
 
 

@@ -120,6 +120,7 @@ pub(super) struct Connection {
     #[arg(
         long,
         global = true,
+        env = "PUNCTUAL_REQUEST_TIMEOUT",
         default_value = "10s",
         value_parser = span,
         value_name = "DURATION",
@@ -221,7 +222,7 @@ impl Connection {
         // Contact only the nodes in `--server`. Being forwarded to the leader costs little compared with starting the
         // CLI.
         let client = Client::connect(&self.server, options)?.without_leader_discovery();
-        Ok(client.forcing(self.force_managed))
+        Ok(client.with_long_retries().forcing(self.force_managed))
     }
 }
 

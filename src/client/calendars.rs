@@ -1,11 +1,16 @@
 //! Client methods for calendars, time zone data and the forecast of scheduled runs.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
 use punctual_wire::v1::Schedule;
 use punctual_wire::{Calendar, Forecast, Instant, Page, PutTzdata, Tzdata};
+
+/// Extra time for the server to compare every time zone with the current data.
+const TZDATA_WAIT: Duration = Duration::from_secs(20);
 
 impl Client {
     fn calendar_path(&self, name: &str, rest: &str) -> String {
@@ -88,7 +93,7 @@ impl Client {
         dry_run: bool,
         cursor: Option<&str>,
     ) -> Result<Answer<Tzdata>, Error> {
-        let call = Self::with_body(Method::Put, "/v1/tzdata".to_owned(), body)?;
+        let call = Self::with_body(Method::Put, "/v1/tzdata".to_owned(), body)?.slow(TZDATA_WAIT);
         self.call(
             call.query("dry_run", dry_run.then_some(true))
                 .query("cursor", cursor),

@@ -133,7 +133,8 @@ pub struct Options {
     pub token: Option<ApiToken>,
     /// Total timeout for a request, including retries. Any long-poll wait is added to it.
     pub deadline: Duration,
-    /// Timeout for a single attempt. Any long-poll wait is added to it.
+    /// Timeout for a single attempt. Any long-poll wait is added to it. If you raise only `deadline`, retries get more
+    /// time; see [`Client::with_long_retries`].
     pub try_timeout: Duration,
 }
 
@@ -157,6 +158,8 @@ pub struct Client {
     options: Options,
     /// Whether writes may change objects that manifests manage; see [`Client::forcing`].
     forces: bool,
+    /// Whether a retry may take longer than `try_timeout`; see [`Client::with_long_retries`].
+    has_long_retries: bool,
     /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
@@ -200,6 +203,7 @@ impl Client {
         transport: Arc<dyn Transport>,
         options: Options,
     ) -> Self {
+        let defaults = Options::default();
         let from_file = options
             .token
             .as_ref()
@@ -213,6 +217,8 @@ impl Client {
             key_limits: Arc::default(),
             enqueue_hooks: Vec::new(),
             servers: Arc::new(servers),
+            has_long_retries: options.deadline > defaults.deadline
+                && options.try_timeout == defaults.try_timeout,
             options,
             forces: false,
             batcher: Some(Arc::default()),
@@ -235,6 +241,18 @@ impl Client {
     pub fn without_leader_discovery(&self) -> Self {
         Self {
             leader: None,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone that lets slow requests use the whole `deadline`. Once a request has taken `try_timeout`, each retry
+    /// may use nine tenths of the remaining time, up to five minutes. Long polls keep their limit.
+    ///
+    /// This is already on if `deadline` is above its default and `try_timeout` is unchanged.
+    #[must_use]
+    pub fn with_long_retries(&self) -> Self {
+        Self {
+            has_long_retries: true,
             ..self.clone()
         }
     }
@@ -296,9 +314,11 @@ impl Client {
         let mut failed = 0;
         let mut before = None;
         loop {
-            let (at, answer) = match self.batcher.as_ref().filter(|_| call.is_batchable) {
-                Some(batcher) => self.batched_try(batcher, &call, deadline).await,
-                None => self.one_try(&call, deadline).await,
+            let patient = self.for_long_retry(&call, started);
+            let client = patient.as_deref().unwrap_or(self);
+            let (at, answer) = match client.batcher.as_ref().filter(|_| call.is_batchable) {
+                Some(batcher) => client.batched_try(batcher, &call, deadline).await,
+                None => client.one_try(&call, deadline).await,
             };
             let (error, retry_after, elsewhere) = match answer {
                 RequestOutcome::Done(response) => return Answer::read(&response, &self.unknown),
@@ -361,6 +381,21 @@ impl Client {
                 Err(error)
             }
         }
+    }
+
+    /// Returns a client with a longer `try_timeout`, if the next attempt gets one. The first attempt stays short, because
+    /// its connection may be dead. The last tenth is left for the same reason.
+    fn for_long_retry(&self, call: &Call, started: Instant) -> Option<Box<Self>> {
+        const LONG_RETRY_MAX: Duration = Duration::from_secs(300);
+        let is_poll = !call.wait.is_zero() && !call.is_slow;
+        if !self.has_long_retries || is_poll || started.elapsed() < self.options.try_timeout {
+            return None;
+        }
+        let left = self.options.deadline.saturating_sub(started.elapsed());
+        let mut client = self.without_batching();
+        let share = (left - left / 10).min(LONG_RETRY_MAX);
+        client.options.try_timeout = share.max(self.options.try_timeout);
+        Some(Box::new(client))
     }
 
     async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, RequestOutcome) {

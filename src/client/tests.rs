@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::*;
 use punctual_wire::SubmitExecution;
 
+mod long_timeouts;
 mod tasks;
 mod token_file;
 mod values;

@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 
 import { Batcher } from "./batching.js";
 import { Calls, type CallParts, type Execution, type SubmitExecution } from "./calls.js";
-import type { Connection } from "./connection.js";
+import { DEFAULT_TIMEOUT_MS, type Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
 import { isObject } from "./json.js";
 import { RESPONSE_FIELDS } from "./response-fields.js";
@@ -48,7 +48,7 @@ export class Client extends Calls {
     this.#connection = connectionFor(options);
     connections.set(this, this.#connection);
     this.servers = this.#connection.servers;
-    this.#timeout = options.timeout ?? 30_000;
+    this.#timeout = options.timeout ?? DEFAULT_TIMEOUT_MS;
     this.#batcher = new Batcher(
       this.#connection,
       this.#timeout,

@@ -13,7 +13,9 @@ import { decode, encode, isObject } from "./json.js";
 import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
 import type { HttpRequest, HttpResponse } from "./transport.js";
 
+export const DEFAULT_TIMEOUT_MS = 30_000;
 const ATTEMPT_MS = 10_000;
+const LONG_RETRY_MS_MAX = 300_000;
 const PROBE_MS = 2_000;
 /** How long requests go through other nodes after the leader's own address failed. */
 const AVOID_MS = 30_000;
@@ -98,12 +100,17 @@ export class Connection {
     const { method, target, body, signal } = request;
     let rejected: (string | undefined)[] | undefined;
     let backoff: Backoff | undefined;
+    // The first attempt is short, because its connection may be dead. The timer that ends it can be slightly early.
+    const hasLongRetries = !wait && (this.#options.timeout ?? 0) > DEFAULT_TIMEOUT_MS;
+    const longRetriesAt = hasLongRetries ? performance.now() + ATTEMPT_MS - 100 : Infinity;
     for (let failedNodes = 0; ;) {
       request.signal?.throwIfAborted();
       for (let left = this.servers.length; left > 0 && isSilent(this.#current); left--) this.#leave(this.#current);
       const [origin, secret] = [this.#current, this.#secret];
       const complete = { method, target, headers: this.#headersOf(request), body, signal };
-      const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
+      const now = performance.now();
+      const share = now >= longRetriesAt ? Math.min(0.9 * (deadline - now), LONG_RETRY_MS_MAX) : 0;
+      const timeout = Math.max(Math.min(deadline - now, wait + ATTEMPT_MS), share, 10);
       let response: HttpResponse | undefined;
       try {
         response = await this.#failover.send(origin, complete, timeout);

@@ -30,7 +30,9 @@ from .errors import Refused, Unavailable
 _RETRIED = (429, 408, 502, 503, 504, 507)
 #: The statuses with which the server rejects the content of a request.
 BAD_CONTENT = (400, 413, 422)
+_DEFAULT_TIMEOUT = 30.0
 _TRY_SECONDS_MAX = 10.0
+_LONG_RETRY_SECONDS_MAX = 300.0
 _AVOIDED_LEADERS_MAX = 64
 # An older server may be upgraded, so it is asked again after this time.
 _OLD_SERVER_SECONDS = 60.0
@@ -177,12 +179,18 @@ class Request:
         self.wait = 0.0
         self.until = monotonic() + client.timeout
         self.is_retried = True
+        # Slightly early, because the timer that ends the first try may be early too.
+        self._long_retries_at = monotonic() + _TRY_SECONDS_MAX - 0.1 if client.timeout > _DEFAULT_TIMEOUT else float("inf")
         self._backoff = Backoff()
         self._failed_nodes = 0
 
     def timeout(self) -> float:
-        """Seconds for the next try."""
-        return max(min(self.until - monotonic(), self.wait + _TRY_SECONDS_MAX), 0.01)
+        """Seconds for the next try. The first is short, because its connection may be dead."""
+        now = monotonic()
+        left, limit = self.until - now, self.wait + _TRY_SECONDS_MAX
+        if now >= self._long_retries_at and not self.wait:
+            limit = max(limit, min(0.9 * left, _LONG_RETRY_SECONDS_MAX))
+        return max(min(left, limit), 0.01)
 
     def unreachable(self, server: str, error: OSError) -> Unavailable:
         self._nodes.failed(server)
@@ -245,7 +253,7 @@ class Settings:
         server: Union[str, Sequence[str], None] = None,
         *,
         token: Optional[str] = None,
-        timeout: float = 30.0,
+        timeout: float = _DEFAULT_TIMEOUT,
         ssl_context: Optional[ssl.SSLContext] = None,
         batching: bool = True,
         follow_leader: bool = True,
