@@ -12,7 +12,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use crate::processes::{Process, TIMEOUT, free_address, punctual};
+use crate::processes::{PATIENT, Process, TIMEOUT, free_address, punctual};
 
 /// The prefix of every secret in these tests, used to detect leaks.
 const PLANTED: &str = "5ec2e75ec2e7";
@@ -66,6 +66,7 @@ impl Node {
         let mut shell = Command::new("timeout");
         shell.args([&TIMEOUT.as_secs().to_string(), "bash", "-c", &script]);
         let out = shell
+            .envs(PATIENT)
             .env("PUNCTUAL_SERVER", &self.url)
             .current_dir(&self.dir)
             .output()

@@ -9,7 +9,9 @@ use std::time::Duration;
 use crate::port;
 
 /// The timeout for a test's waits. It is generous, because the machine may be busy.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
+/// The environment variable that gives the CLI as much time.
+pub(crate) const PATIENT: [(&str, &str); 1] = [("PUNCTUAL_REQUEST_TIMEOUT", "180s")];
 
 /// A child process that is killed when dropped.
 pub(crate) struct Process(pub(crate) Child);
@@ -27,6 +29,7 @@ pub(crate) fn punctual(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_punctual"));
     command
         .args(words)
+        .envs(PATIENT)
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     command

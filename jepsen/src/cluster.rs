@@ -252,6 +252,7 @@ impl Cluster {
     /// Fails if the binary cannot be started.
     pub fn run(words: &[&str]) -> Result<(i32, String, String), String> {
         let out = command()
+            .envs(wait::PATIENT)
             .args(words)
             .stdin(Stdio::null())
             .output()

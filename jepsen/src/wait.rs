@@ -7,6 +7,8 @@ use tokio::time::{Instant, sleep};
 
 /// The default timeout for a test's waits. It is generous, because the machine may be busy.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The environment variable that gives the CLI as much time.
+pub const PATIENT: [(&str, &str); 1] = [("PUNCTUAL_REQUEST_TIMEOUT", "60s")];
 
 /// Polls `condition` until it returns a value. Returns that value and the elapsed time.
 ///

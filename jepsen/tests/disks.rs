@@ -53,7 +53,7 @@ async fn assert_kept(api: &Api, node: usize, name: &str, count: usize) {
 
 /// Waits for node `i` to exit with code 70, and returns the last lines of its log.
 async fn stopped(cluster: &mut Cluster, i: usize) -> String {
-    let code = cluster.exited(i, Duration::from_secs(30)).await;
+    let code = cluster.exited(i, TIMEOUT).await;
     assert_eq!(code, Ok(70), "{}", cluster.log_tail(i));
     cluster.log_tail(i)
 }

@@ -7,7 +7,6 @@
 )]
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use jepsen::api_requests::{EXECUTIONS, SCHEDULES, claim, complete, put_schedule, report, submit};
 use jepsen::bench::load::run_parallel;
@@ -244,7 +243,7 @@ async fn an_offline_check_after_a_kill_names_what_is_only_in_the_log() {
     let read = api.get(&format!("{EXECUTIONS}/e39")).await;
     assert!(read.is_ok_and(|a| a.ok()), "the node replayed it");
     cluster.signal(0, "TERM").expect("a signal");
-    let code = cluster.exited(0, Duration::from_secs(30)).await;
+    let code = cluster.exited(0, TIMEOUT).await;
     assert_eq!(code, Ok(0));
     let (code, found) = cluster.verify(0).expect("a report");
     assert_eq!(

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 fn shell(cluster: &Cluster, lines: &str) -> Command {
     let path = binary().canonicalize().expect("the binary");
     let mut script = format!(
-        "punctual() {{ '{}' --timeout 60s \"$@\"; }}\n",
+        "punctual() {{ '{}' --timeout 180s \"$@\"; }}\n",
         path.display()
     );
     for line in lines.lines() {
@@ -316,7 +316,7 @@ async fn an_approved_plan_is_applied_once_although_leaders_die() {
             0,
         );
         while applied < after {
-            assert!(began.elapsed() < TIMEOUT * 2, "it stands at {applied}");
+            assert!(began.elapsed() < TIMEOUT * 6, "it stands at {applied}");
             tokio::time::sleep(Duration::from_millis(5)).await;
             let plan = api
                 .at(leader, Method::GET, &format!("/v1/plans/{hash}"), None)

@@ -6,8 +6,6 @@
     reason = "tests fail by panicking and print measurements"
 )]
 
-use std::time::Duration;
-
 use jepsen::bench::load::run_parallel;
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
@@ -213,10 +211,7 @@ async fn a_node_stops_cleanly_on_sigterm_and_verifies_offline() {
     let lease = claim_one(&api, "verify", "w", 60_000).await;
     assert_eq!(complete(&api, "w", &lease).await["status"], "ok");
     cluster.signal(0, "TERM").expect("a signal");
-    let code = cluster
-        .exited(0, Duration::from_secs(30))
-        .await
-        .expect("a node that stops");
+    let code = cluster.exited(0, TIMEOUT).await.expect("a node that stops");
     assert_eq!(code, 0, "{}", cluster.log_tail(0));
     let out = std::process::Command::new(jepsen::cluster::binary())
         .args(["store", "verify", "--data-dir"])

@@ -8,7 +8,6 @@
 )]
 
 use std::path::Path;
-use std::time::Duration;
 
 use jepsen::api_requests::{
     EXECUTIONS, agree, claim, complete, local_state, put_schedule, status_field, stop_and_verify,
@@ -143,7 +142,7 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
 async fn start_and_expect_exit(cluster: &mut Cluster, i: usize, flags: &[&str]) -> String {
     cluster.spawn_with(i, flags).expect("a process");
     let code = cluster
-        .exited(i, Duration::from_secs(20))
+        .exited(i, TIMEOUT)
         .await
         .expect("a node that stops by itself");
     assert_eq!(code, 70, "{}", cluster.log_tail(i));

@@ -98,7 +98,9 @@ impl ScriptedServer {
 fn punctual(server: &str, words: &[&str]) -> (u8, String, String) {
     let mut all = vec!["punctual"];
     all.extend(words);
-    all.extend(["--server", server, "--timeout", "2s"]);
+    // Nothing listens on port 1, so the CLI retries there until its timeout.
+    let timeout = if server.ends_with(":1") { "2s" } else { "60s" };
+    all.extend(["--server", server, "--timeout", timeout]);
     // If `words` contains `--`, the options added above become part of the command that follows it.
     let arguments = match Arguments::try_parse_from(&all) {
         Ok(arguments) => arguments,

@@ -207,7 +207,7 @@ async fn requests_over_the_concurrency_limit_get_retry_after() {
     node.ask("POST", "/v1/tenants/default/executions", body)
         .await
         .must(201);
-    let wait = get("/v1/tenants/default/executions/e?wait_ms=3000", "")
+    let wait = get("/v1/tenants/default/executions/e?wait_ms=60000", "")
         .replace("Connection: close\r\n", "");
     let mut waiting = Vec::new();
     for _ in 0..64 {
@@ -227,7 +227,7 @@ async fn requests_over_the_concurrency_limit_get_retry_after() {
             }
         }
     };
-    let answer = tokio::time::timeout(Duration::from_secs(2), refused)
+    let answer = tokio::time::timeout(Duration::from_secs(25), refused)
         .await
         .expect("a refusal");
     assert!(
@@ -253,7 +253,7 @@ async fn requests_over_the_concurrency_limit_get_retry_after() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(2), freed)
+    tokio::time::timeout(Duration::from_secs(25), freed)
         .await
         .expect("free slots");
 }

@@ -206,6 +206,7 @@ impl ProviderFixture {
         let mut command = command();
         command
             .args(words.split(' '))
+            .envs(jepsen::wait::PATIENT)
             .env("PUNCTUAL_SERVER", urls.join(","))
             .current_dir(self.cluster.dir());
         command

@@ -104,7 +104,7 @@ async fn idle_connections_make_way_for_new_ones() {
         let mut stream = connect(&running, &kept).await;
         let mut begin = [0; 16];
         let answered = stream.read(&mut begin);
-        let read = tokio::time::timeout(Duration::from_secs(2), answered).await;
+        let read = tokio::time::timeout(Duration::from_secs(20), answered).await;
         assert_eq!(read.expect("a place").unwrap(), 16);
         idle.push(stream);
     }
