@@ -423,6 +423,11 @@ fn announce(config: &ServeConfig, is_alone: bool) {
         connections_max = config.bounds.connections_max,
         "serving; console at {url}, API page at {url}/docs"
     );
+    if env!("OPT_LEVEL") == "0" {
+        tracing::warn!(
+            "this is an unoptimised build, which is several times slower; for real use, build with `scripts/build --release`"
+        );
+    }
     if config.dev {
         tracing::info!("no authentication: only this machine can reach the API");
     } else if config.insecure_no_auth {
