@@ -1,6 +1,6 @@
 # For a tag vVERSION: builds and tests the release on x86-64 Linux, arm64 Linux and macOS, attaches it to a draft release,
 # and publishes it to each configured registry. `scripts/checks/release --workflow` runs these commands locally, except the
-# "Set up" steps, scripts/checks/platforms and the tests that scripts/checks/binary starts.
+# job `test`, the "Set up" steps, scripts/checks/platforms and the tests that scripts/checks/binary starts.
 name: release
 
 on:
@@ -15,6 +15,29 @@ env:
   RELEASE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
 
 jobs:
+  # As in test.yml, but without a cache, and with the checks that take turns there.
+  test:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+      - name: Set up git and Rust
+        run: |
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+          rustup toolchain install "$(cat .ci/rust-version)" --component clippy,rustfmt --no-self-update
+          echo "RUSTUP_TOOLCHAIN=$(cat .ci/rust-version)" >>"$GITHUB_ENV"
+      - run: scripts/test --all
+
   build:
     strategy:
       matrix:
@@ -75,7 +98,7 @@ jobs:
           if-no-files-found: error
 
   draft:
-    needs: [build, macos]
+    needs: [test, build, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

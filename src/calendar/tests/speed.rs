@@ -1,13 +1,15 @@
-//! Checks that no rule hangs. The time limit is generous enough for a debug build on a busy machine.
+//! Checks that no rule hangs. The limit applies to CPU time, which other programs do not affect.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use nix::time::ClockId;
 
 use super::*;
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the test limits real time")]
 fn nothing_hangs() {
-    let start = Instant::now();
+    let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
+    let start = cpu_time();
     for text in [
         "0 0 30 2 *",
         "0 0 31 2,4,6,9,11 *",
@@ -33,6 +35,6 @@ fn nothing_hangs() {
         compile(&cron(&huge, "UTC")).unwrap_err()[0].code,
         "rule_too_long"
     );
-    let took = start.elapsed();
+    let took = cpu_time() - start;
     assert!(took < Duration::from_secs(10), "{took:?}");
 }
