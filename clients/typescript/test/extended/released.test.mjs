@@ -10,7 +10,8 @@ import ts from "typescript";
 import { start, temporaryDirectory } from "../support/processes.mjs";
 
 const library = fileURLToPath(new URL("../..", import.meta.url));
-const archives = Object.entries({ "0.2.0": "deb716f9", "0.3.0": "05482e69" }).map(([version, commit]) => ({
+const RELEASES = { "0.2.0": "deb716f9", "0.3.0": "05482e69", "0.4.0": "b818e4c4" };
+const archives = Object.entries(RELEASES).map(([version, commit]) => ({
   version,
   ...spawnSync("git", ["archive", commit, "src", "package.json"], { cwd: library, maxBuffer: 1 << 26 }),
 }));
