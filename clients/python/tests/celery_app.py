@@ -1,7 +1,9 @@
 """A Celery application that knows nothing about Punctual. Its tasks record each start in the result backend's Redis."""
 
+import contextlib
 import json
 import os
+import secrets
 import signal
 import sys
 import time
@@ -36,10 +38,20 @@ def fail(self, how="error", times=1):
     raise errors.get(how, ValueError("bad \udcff input"))
 
 
-def block(self):
+def block(self, fails=False):
     record(self)
     while not self.backend.client.exists(f"go:{self.request.id}"):
         time.sleep(0.02)
+    if fails:
+        raise ValueError("failed at the end")
+
+
+def noise(self, size, sends=False):
+    """Returns text that does not compress, or tries to send it."""
+    if not sends:
+        return secrets.token_hex(size)
+    with contextlib.suppress(Exception):
+        self.app.tasks["echo"].delay(secrets.token_hex(size))
 
 
 def compute(self, seconds):
@@ -68,7 +80,7 @@ def create(name, settings):
         worker_lost_wait=0.1,
     )
     app.conf.update(settings)
-    for function in (echo, add, fail, block, compute):
+    for function in (echo, add, fail, block, noise, compute):
         options = {"bind": True, "shared": False}
         app.task(function, name=function.__name__, **options)
         app.task(function, name=f"late_{function.__name__}", acks_late=True, reject_on_worker_lost=True, **options)

@@ -7,6 +7,7 @@ import secrets
 import signal
 import subprocess
 import sys
+import time
 
 import celery_app
 from conftest import HERE, PATIENCE, until
@@ -29,14 +30,31 @@ class Site:
         # A result's finalizer would contact Redis, even after it has stopped.
         self.app.backend.remove_pending_result = lambda result: None
 
-    def start(self, *words):
+    def start(self, *words, **options):
         environment = {**os.environ, "TEST_SETTINGS": json.dumps([self.tenant, self.settings]), "C_FORCE_ROOT": "1"}
         command = [sys.executable, "-m", "celery", "-q", "-A", "celery_app", *words]
-        self.processes.append(subprocess.Popen(command, cwd=HERE, env=environment, start_new_session=True))
+        self.processes.append(subprocess.Popen(command, cwd=HERE, env=environment, start_new_session=True, **options))
         return self.processes[-1]
 
-    def worker(self, pool="prefork", slots=2, *words):
-        return self.start("worker", f"--pool={pool}", f"-c{slots}", f"-nw{len(self.processes)}@test", *words)
+    def worker(self, pool="prefork", slots=2, *words, **options):
+        return self.start("worker", f"--pool={pool}", f"-c{slots}", f"-nw{len(self.processes)}@test", *words, **options)
+
+    def stop_softly(self, worker, results):
+        """Lets these blocked tasks finish during the soft shutdown of a worker whose `stderr` is a pipe."""
+        # The reply shows that the worker has heard from its children that the tasks have started.
+        inspect = self.app.control.inspect(limit=1, timeout=PATIENCE)
+        until(lambda: all(result.id in active for active in [str(inspect.active())] for result in results))
+        worker.send_signal(signal.SIGQUIT)
+        assert any(b"Soft Shutdown" in line for line in worker.stderr)
+        # However slow the tasks are, a stopped worker cannot cancel them.
+        if "--pool=prefork" in worker.args:
+            worker.send_signal(signal.SIGSTOP)
+        for result in results:
+            self.unblock(result)
+        until(lambda: all(result.ready() for result in results))
+        time.sleep(1)  # for the children to pass their results on, which nothing shows
+        worker.send_signal(signal.SIGCONT)
+        worker.communicate(timeout=PATIENCE)
 
     def kill(self, process):
         with contextlib.suppress(ProcessLookupError):
@@ -58,8 +76,8 @@ class Site:
         """The process id of each start."""
         return [int(pid) for pid in self.redis.lrange(f"starts:{result.id}", 0, -1)]
 
-    def blocked(self, task="block"):
-        result = self.send(task)
+    def blocked(self, task="block", *arguments, **options):
+        result = self.send(task, *arguments, **options)
         until(lambda: self.starts(result))
         return result
 

@@ -18,7 +18,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 import punctual
-from punctual.celery import MessageTooLarge, Unsupported
+from punctual.celery import MessageTooLarge, Unsupported, _backlog
 
 pytestmark = pytest.mark.celery
 MONTH = 30 * 86_400
@@ -162,6 +162,64 @@ def test_purge(celery_site):
     assert celery_site.outcomes(result) == ["cancelled: purged"]
 
 
+@pytest.mark.parametrize("labels", [{}, {"task_id": "1"}])
+def test_a_large_purge_cancels_only_celerys_jobs(celery_site, labels, monkeypatch):
+    site = celery_site
+    monkeypatch.setattr(_backlog, "_BULK_MIN", 3)
+    # Otherwise another test's worker would take the job that requires no labels.
+    site.client.pause_tenant(site.tenant, {})
+    results = [site.send("echo"), site.send("echo"), site.send("echo", countdown=MONTH)]
+    site.client.submit_execution(site.tenant, {"kind": "other", "queue": "celery", "labels": labels})
+    site.send("add", queue="other")
+    with site.app.connection() as connection:
+        connection.Producer().publish({}, routing_key="celery")
+        assert connection.default_channel.queue_purge("celery") == 4
+    assert {job["kind"] for job in site.jobs() if not job["finished_at"]} == {"other", "add"}
+    assert [site.outcomes(result) for result in results] == [["cancelled: purged"]] * 3
+    assert (site.tenant in str(site.client.list_operations())) == (not labels)
+
+
+def length(site, queue="celery", **options):
+    with site.app.connection() as connection:
+        return connection.default_channel.queue_declare(queue, **options).message_count
+
+
+def test_a_declaration_counts_the_tenants_ready_tasks(celery_site, caplog):
+    site = celery_site
+    site.send("echo"), site.send("echo"), site.send("echo", countdown=MONTH), site.send("echo", queue="Mail:High")
+    Site(site.client, site.settings["result_backend"]).send("echo")
+    for passive in (False, True):
+        assert [length(site, queue, passive=passive) for queue in ("celery", "Mail:High", "unused")] == [2, 1, 0]
+    assert "cannot count" not in caplog.text
+
+
+def test_a_count_is_one_request_and_its_failure_fails_no_declaration(celery_site, mock, caplog):
+    stats = 200, {"backlog": {}, "tenants": [{"tenant": "default", "backlog": {"ready": 10**6}}]}
+    page = 200, {"items": [{"requires": {"celery.tenant": "default"}}], "next_cursor": None}
+    server = mock(lambda request: stats if request.path.endswith("/stats") else page)
+    celery_site.configure(broker_url=server.url.replace("http", "punctual"))
+    assert length(celery_site, passive=True) == 10**6
+    assert [one.path for one in server.requests if "/schedules" not in one.path] == ["/v1/queues/celery/stats"]
+    for status in (403, 503):
+        stats = status, problem(status, "failed")
+        assert (length(celery_site), length(celery_site, passive=True)) == (0, 1)
+    assert "cannot count the tasks in the queue celery" in caplog.text
+
+
+def test_request_timeout_limits_the_retries_of_delay(celery_site, mock):
+    busy = 503, problem(503, "overloaded"), {"Retry-After": "6"}
+    server = mock(lambda request: busy if request.body else (200, {"items": []}))
+    celery_site.configure(broker_url=server.url.replace("http", "punctual"), broker_transport_options={"request_timeout": 5})
+    with pytest.raises(OperationalError):
+        celery_site.send("echo", retry=False)
+    assert len([request for request in server.requests if request.body]) == 1
+
+
+def test_the_channel_is_no_redis_client(celery_site):
+    with celery_site.app.connection() as connection, pytest.raises(AttributeError, match=r"not Redis.*queue_declare"):
+        connection.default_channel.client.llen("celery")
+
+
 def test_unsupported_things_raise(celery_site):
     site = celery_site
     with pytest.raises(MessageTooLarge, match=r"echo .* after compression .*256 KiB"):
@@ -234,6 +292,8 @@ def test_the_check_command(tmp_path):
     for line in (
         "refused  the result backend rpc://",
         "differs  broker_transport_options: visibility_timeout is ignored",
+        "differs  priority counts only within a queue",
+        "differs  messages in chains and chords contain results",
         "differs  queue Mail is listed as mail-",
         "works    beat entry 'report': 0 9 * * * in UTC",
     ):

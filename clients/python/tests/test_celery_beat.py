@@ -3,14 +3,15 @@
 import contextlib
 import copy
 import random
+import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from celery import Celery, schedules
+from celery import Celery, beat, schedules
 from celery.beat import ScheduleEntry
 from conftest import PATIENCE, until
 
-from punctual.celery import Scheduler, Unsupported, _schedules
+from punctual.celery import FailoverScheduler, Scheduler, Unsupported, _beat_lease, _schedules
 
 pytestmark = pytest.mark.celery
 ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Sydney"]
@@ -127,6 +128,86 @@ def test_late_firings_and_late_tasks_expire(site):
     site.start("beat"), site.worker("solo")
     assert site.client.get_execution(site.tenant, missed, wait_ms=60_000)["state"] == "cancelled"
     until(lambda: site.app.AsyncResult(sent["result"]["task_id"]).state == "REVOKED")
+
+
+@contextlib.contextmanager
+def running(site):
+    with contextlib.closing(Scheduler(site.app)) as scheduler:
+        scheduler.tick()
+        yield
+
+
+def test_a_firing_passes_apply_entry_and_keeps_its_errors(site, monkeypatch):
+    def monitored(scheduler, entry):
+        seen.append(dict(entry.options["headers"]))
+        entry.options["headers"]["check-in"] = "1"
+        apply_entry(scheduler, entry)
+
+    seen, apply_entry = [], beat.Scheduler.apply_entry
+    monkeypatch.setattr(beat.Scheduler, "apply_entry", monitored)
+    entry = {"task": "echo", "schedule": 3_600, "options": {"headers": {"own": "1"}}}
+    site.configure(beat_schedule={"good": entry, "bad": {**entry, "args": [1, 2, 3]}})
+    with running(site):
+        for name in ("bad", "good"):
+            site.client.trigger_schedule(site.tenant, f"{site.tenant}.{name}", {})
+        until(lambda: [job["state"] for job in site.jobs()] == ["dead_lettered", "succeeded"])
+    assert seen == [{"own": "1"}] * 2
+
+
+@pytest.mark.parametrize("settings, older", [({}, "succeeded"), ({"punctual_beat_latest_only": True}, "cancelled")])
+def test_the_runs_that_waited_for_a_replica(site, settings, older):
+    site.configure(beat_schedule={"tick": {"task": "echo", "schedule": 1}}, **settings)
+    with running(site):
+        pass
+    until(lambda: len(site.jobs(state="ready")) > 1)
+    site.client.pause_schedule(site.tenant, f"{site.tenant}.tick", {})
+    count = len(site.jobs(state="ready"))
+    with running(site):
+        until(lambda: all(job["finished_at"] for job in site.jobs()))
+    assert [job["state"] for job in site.jobs()[-count:]] == [older] * (count - 1) + ["succeeded"]
+
+
+def test_only_the_holder_of_the_lease_runs_its_scheduler(site, monkeypatch):
+    class Own(beat.Scheduler):
+        def setup_schedule(self):
+            created.append(self)
+
+    def lease_jobs(state):
+        return site.jobs(kind="celery.beat-lease", state=state)
+
+    def tick_until(condition, *replicas):
+        until(lambda: [replica.tick() for replica in replicas] and condition())
+
+    created = []
+    monkeypatch.setattr(_beat_lease, "_POLL_SECONDS", 0.1)
+    monkeypatch.setattr(_beat_lease, "_JOB_SECONDS_MAX", 0)
+    site.configure(punctual_beat_scheduler=Own)
+    entry = ScheduleEntry("entry", "echo", schedule=1, app=site.app)
+    with contextlib.closing(FailoverScheduler(site.app)) as first, contextlib.closing(FailoverScheduler(site.app)) as second:
+        # Replacing the lease's job does not restart the scheduler.
+        tick_until(lambda: created and len(lease_jobs("succeeded")) > 2, first)
+        monkeypatch.setattr(_beat_lease, "_JOB_SECONDS_MAX", 3_600)
+        until(lambda: first._lease._replace_at > time.monotonic())
+        tick_until(lambda: not second._lease._was_vacant, first, second)
+        assert len(created) == 1 and created[0].apply_async(entry).id
+        # The first replica hangs, and its lease runs out.
+        first._lease._asked_at -= 3_600
+        site.client.cancel_execution(site.tenant, lease_jobs("leased")[0]["execution_id"], {"mode": "now"})
+        tick_until(lambda: len(created) == 2, second)
+        until(lambda: not first._lease.term())
+        with pytest.raises(beat.SchedulingError, match="lost beat's lease"):
+            created[0].apply_async(entry)
+        second.close()
+        tick_until(lambda: len(created) == 3, first)
+    until(lambda: not lease_jobs("ready,leased"))
+    assert site.jobs() == []
+
+
+@pytest.mark.parametrize("name", [None, "", "missing", "celery.beat:Missing", "punctual.celery:FailoverScheduler"])
+def test_failover_needs_a_scheduler(site, name):
+    site.configure(punctual_beat_scheduler=name)
+    with pytest.raises(Unsupported, match=r"punctual_beat_scheduler .* your previous beat_scheduler"):
+        FailoverScheduler(site.app)
 
 
 def test_the_version_that_still_runs_wins(site):

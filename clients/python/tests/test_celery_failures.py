@@ -9,10 +9,13 @@ import ssl
 import subprocess
 
 import pytest
+from celery import chord
+from celery.exceptions import ChordError, WorkerLostError
 from celery_site import Site
 from conftest import HERE, PATIENCE, free_port, until
 
 import punctual
+from punctual.celery._receiver import STARTED, reference
 
 pytestmark = [pytest.mark.celery, pytest.mark.extended]
 LEASE = 5
@@ -95,6 +98,56 @@ def test_a_cold_shutdown(celery_site):
     until(lambda: site.jobs(late, state="ready"))
 
 
+def test_a_soft_shutdown_reports_the_tasks_that_finished(celery_site):
+    site = celery_site
+    site.configure(worker_soft_shutdown_timeout=3)
+    worker = site.worker("prefork", 5, "--without-mingle", stderr=subprocess.PIPE)
+    once, late = site.blocked(), site.blocked("late_block")
+    finished = [site.blocked(), site.blocked("late_block"), site.blocked("late_block", True)]
+    site.stop_softly(worker, finished)
+    assert [job["state"] for result in finished for job in site.jobs(result)] == ["succeeded", "succeeded", "dead_lettered"]
+    assert site.outcomes(once) == ["dead: Terminated"]
+    until(lambda: site.jobs(late, state="ready"))
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_the_application_learns_of_a_lost_task_if_it_asks(celery_site, is_on):
+    site, tasks = celery_site, celery_site.app.tasks
+    errback = tasks["echo"].si("told")
+    told, joined = errback.freeze(), chord([tasks["echo"].s()], tasks["add"].s()).delay()
+    lost = [site.send("echo", link_error=errback), site.send("echo", expires=0.001), site.send("late_echo")]
+    stored = site.send("echo", link_error=errback)
+    site.app.backend.mark_as_done(stored.id, 7)
+    # A worker records the starts, and dies.
+    claim = {"worker_id": site.tenant, "queues": ["celery"], "labels": {"celery.tenant": site.tenant}, "max": 9}
+    leases = [{**reference(one), "progress": STARTED} for one in site.client.claim(claim)["leases"]]
+    site.client.renew_leases({"worker_id": site.tenant, "leases": leases})
+    site.client.sign_off_worker(site.tenant)
+    site.configure(broker_transport_options={"fail_lost_tasks": True} if is_on else {})
+    site.worker("solo", 1, "--without-mingle")
+    for result in (*lost, stored, *joined.parent.results):
+        assert (site.outcomes(result), site.starts(result)) == (["dead: WorkerLostError"], [])
+    assert (stored.result, len(site.jobs(told))) == (7, is_on)
+    assert {result.state for result in (*lost, joined)} == {"FAILURE" if is_on else "PENDING"}
+    assert isinstance(lost[0].result, WorkerLostError) == is_on
+
+
+def test_only_a_callback_that_is_too_large_is_a_dead_letter(celery_site):
+    site = celery_site
+    noise, echo = site.app.tasks["noise"], site.app.tasks["echo"]
+    site.worker("solo", 1, "--without-mingle")
+    joined = chord([noise.s(150_000), noise.s(150_000)], echo.s()).delay()
+    assert isinstance(joined.get(PATIENCE, propagate=False), ChordError)
+    # Result backends without a counter poll for the chord's end.
+    polled = (callback := echo.s()).freeze()
+    site.app.backend.fallback_chord_unlock(joined.parent, callback, countdown=0)
+    chained = (noise.s(300_000) | echo.s()).delay().parent
+    for result in (joined, polled, chained):
+        assert site.outcomes(result) == ["dead: MessageTooLarge"]
+    assert chord([noise.s(300_000, sends=True)], echo.s()).delay().get(PATIENCE) == [None]
+    assert len(site.jobs(state="dead_lettered,ready")) == 3
+
+
 def test_a_ping_to_a_dead_worker_raises_no_problem(celery_site):
     site = celery_site
     dead, _ = site.worker("solo"), site.worker("solo")
@@ -166,6 +219,8 @@ def test_tls_and_a_token_for_one_tenant(tmp_path, redis_url, spawn):
         until(site.echoed)
         assert site.outcomes(site.send("fail", "retry"), 2) == ["cancelled: retried", "succeeded"]
         assert site.app.control.ping(limit=1, timeout=PATIENCE)
+        stats = site.app.control.inspect(limit=1, timeout=PATIENCE).stats()
+        assert address in str(stats) and token not in str(stats)
         until(lambda: revoked.state == "REVOKED")
 
 

@@ -15,7 +15,7 @@ import time
 import uuid
 from datetime import datetime, timedelta, timezone
 from functools import partial
-from typing import Any, cast
+from typing import Any, Callable, cast
 
 from celery import beat, schedules
 from kombu.exceptions import EncodeError
@@ -27,7 +27,7 @@ from ..client import pages
 from ..errors import Error, Refused
 from ..job import GiveBack, Job, NotRetryable, _instant
 from ..worker import _CLAIM_KINDS_MAX, Worker
-from . import _config, _messages, _schedules
+from . import _check, _config, _messages, _schedules
 
 log = logging.getLogger("punctual")
 
@@ -37,6 +37,16 @@ _LEASE_SECONDS = 10.0
 _SYNC_SECONDS, _BUSY_SYNC_SECONDS = 15.0, 3.0
 # An older firing is from an outage of all replicas. After that, Celery sends each entry only once.
 _LATE_SECONDS_MAX = 300
+_sending = threading.local()
+
+
+def _keep_error(apply_async: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    """Celery's `apply_entry` only logs an error, but the firing must fail."""
+    try:
+        return apply_async(*arguments, **options)
+    except Exception as error:
+        _sending.error = error
+        raise
 
 
 class Scheduler(beat.Scheduler):
@@ -44,7 +54,7 @@ class Scheduler(beat.Scheduler):
 
     def __init__(self, app: Any, *more: Any, **options: Any) -> None:
         self._cluster = _config.beat_cluster(app)
-        self._name = app.conf.get("punctual_beat_name") or app.main or "celery"
+        self._name = _config.beat_name(app)
         self._queue = _config.server_name(f"celery.beat.{self._name}")
         self._workers: dict[Worker, threading.Thread] = {}
         self._has_synced = False
@@ -52,6 +62,9 @@ class Scheduler(beat.Scheduler):
         self._orphans: set[str] = set()
         # When the server last saw each replica, as of the previous sync.
         self._seen: dict[str, str] = {}
+        self._late_seconds_max = 0 if app.conf.get("punctual_beat_latest_only") else _LATE_SECONDS_MAX
+        # Wrapped here, so that errors in a subclass's method count too.
+        self.apply_async: Callable[..., Any] = partial(_keep_error, self.apply_async)
         super().__init__(app, *more, **options)
 
     @property
@@ -59,6 +72,8 @@ class Scheduler(beat.Scheduler):
         return f"    . punctual -> {', '.join(self._cluster.client.servers)} (tenant {self._cluster.tenant})"
 
     def setup_schedule(self) -> None:
+        if _check.has_database_entries():
+            log.warning(_check.DATABASE_ENTRIES)
         self.merge_inplace(self.app.conf.beat_schedule)
         self.install_default_entries(self.schedule)
 
@@ -178,20 +193,22 @@ class Scheduler(beat.Scheduler):
         firing = copy.copy(entry)
         task_id = uuid.uuid5(uuid.NAMESPACE_URL, f"punctual:{job.execution_id}:{job.lease['nominal_at']}")
         firing.options = {"task_id": str(task_id), **entry.options}
-        beat.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
-        try:
-            self.apply_async(firing, advance=False)
-        except beat.SchedulingError as error:
-            if isinstance(error.__context__, (TypeError, EncodeError, _config.Unsupported, _messages.MessageTooLarge)):
+        # Sentry wraps `apply_entry`, and writes to the headers there.
+        firing.options["headers"] = dict(entry.options.get("headers") or {})
+        _sending.error = None
+        self.apply_entry(firing)
+        if error := _sending.error:
+            permanent = TypeError, EncodeError, _config.Unsupported, _messages.MessageTooLarge
+            if isinstance(error, beat.SchedulingError) and isinstance(error.__context__, permanent):
                 raise NotRetryable(str(error)) from error
-            raise
+            raise error
         return {"task_id": firing.options["task_id"]}
 
     def _is_superseded(self, entry: Any, job: Job) -> bool:
         lease, expires = job.lease, entry.options.get("expires")
         if not lease["nominal_at"] or not lease["due_at"] or lease["cause"] in ("replay", "backfill"):
             return False
-        limit = min(expires, _LATE_SECONDS_MAX) if isinstance(expires, (int, float)) else _LATE_SECONDS_MAX
+        limit = min(expires, self._late_seconds_max) if isinstance(expires, (int, float)) else self._late_seconds_max
         due_at = _instant(lease["due_at"])
         if time.time() - due_at.timestamp() <= limit:
             return False

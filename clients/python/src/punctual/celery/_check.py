@@ -5,25 +5,34 @@ A worker does not start if `broker` refuses anything.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from datetime import datetime, timezone
 from typing import Any
 
 from celery.beat import ScheduleEntry
-from celery.utils.imports import symbol_by_name
+from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.worker import strategy
+from kombu import serialization
 
-from . import _config, _schedules
+from .._kombu import TRANSPORT
+from . import _config, _internals, _schedules
 
 WORKS, DIFFERS, REFUSED = "works", "differs", "refused"
 Findings = Iterator[tuple[str, str]]
 
 NO_RPC = "the result backend rpc:// is not supported on Punctual; use another result_backend, such as Redis or a database"
-NO_EVENTS = "Punctual drops Celery's events, so Flower and `celery events` do not work; use Punctual's console"
+NO_EVENTS = (
+    "Flower and `celery events` get no events while broker_transport is set; "
+    "remove that setting, or set worker_send_task_events = True"
+)
+_FAILOVER = "punctual.celery:FailoverScheduler"
+DATABASE_ENTRIES = (
+    "django-celery-beat is installed, but punctual.celery:Scheduler does not send the entries in its database; "
+    f'to keep them, set beat_scheduler = "{_FAILOVER}" and punctual_beat_scheduler = "django"'
+)
 # The settings that behave differently if they are set.
 _DIFFERENCES = {
-    "worker_send_task_events": NO_EVENTS,
-    "task_send_sent_event": NO_EVENTS,
     "worker_disable_prefetch": "Celery supports it only on Redis; set worker_prefetch_multiplier = 1",
     "task_queue_max_priority": "priorities above 9 count as 9",
     "broker_use_ssl": "only ca_certs is used, and the server's certificate is always verified",
@@ -54,6 +63,10 @@ def broker(app: Any) -> Findings:
     yield (REFUSED, NO_RPC) if uses_rpc(app) else (WORKS, "results stay in the result backend")
     yield WORKS, f"the serializer {conf.task_serializer}"
     yield from _queues(app)
+    has_events = conf.broker_transport != TRANSPORT or conf.worker_send_task_events
+    yield (WORKS, "events, for Flower and `celery events`") if has_events else (DIFFERS, NO_EVENTS)
+    if warning := _internals.version_warning():
+        yield DIFFERS, warning
     for name, text in _DIFFERENCES.items():
         if conf.get(name):
             yield DIFFERS, f"{name}: {text}"
@@ -67,6 +80,9 @@ def broker(app: Any) -> Findings:
         elif not name.startswith("celery."):
             yield WORKS, f"task {name}: if its worker dies, it {'runs again' if task.acks_late else 'becomes a dead letter'}"
     yield DIFFERS, "a message can have 256 KiB after compression; a larger one raises MessageTooLarge"
+    yield DIFFERS, "messages in chains and chords contain results, so large results fail the workflow with a dead letter"
+    yield DIFFERS, "priority counts only within a queue; to prefer a queue, set the transport option queue_order_strategy"
+    yield DIFFERS, "code that uses the broker as a Redis client fails; for a queue's length, use queue_declare"
     yield DIFFERS, "delayed tasks wait on the server, so `inspect scheduled` does not list them"
 
 
@@ -79,14 +95,17 @@ def _connection(app: Any) -> Findings:
     except (_config.Unsupported, ValueError, OSError) as error:
         yield REFUSED, str(error)
         return
-    if not conf.broker_transport and _config.is_broker(app):
-        yield DIFFERS, f'set broker_transport = "{_config.TRANSPORT}", or Celery cannot find punctual://'
+    if not conf.broker_transport and _config.is_broker(app) and "punctual" not in serialization.registry.name_to_type:
+        yield (
+            DIFFERS,
+            f'install this library with pip or set broker_transport = "{TRANSPORT}", or Celery cannot find punctual://',
+        )
     if order == "rabbitmq":
         yield WORKS, "priority 9 runs first, as on RabbitMQ"
     elif conf.task_queue_max_priority or "amqp" in str(conf.broker_url or "amqp"):
         yield DIFFERS, 'priority 0 runs first; for RabbitMQ\'s order, set the transport option "priority_order": "rabbitmq"'
     else:
-        yield WORKS, "priority 0 runs first, as on Redis"
+        yield WORKS, 'priority 0 runs first, as on Redis; if you come from RabbitMQ, set "priority_order": "rabbitmq"'
     # kombu itself reads the options for retries.
     known = {*_config.Options._fields, "max_retries", "interval_start", "interval_step", "interval_max"}
     for name in sorted(conf.broker_transport_options.keys() - known):
@@ -113,14 +132,49 @@ def _queues(app: Any) -> Findings:
         yield from found or [(WORKS, f"queue {name}")]
 
 
+def has_database_entries() -> bool:
+    django = sys.modules.get("django.apps")
+    return bool(django and django.apps.ready and django.apps.is_installed("django_celery_beat"))
+
+
+def wrapped_scheduler(app: Any) -> Any:
+    """The class that `FailoverScheduler` runs. It has no default, which could silently drop a database's entries."""
+    name = app.conf.get("punctual_beat_scheduler")
+    advice = 'set it to your previous beat_scheduler, such as "django" or "celery.beat:PersistentScheduler"'
+    try:
+        found = symbol_by_name(name, aliases=dict(load_extension_class_names("celery.beat_schedulers")))
+    except (ImportError, AttributeError, ValueError) as error:
+        raise _config.Unsupported(f"cannot load punctual_beat_scheduler {name!r} ({error}); {advice}") from error
+    if not isinstance(found, type) or found.__module__.startswith("punctual."):
+        raise _config.Unsupported(f"punctual_beat_scheduler cannot be {name!r}; {advice}")
+    return found
+
+
 def beat(app: Any) -> Findings:
-    if not str(app.conf.beat_scheduler).startswith(("celery.beat", "punctual.celery")):
-        yield DIFFERS, f"Punctual reads only beat_schedule; keep {app.conf.beat_scheduler} for the entries that it stores"
     try:
         if url := app.conf.get("punctual_url"):
             _config.cluster(url)
     except (_config.Unsupported, ValueError) as error:
         yield REFUSED, f"punctual_url: {error}"
+    is_failover = str(app.conf.beat_scheduler).replace(":", ".") == _FAILOVER.replace(":", ".")
+    yield from _failover(app) if is_failover else _entries(app)
+
+
+def _failover(app: Any) -> Findings:
+    try:
+        yield WORKS, f"{_FAILOVER} runs {wrapped_scheduler(app).__name__} in one replica at a time"
+    except _config.Unsupported as error:
+        yield REFUSED, str(error)
+    yield DIFFERS, "when a standby takes over, a task can be repeated or missed"
+
+
+def _entries(app: Any) -> Findings:
+    if has_database_entries():
+        yield DIFFERS, DATABASE_ENTRIES
+    elif not str(app.conf.beat_scheduler).startswith(("celery.beat", "punctual.celery")):
+        yield DIFFERS, f"Punctual reads only beat_schedule; keep {app.conf.beat_scheduler} for the entries that it stores"
+    if not app.conf.get("punctual_beat_latest_only"):
+        yield DIFFERS, "after a stop, beat sends every run of the last five minutes; set punctual_beat_latest_only = True"
     for name, fields in app.conf.beat_schedule.items():
         try:
             entry = ScheduleEntry(**{**fields, "name": name, "app": app})

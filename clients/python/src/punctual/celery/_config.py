@@ -11,11 +11,10 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from .. import _settings
+from .._kombu import SCHEMES, TRANSPORT
 from ..client import Client
 from ..errors import Error, Unavailable
 
-TRANSPORT = "punctual.celery:Transport"
-SCHEMES = {"punctual": "http", "punctuals": "https"}
 # Long enough for an election or a restart. Celery's own retries follow.
 _REQUEST_SECONDS = 10.0
 
@@ -30,6 +29,8 @@ class Options(NamedTuple):
     lease: float = 30.0
     priority_order: str = "redis"
     queue_order_strategy: str = "round_robin"
+    fail_lost_tasks: bool = False
+    request_timeout: float = _REQUEST_SECONDS
 
 
 def options(given: Mapping[str, Any]) -> Options:
@@ -42,6 +43,12 @@ def options(given: Mapping[str, Any]) -> Options:
             read.queue_order_strategy in ("round_robin", "priority", "sorted"),
             '"round_robin", "priority" or "sorted"',
         ),
+        ("fail_lost_tasks", isinstance(read.fail_lost_tasks, bool), "True or False"),
+        (
+            "request_timeout",
+            isinstance(read.request_timeout, (int, float)) and 0.1 <= read.request_timeout <= 3_600,
+            "0.1 to 3600 seconds",
+        ),
     ):
         if not is_valid:
             raise Unsupported(f"{name} in broker_transport_options must be {expected}, not {given[name]!r}")
@@ -51,7 +58,10 @@ def options(given: Mapping[str, Any]) -> Options:
 class Cluster:
     """A client and a tenant, from URLs like punctual://:TOKEN@HOST:PORT/TENANT. Missing parts come from the environment."""
 
-    def __init__(self, urls: Sequence[str], uses_tls: bool = False, ca_file: str | None = None) -> None:
+    def __init__(self, urls: Sequence[str], uses_tls: bool, ca_file: str | None, timeout: float) -> None:
+        self._timeout = timeout
+        #: The timeout of a request that is not retried.
+        self.try_seconds = min(timeout, 5.0)
         parts = [urlsplit(url.strip()) for url in urls]
         self._servers = []
         for url, one in zip(urls, parts):
@@ -74,14 +84,14 @@ class Cluster:
             raise Unsupported(f"the settings ask for TLS, but the servers are {self.client.servers}; use punctuals://HOST")
 
     def new_client(self) -> Client:
-        return Client(self._servers, token=self._token, timeout=_REQUEST_SECONDS, ssl_context=self._tls)
+        return Client(self._servers, token=self._token, timeout=self._timeout, ssl_context=self._tls)
 
     def verify(self) -> None:
         """Raises unless a node responds and accepts the token for the tenant. It needs no leader, and does not wait."""
         for others in reversed(range(len(self.client.servers) + 1)):
             try:
                 query = {"consistency": "stale", "page_size": 1}
-                self.client.call("GET", f"/v1/tenants/{self.tenant}/schedules", query=query, once_within=5.0)
+                self.client.call("GET", f"/v1/tenants/{self.tenant}/schedules", query=query, once_within=self.try_seconds)
                 return
             except Unavailable:
                 if not others:
@@ -92,9 +102,9 @@ class Cluster:
 _shared = lru_cache(maxsize=64)(Cluster)
 
 
-def cluster(urls: str | Sequence[str], use_ssl: Any = None) -> Cluster:
+def cluster(urls: str | Sequence[str], use_ssl: Any = None, timeout: float = _REQUEST_SECONDS) -> Cluster:
     ca_file = use_ssl.get("ca_certs") or use_ssl.get("ssl_ca_certs") if isinstance(use_ssl, Mapping) else None
-    return _shared(tuple(urls.split(";") if isinstance(urls, str) else urls), bool(use_ssl), ca_file)
+    return _shared(tuple(urls.split(";") if isinstance(urls, str) else urls), bool(use_ssl), ca_file, timeout)
 
 
 def is_broker(app: Any) -> bool:
@@ -106,6 +116,10 @@ def beat_cluster(app: Any) -> Cluster:
     if (url := app.conf.get("punctual_url")) or not is_broker(app):
         return cluster(url or "punctual://")
     return cluster(app.conf.broker_write_url or "punctual://", app.conf.broker_use_ssl)
+
+
+def beat_name(app: Any) -> str:
+    return str(app.conf.get("punctual_beat_name") or app.main or "celery")
 
 
 def masked(url: str) -> str:

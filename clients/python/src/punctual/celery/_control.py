@@ -30,8 +30,8 @@ QUEUE = "celery.control"
 REVOKED = "celery.revoked"
 #: Starts the reason for cancelling a job whose task is to be terminated. The signal follows.
 TERMINATE = "revoked and terminated with "
-_EXCHANGE, _NODE, _MAILBOX = "celery.exchange", "celery.node", "celery.mailbox"
-_UNLISTED = {"punctual.unlisted": "true"}
+EXCHANGE, _NODE, MAILBOX = "celery.exchange", "celery.node", "celery.mailbox"
+UNLISTED = {"punctual.unlisted": "true"}
 _DELIVERY_SECONDS = 3.0
 # The server lists dead workers too. A live one claims several times within this time.
 _SILENCE_MAX = timedelta(seconds=10)
@@ -52,7 +52,7 @@ def listener_labels(queue: str, exchange: str, routing_key: str) -> dict[str, st
     """Only a queue for replies has a routing key."""
     node = queue.removesuffix(f".{exchange}")
     mailbox = _asked.ticket if routing_key else secrets.token_hex(16)
-    return {_EXCHANGE: _config.label(exchange), _NODE: _config.label(node), _MAILBOX: mailbox}
+    return {EXCHANGE: _config.label(exchange), _NODE: _config.label(node), MAILBOX: mailbox}
 
 
 def _listeners(cluster: Cluster, exchange: str) -> list[dict[str, str]]:
@@ -60,7 +60,7 @@ def _listeners(cluster: Cluster, exchange: str) -> list[dict[str, str]]:
     if not workers:
         return []
     live_since = max(seen_at for seen_at, _ in workers) - _SILENCE_MAX
-    wanted = {**cluster.labels, _EXCHANGE: _config.label(exchange)}.items()
+    wanted = {**cluster.labels, EXCHANGE: _config.label(exchange)}.items()
     return [labels for seen_at, labels in workers if seen_at > live_since and wanted <= labels.items()]
 
 
@@ -74,18 +74,18 @@ def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
         for task_id in task_ids if isinstance(task_ids, (list, tuple, set)) else [task_ids]:
             _revoke(cluster, task_id, reason)
     nodes = set(map(_config.label, command.get("destination") or ()))
-    mailboxes = [labels[_MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
+    mailboxes = [labels[MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
     # A task that is sent after a command must not overtake it. A caller that collects replies waits anyway.
     send(cluster, mailboxes, message, waits="reply_to" not in command)
 
 
 def send(cluster: Cluster, mailboxes: Sequence[str], message: Message, waits: bool = False) -> None:
     # The timeout applies only if the sender dies too.
-    fields = {"queue": QUEUE, "kind": QUEUE, "labels": _UNLISTED, "timeouts": {"start": "1m"}}
+    fields = {"queue": QUEUE, "kind": QUEUE, "labels": UNLISTED, "timeouts": {"start": "1m"}}
     sent: list[str] = []
     try:
         for mailbox in mailboxes:
-            requires = {**cluster.labels, _MAILBOX: mailbox}
+            requires = {**cluster.labels, MAILBOX: mailbox}
             sent.append(_messages.submit(cluster, {**fields, "requires": requires}, message))
     except Unavailable as error:
         if error.elsewhere:
@@ -116,7 +116,7 @@ def _revoke(cluster: Cluster, task_id: str, reason: str) -> None:
     for job in list(pages(client.list_executions, cluster.tenant, label=label, state="waiting,ready,backing_off,leased")):
         if client.cancel_execution(cluster.tenant, job["execution_id"], {"reason": reason})["outcome"] == "cancelled":
             # A worker must still see the message, to store REVOKED, send `task_revoked` and fail the task's chord.
-            notice = {"queue": job["queue"], "kind": REVOKED, "priority": 9, "labels": _UNLISTED, "requires": cluster.labels}
+            notice = {"queue": job["queue"], "kind": REVOKED, "priority": 9, "labels": UNLISTED, "requires": cluster.labels}
             client.call("POST", f"/v1/tenants/{cluster.tenant}/executions", {**notice, "payload": _payload(cluster, job)})
 
 

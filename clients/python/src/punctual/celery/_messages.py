@@ -11,6 +11,8 @@ import contextlib
 import json
 import zlib
 from datetime import datetime, timezone
+from inspect import currentframe
+from traceback import walk_stack
 from typing import Any
 
 from celery.utils.time import maybe_iso8601, maybe_make_aware
@@ -25,8 +27,9 @@ from . import _config
 Message = dict[str, Any]
 
 TASK_ID = "task_id"
+_UNSENT = "unsent"
 PAYLOAD_MAX = 256 << 10
-_UNCOMPRESSED_MAX = 64 << 20
+UNCOMPRESSED_MAX = 64 << 20
 #: The worker decides whether a task may run again, because only it knows `acks_late`.
 REDELIVERY = {"max_attempts": 100_000, "max_lease_losses": 1_000, "initial_backoff": "1s", "max_backoff": "10s"}
 
@@ -107,7 +110,7 @@ def _compressed(message: Message) -> dict[str, Any]:
     whole = b"%b\n%b" % (kombu_json.dumps(rest).encode(), body.encode() if isinstance(body, str) else body)
     subject = f"the message for {headers.get('task', 'the broker')}"
     advice = "Store large arguments elsewhere and pass a reference"
-    if len(whole) > _UNCOMPRESSED_MAX:
+    if len(whole) > UNCOMPRESSED_MAX:
         raise MessageTooLarge(f"{subject} has {len(whole)} bytes, and the limit before compression is 64 MiB. {advice}")
     shown = f"{headers.get('argsrepr', '')} {headers.get('kwargsrepr', '')}"[:1_000].encode(errors="replace").decode()
     payload = {"arguments": shown, "zlib": base64.b64encode(zlib.compress(whole)).decode()}
@@ -119,11 +122,29 @@ def _compressed(message: Message) -> dict[str, Any]:
     return payload
 
 
+def report_unsent(cluster: _config.Cluster, fields: dict[str, Any], error: MessageTooLarge) -> None:
+    """If the message is a chord's callback, submits a job in its place, which a worker makes a dead letter.
+
+    Celery catches this error for chords alone, so every job would succeed. Nothing but its caller marks such a message.
+    """
+    if any(frame.f_code.co_name in ("on_chord_part_return", "unlock_chord") for frame, _ in walk_stack(currentframe())):
+        reason = f"the chord's callback was not sent, because it contains the results of all the chord's tasks: {error}"
+        with contextlib.suppress(Error):  # the caller raises the first error
+            cluster.client.call(
+                "POST", _submit_path(cluster.tenant), {**fields, "due_at": None, "payload": {_UNSENT: reason}}
+            )
+
+
+def decompress(text: str) -> bytes:
+    return zlib.decompressobj().decompress(base64.b64decode(text), UNCOMPRESSED_MAX)
+
+
 def restore(payload: Any) -> Message:
     """Raises if the payload is not a message."""
+    if _UNSENT in payload:
+        raise MessageTooLarge(payload[_UNSENT])
     if "zlib" in payload:
-        whole = zlib.decompressobj().decompress(base64.b64decode(payload["zlib"]), _UNCOMPRESSED_MAX)
-        rest, _, body = whole.partition(b"\n")
+        rest, _, body = decompress(payload["zlib"]).partition(b"\n")
         return {**kombu_json.loads(rest), "body": body}
     if "json" in payload:
         return {**payload, "body": json.dumps(payload["json"])}

@@ -55,6 +55,11 @@ def failure(name: str, message: str, stack: str | None = None, retryable: bool =
     return {"action": "fail", "error": error, "retryable": retryable, "retry_in_ms": 0 if retryable else None}
 
 
+def reference(lease: Lease) -> dict[str, Any]:
+    """The fields that name a lease in a renewal or a report."""
+    return {"execution_id": lease["execution_id"], "attempt": lease["attempt"], "fencing_token": lease["fencing_token"]}
+
+
 class Delivery:
     """One lease."""
 
@@ -64,9 +69,7 @@ class Delivery:
 
     def __init__(self, receiver: Receiver, lease: Lease) -> None:
         self.receiver, self.lease = receiver, lease
-        self.reference = {
-            "execution_id": lease["execution_id"], "attempt": lease["attempt"], "fencing_token": lease["fencing_token"],
-        }  # fmt: skip
+        self.reference = reference(lease)
         self.tag = f"{lease['execution_id']}:{lease['fencing_token']}"
 
     def end(self, report: Report, cancel_reason: str | None = None) -> None:

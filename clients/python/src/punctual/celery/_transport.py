@@ -9,7 +9,7 @@ import secrets
 import socket
 from collections import deque
 from datetime import timedelta
-from functools import cache, partial, wraps
+from functools import cache, cached_property, partial, wraps
 from time import monotonic
 from typing import Any, Callable
 
@@ -18,20 +18,26 @@ from celery import _state, current_app
 from kombu import Producer
 from kombu.transport import virtual
 
-from ..client import pages
+from .._kombu import TRANSPORT
 from ..errors import Unavailable
-from . import _check, _config, _control, _messages
+from . import _backlog, _check, _config, _control, _events, _messages
 from ._config import Unsupported
 from ._messages import Message
 from ._receiver import COMPLETE, UNSTARTED, Delivery, Receiver, failure
 
 log = logging.getLogger("punctual")
-_warn_once = cache(log.warning)
 
 Callback = Callable[[Any], None]
 _LISTEN_SECONDS = 10.0
 # Stands for all consumers of ordinary queues.
 _QUEUES = "queues"
+# Applications use these attributes of kombu's Redis channel.
+_REDIS_NAMES = {"client", "Client", "subclient", "conn_or_acquire", "pool", "priority_steps", "global_keyprefix", "sep"}
+
+
+def _apps() -> list[Any]:
+    """A connection does not know its application, and `current_app` is another one in a thread such as Flower's."""
+    return [app for app in _state._get_active_apps() if app.configured and _config.is_broker(app)]
 
 
 class Channel(virtual.Channel):
@@ -43,11 +49,23 @@ class Channel(virtual.Channel):
         self._prefetch = 0
         # By the queue's name on the server: the consumer's tag, its callback, and its `no_ack`.
         self._subscriptions: dict[str, tuple[str, Callback, bool]] = {}
-        self._mailboxes: dict[str, Receiver] = {}
+        self._mailboxes: dict[str, Receiver | _events.Listener] = {}
         self._bound_exchanges: set[str] = set()
         self.receiver: Receiver | None = None
         #: Set by a Celery worker. It then reports each outcome itself, because an acknowledgement does not mean success.
         self.on_task: Callable[[Any, Callback], None] | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        if name in _REDIS_NAMES:
+            raise AttributeError(
+                f"the broker is Punctual, not Redis, so its channel has no {name!r}. For a queue's length, use "
+                "channel.queue_declare(QUEUE).message_count. For other data, connect to Redis with a URL of its own"
+            )
+        return super().__getattribute__(name)
+
+    @cached_property
+    def _event_exchanges(self) -> set[str]:
+        return {app.conf.event_exchange for app in (current_app, *_apps())}
 
     def exchange_declare(self, exchange: str | None = None, type: str = "direct", *more: Any, **options: Any) -> None:
         if not _control.is_control(exchange or "") and (reason := _check.exchange_refusal(exchange, type)):
@@ -58,10 +76,12 @@ class Channel(virtual.Channel):
         if options.get("auto_delete") and _check.uses_rpc(current_app):
             raise Unsupported(_check.NO_RPC)
         queue = queue or f"amq.gen-{secrets.token_hex(8)}"
-        return queue_declare_ok_t(queue, self._size(queue) if passive else 0, 0)
+        return queue_declare_ok_t(queue, 0 if _control.is_control(queue) else self._size(queue, passive), 0)
 
     def queue_bind(self, queue: str, exchange: str | None = None, *more: Any, **options: Any) -> None:
-        if exchange == current_app.conf.event_exchange:
+        # With the settings of release 0.4.0, events cause no jobs until the application asks for them.
+        is_opt_in = exchange in self._event_exchanges and self._transport.client.transport_cls == TRANSPORT
+        if is_opt_in and not any(app.conf.worker_send_task_events for app in _apps()):
             raise Unsupported(_check.NO_EVENTS)
         super().queue_bind(queue, exchange, *more, **options)
 
@@ -72,33 +92,28 @@ class Channel(virtual.Channel):
     def after_reply_message_received(self, queue: str) -> None:
         """A reply queue exists only while it is consumed, so there is nothing to delete."""
 
-    def _jobs(self, queue: str, states: str) -> list[str]:
-        filters = {"queue": _config.server_name(queue), "state": states, "page_size": 1_000}
-        listed = pages(self._cluster.client.list_executions, self._cluster.tenant, **filters)
-        return [job["execution_id"] for job in listed if job["requires"] == self._cluster.labels]
-
-    def _size(self, queue: str) -> int:
-        return len(self._jobs(queue, "ready"))
+    def _size(self, queue: str, is_required: bool = True) -> int:
+        return _backlog.length(self._cluster, _config.server_name(queue), is_required)
 
     def _purge(self, queue: str) -> int:
-        jobs = self._jobs(queue, "waiting,ready,backing_off")
-        for execution_id in jobs:
-            self._cluster.client.cancel_execution(self._cluster.tenant, execution_id, {"reason": "purged"})
-        return len(jobs)
+        return _backlog.purge(self._cluster, _config.server_name(queue))
 
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         properties = message["properties"]
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         if exchange and _control.is_control(exchange):
             return self._publish_control(message, exchange, routing_key)
-        if exchange and exchange == current_app.conf.event_exchange:
-            # Every worker sends heartbeats, whether or not anybody wants events.
-            return _warn_once(_check.NO_EVENTS) if routing_key.startswith("task.") else None
+        if exchange and exchange in self._event_exchanges:
+            return _events.publish(self._cluster, exchange, message)
         # kombu passes the same properties again when it retries, so a retry cannot create a second job.
         key = properties.setdefault("delivery_tag", secrets.token_hex(16))
         for number, queue in enumerate(self._route(exchange, routing_key) if exchange else [routing_key]):
             fields = _messages.job(self._cluster, self._transport.options, queue, message)
-            _messages.submit(self._cluster, fields, message, f"{key}{number}")
+            try:
+                _messages.submit(self._cluster, fields, message, f"{key}{number}")
+            except _messages.MessageTooLarge as error:
+                _messages.report_unsent(self._cluster, fields, error)
+                raise
 
     def _publish_control(self, message: Message, exchange: str, routing_key: str) -> None:
         try:
@@ -114,7 +129,7 @@ class Channel(virtual.Channel):
     def _route(self, exchange: str, routing_key: str) -> list[str]:
         # The server stores no bindings, and Celery declares only one queue for each message.
         if exchange not in self._bound_exchanges:
-            for app in [app for app in _state._get_active_apps() if app.configured and _config.is_broker(app)]:
+            for app in _apps():
                 for queue in list(app.amqp.queues.values()):
                     if any(one.name == exchange for one in _check.exchanges(queue)):
                         queue(self).declare()
@@ -137,6 +152,9 @@ class Channel(virtual.Channel):
         transport.open_inbox()
         if _control.is_control(queue):
             return self._listen(queue, callback, consumer_tag)
+        for exchange, *_rest in self.state.queue_bindings(queue):
+            if exchange in self._event_exchanges:
+                return self._listen_to_events(queue, exchange, callback, consumer_tag)
         self._subscriptions[_config.server_name(queue)] = consumer_tag, callback, no_ack
         self.receiver = self.receiver or Receiver(self._cluster, transport.options, {}, self._on_claim)
         # Later, so that the first claim names all of a worker's queues.
@@ -158,7 +176,7 @@ class Channel(virtual.Channel):
     def close(self) -> None:
         # After a fork, the leases and threads belong to the parent.
         if not self.closed and self._pid == os.getpid():
-            receivers = [*self._mailboxes.values(), self.receiver]
+            receivers: list[Any] = [*self._mailboxes.values(), self.receiver]
             self._subscriptions, self._mailboxes = {}, {}
             for receiver in filter(None, receivers):
                 receiver.close()
@@ -179,6 +197,8 @@ class Channel(virtual.Channel):
             for delivery in deliveries:
                 if message := self._message(delivery):
                     delivery.end(COMPLETE)
+                    # A new listener for events greets the workers with a command.
+                    _events.search_soon()
                     self._transport.call_soon(partial(callback, message), consumer=consumer_tag)
 
         exchange, routing_key, _ = next(self.state.queue_bindings(queue))
@@ -189,6 +209,23 @@ class Channel(virtual.Channel):
         if not routing_key:
             # A worker that says it is ready must receive broadcasts.
             mailbox.is_listed.wait(_LISTEN_SECONDS)
+
+    def _listen_to_events(self, queue: str, exchange: str, callback: Callback, consumer_tag: str) -> None:
+        transport, lookup, table = self._transport, self.typeof(exchange).lookup, self.get_table(exchange)
+
+        def receive(raw: Message) -> None:
+            raw["properties"]["delivery_tag"] = consumer_tag
+            callback(self.Message(raw, channel=self))
+
+        def deliver(batch: list[Message]) -> None:
+            if transport.backlog + len(batch) > _events.BUFFER_MAX:
+                return log.warning("%d messages with events are dropped, because this listener is too slow", len(batch))
+            for raw in batch:
+                if queue in lookup(table, exchange, raw["properties"]["delivery_info"]["routing_key"], None):
+                    transport.call_soon(partial(receive, raw), consumer=consumer_tag)
+
+        transport.consumers.add(consumer_tag)
+        self._mailboxes[consumer_tag] = _events.Listener(self._cluster, exchange, deliver)
 
     def _on_claim(self, deliveries: list[Delivery]) -> None:
         self._transport.call_soon(*(partial(self._dispatch, delivery) for delivery in deliveries), consumer=_QUEUES)
@@ -220,6 +257,8 @@ class Channel(virtual.Channel):
             if eta and due_at and _messages.instant(eta) - _messages.instant(due_at) > timedelta(seconds=1):
                 headers["eta"] = None
             message = self.Message(raw, channel=self)
+        except _messages.MessageTooLarge as error:
+            return delivery.end(failure("MessageTooLarge", str(error)))
         except Exception as error:
             reason = f"the payload is not a Celery message ({error!r}); give other jobs a queue of their own"
             log.error("job %s: %s", lease["execution_id"], reason)
@@ -246,7 +285,7 @@ def _skip_repeated_declarations() -> None:
 
 
 class Transport(virtual.Transport):
-    """Set `broker_transport = "punctual.celery:Transport"` and `broker_url = "punctual://HOST:PORT/TENANT"`."""
+    """Set `broker_url = "punctual://HOST:PORT/TENANT"`."""
 
     Channel = Channel
     driver_type = driver_name = "punctual"
@@ -272,12 +311,17 @@ class Transport(virtual.Transport):
     def default_connection_params(self) -> dict[str, Any]:
         return {"hostname": "punctual://"}
 
+    @property
+    def backlog(self) -> int:
+        return len(self._inbox)
+
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         return uri if include_password else _config.masked(uri or "punctual://")
 
     def establish_connection(self) -> Any:
         self.options = _config.options(self.client.transport_options)
-        self.cluster = _config.cluster(self.client.alt or self.client.hostname or "punctual://", self.client.ssl)
+        urls = self.client.alt or self.client.hostname or "punctual://"
+        self.cluster = _config.cluster(urls, self.client.ssl, self.options.request_timeout)
         self.cluster.verify()
         _skip_repeated_declarations()
         return super().establish_connection()

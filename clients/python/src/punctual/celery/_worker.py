@@ -13,14 +13,16 @@ from functools import lru_cache, partial
 from time import monotonic
 from typing import Any, Callable
 
-from celery import bootsteps, signals
-from celery.exceptions import Ignore, Retry, WorkerShutdown
+from billiard.einfo import ExceptionInfo
+from celery import bootsteps, signals, states
+from celery.backends.base import DisabledBackend
+from celery.exceptions import Ignore, Retry, Terminated, WorkerLostError, WorkerShutdown
 from celery.worker import state
 from celery.worker.consumer.mingle import Mingle
 
 from .._reports import Report, _message, _stack
 from ..errors import Error
-from . import _check, _config, _control
+from . import _check, _config, _control, _internals
 from ._receiver import COMPLETE, ITEMS_MAX, STARTED, UNSTARTED, Delivery, failure
 
 log = logging.getLogger("punctual")
@@ -50,7 +52,9 @@ class Step(bootsteps.StartStopStep):
         super().__init__(consumer, **options)
         if refused := [text for verdict, text in _check.broker(consumer.app) if verdict == _check.REFUSED]:
             raise _config.Unsupported("; ".join(refused))
+        _internals.check(consumer)
         self._consumer = consumer
+        self._fails_lost_tasks = _config.options(consumer.app.conf.broker_transport_options).fail_lost_tasks
         self._channel: Any = None
         self._waiting: deque[Any] = deque()
         self._running: dict[Delivery, Any] = {}
@@ -74,6 +78,8 @@ class Step(bootsteps.StartStopStep):
         signals.task_revoked.connect(self._on_revoked, dispatch_uid=id(self))
 
     def start(self, consumer: Any) -> None:
+        _internals.check_pool(consumer)
+        self._end_cancelled()
         transport = consumer.connection.transport
         self._channel, self._wake = consumer.task_consumer.channel, transport.call_soon
         self._resume()
@@ -87,6 +93,26 @@ class Step(bootsteps.StartStopStep):
         self._waiting.clear()
         if self._channel and self._channel.receiver:
             self._channel.receiver.release_unstarted()
+
+    def shutdown(self, consumer: Any) -> None:
+        self._end_cancelled()
+
+    def info(self, consumer: Any) -> dict[str, Any]:
+        """Celery would put the URLs with their token into `inspect stats`, which Flower shows."""
+        if not consumer.connection:
+            return {}
+        broker = consumer.connection.info()
+        del broker["password"]
+        broker.update(
+            hostname=_config.masked(broker["hostname"]), alternates=list(map(_config.masked, broker["alternates"]))
+        )
+        return {"broker": broker}
+
+    def _end_cancelled(self) -> None:
+        """The pool has stopped or was flushed, so no other outcome will arrive for these tasks."""
+        for delivery, request in self._running.copy().items():
+            if request.punctual_cancelled:
+                self.end(delivery, request.punctual_cancelled)
 
     def _run_loop(self, loop: Callable[..., None], *arguments: Any) -> None:
         try:
@@ -111,7 +137,10 @@ class Step(bootsteps.StartStopStep):
         delivery: Delivery = message.punctual
         if delivery.lease["progress"] == STARTED:
             log.error("task %s[%s]: %s", delivery.lease["kind"], message.headers.get("id"), _LOST)
-            return delivery.end(failure("WorkerLostError", _LOST))
+            if not self._fails_lost_tasks:
+                return delivery.end(failure("WorkerLostError", _LOST))
+            # Celery builds the request for `_enqueue`. The task did start, so it must not count as expired.
+            message.headers["expires"] = None
         if delivery.lease["kind"] == _control.REVOKED:
             state.revoked.add(message.headers.get("id") or message.properties.get("correlation_id"))
             if not message.body:
@@ -127,6 +156,8 @@ class Step(bootsteps.StartStopStep):
     def _enqueue(self, request: Any) -> None:
         request.__class__ = _reporting(request.__class__)
         request.punctual_end = partial(self.end, request.message.punctual)
+        if request.message.punctual.lease["progress"] == STARTED:
+            return _fail_lost(request)
         self._waiting.append(request)
         self._wake()
 
@@ -200,6 +231,26 @@ class Step(bootsteps.StartStopStep):
             self.end(delivery, failure("TaskRevokedError", reason), reason)
 
 
+def _fail_lost(request: Any) -> None:
+    """Has Celery handle the task as if the pool's child had died, unless the task stored its result first."""
+    try:
+        raise WorkerLostError(_LOST)
+    except WorkerLostError:
+        info = ExceptionInfo()
+    try:
+        backend = request.task.backend
+        if isinstance(backend, DisabledBackend) or backend.get_state(request.id) not in states.READY_STATES:
+            if request.task.acks_late and request.task.reject_on_worker_lost:
+                # A deploy has added these options since the start. Celery would store nothing, and expect another run.
+                backend.mark_as_failure(request.id, _unwrapped(info), None, request._context, request.store_errors)
+            else:
+                request.on_failure(info)
+    except Exception:
+        log.exception("cannot store the failure of the lost task %s[%s]", request.name, request.id)
+    state.task_ready(request)
+    request.punctual_end(failure("WorkerLostError", _LOST))
+
+
 def _is_stopping() -> bool:
     """Celery's shutdown flags hold an exit code, which may be 0."""
     return any(flag is not None and flag is not False for flag in (state.should_stop, state.should_terminate))
@@ -227,8 +278,12 @@ def _reporting(base: Any) -> Any:
         # What Celery decided while it handled a failure.
         _punctual_requeued = False
         _punctual_event = ""
+        _punctual_is_green = False
+        #: The outcome of a task that Celery has cancelled, unless the pool still delivers the task's own.
+        punctual_cancelled: Report | None = None
 
         def execute_using_pool(self, pool: Any, **options: Any) -> Any:
+            self._punctual_is_green = pool.is_green
             result = super().execute_using_pool(pool, **options)
             # The threads and gevent pools have no callback for an error that escapes Celery's tracer, like MemoryError.
             if hasattr(result, "f"):
@@ -280,6 +335,9 @@ def _reporting(base: Any) -> Any:
             if self._punctual_event == "task-succeeded":  # the child died after it had stored the result
                 self.punctual_end(COMPLETE)
                 return
+            if self.punctual_cancelled and isinstance(error, (Terminated, WorkerLostError, SystemExit, KeyboardInterrupt)):
+                self.punctual_end(self.punctual_cancelled)
+                return
             if isinstance(error, Retry) or self._punctual_event == "task-retried":
                 reason = "retried"
             elif isinstance(error, Ignore):
@@ -296,7 +354,10 @@ def _reporting(base: Any) -> Any:
 
         def _announce_cancelled(self, *more: Any, **options: Any) -> None:
             text = "the worker stopped the task, because of a cold shutdown or a lost connection"
-            self.punctual_end(failure("Terminated", text, retryable=bool(self.task.acks_late)))
+            # A soft shutdown cancels first, and only then reads the results of the children that have finished.
+            self.punctual_cancelled = failure("Terminated", text, retryable=bool(self.task.acks_late))
+            if self._punctual_is_green:  # these pools report a killed task as a success
+                self.punctual_end(self.punctual_cancelled)
             super()._announce_cancelled(*more, **options)
 
     return Request

@@ -1,0 +1,216 @@
+"""Carries Celery's events to listeners such as Flower.
+
+A listener claims jobs from the control queue, so the server lists it as a worker. A thread in each sending process finds
+the listeners in that list, and sends each of them batches of events. Without a listener, it writes nothing.
+"""
+
+from __future__ import annotations
+
+import atexit
+import base64
+import contextlib
+import logging
+import os
+import secrets
+import threading
+import time
+import zlib
+from collections import deque
+from itertools import islice, takewhile
+from typing import Any, Callable
+
+from kombu.utils import json as kombu_json
+
+from ..client import Backoff, pages
+from ..errors import Error, Refused
+from ..job import _instant
+from ..worker import _new_worker_id
+from . import _config, _control, _messages
+from ._config import Cluster
+from ._messages import Message
+from ._receiver import COMPLETE, reference
+
+log = logging.getLogger("punctual")
+
+KIND = "celery.events"
+#: Senders and listeners keep this many messages in memory, and drop the rest.
+BUFFER_MAX = 10_000
+_BATCH_MAX = 2_000
+_BATCH_SECONDS = 0.5
+_SEARCH_SECONDS = 5.0
+_SILENCE_SECONDS_MAX = 20.0
+_EXPIRY = "10s"
+# Each batch takes one of this many unique keys, which limits a listener's open jobs whatever the number of senders.
+_KEYS = 4
+# The server lists workers by id. This character sorts first, so senders read only the start of the list.
+_ID_PREFIX = "!"
+
+
+class _Outbox:
+    """The events that one listener has not been sent yet."""
+
+    def __init__(self) -> None:
+        self.messages: deque[Message] = deque(maxlen=BUFFER_MAX)
+        self.batch: dict[str, str] | None = None
+
+    def pack(self) -> bool:
+        """Returns whether there is a batch to send."""
+        count = _BATCH_MAX
+        while self.messages and not self.batch:
+            count = min(count, len(self.messages))
+            whole = kombu_json.dumps(list(islice(self.messages, count))).encode()
+            packed = base64.b64encode(zlib.compress(whole, 1)).decode()
+            if len(packed) < _messages.PAYLOAD_MAX - 100 and len(whole) <= _messages.UNCOMPRESSED_MAX:
+                self.batch = {"id": secrets.token_hex(16), "events": packed}
+            elif count > 1:
+                count //= 2
+                continue
+            else:
+                log.warning("a Celery event of %d bytes is dropped: the limit is 256 KiB after compression", len(whole))
+            for _ in range(count):
+                self.messages.popleft()
+        return bool(self.batch)
+
+
+class _Sender:
+    def __init__(self, cluster: Cluster, exchange: str) -> None:
+        self._cluster, self._labels = cluster, _labels(cluster, exchange)
+        self._outboxes: dict[str, _Outbox] = {}
+        # One key for all of a sender's batches keeps them in order.
+        self._key = secrets.randbelow(_KEYS)
+        self._lock = threading.Lock()
+        self.new: deque[Message] = deque(maxlen=BUFFER_MAX)
+        self.search_at = 0.0
+
+    def run(self) -> None:
+        warn_at = 0.0
+        while True:
+            time.sleep(_BATCH_SECONDS)
+            try:
+                self.flush()
+            except Error as error:
+                if warn_at <= time.monotonic():
+                    warn_at = time.monotonic() + 60
+                    log.warning("cannot send Celery's events; trying again: %s", error)
+
+    def flush(self, is_last: bool = False) -> None:
+        with self._lock:
+            if not self.new and not any(one.batch or one.messages for one in self._outboxes.values()):
+                return
+            count = len(self.new)
+            if is_last or self.search_at <= time.monotonic():
+                self.search_at = time.monotonic() + _SEARCH_SECONDS
+                self._outboxes = {mailbox: self._outboxes.get(mailbox) or _Outbox() for mailbox in self._listeners()}
+            elif not self._outboxes:
+                return  # the next search may find a listener that has already started
+            messages = [self.new.popleft() for _ in range(count)]
+            for outbox in self._outboxes.values():
+                outbox.messages.extend(messages)
+            for mailbox, outbox in self._outboxes.items():
+                for key in range(_KEYS) if is_last else [self._key]:
+                    if outbox.pack() and self._submit(mailbox, key, outbox.batch):
+                        outbox.batch = None
+
+    def _listeners(self) -> list[str]:
+        def list_workers(**query: Any) -> Any:
+            return self._cluster.client.call("GET", "/v1/workers", query=query, once_within=self._cluster.try_seconds)
+
+        listed = takewhile(lambda one: one["worker_id"].startswith(_ID_PREFIX), pages(list_workers, page_size=20))
+        live_since = time.time() - _SILENCE_SECONDS_MAX
+        live = [one["labels"] for one in listed if one["polling"] or _instant(one["last_seen_at"]).timestamp() > live_since]
+        return [labels[_control.MAILBOX] for labels in live if self._labels.items() <= labels.items()]
+
+    def _submit(self, mailbox: str, key: int, batch: Any) -> bool:
+        cluster = self._cluster
+        job = {
+            "queue": _control.QUEUE, "kind": KIND, "labels": _control.UNLISTED, "timeouts": {"start": _EXPIRY},
+            "requires": {**cluster.labels, _control.MAILBOX: mailbox}, "unique": {"key": f"{KIND}/{mailbox}/{key}"},
+            "payload": batch,
+        }  # fmt: skip
+        path, headers = f"/v1/tenants/{cluster.tenant}/executions", {"Prefer": "return=minimal"}
+        try:
+            cluster.client.call("POST", path, job, headers=headers, once_within=cluster.try_seconds)
+        except Refused as error:
+            if error.status != 409:
+                raise
+            return False
+        return True
+
+
+# The process id is in the key, because a forked child has no sending thread.
+_senders: dict[tuple[int, Cluster, str], _Sender] = {}
+
+
+def publish(cluster: Cluster, exchange: str, message: Message) -> None:
+    """Never waits for the server."""
+    key = os.getpid(), cluster, exchange
+    if key not in _senders and _senders.setdefault(key, created := _Sender(cluster, exchange)) is created:
+        threading.Thread(target=created.run, daemon=True, name="punctual-events").start()
+    _senders[key].new.append(message)
+
+
+def search_soon() -> None:
+    for sender in _senders.copy().values():
+        sender.search_at = 0.0
+
+
+@atexit.register
+def flush_at_exit(**_: Any) -> None:
+    for key, sender in _senders.copy().items():
+        if key[0] == os.getpid():
+            with contextlib.suppress(Error):
+                sender.flush(is_last=True)
+
+
+def _labels(cluster: Cluster, exchange: str) -> dict[str, str]:
+    return {**cluster.labels, _control.EXCHANGE: _config.label(exchange)}
+
+
+class Listener:
+    """Calls `deliver` with each batch, in a thread of its own.
+
+    Unlike a `Receiver`, it never renews or releases a lease, and never signs off. Each would mark the job as started, and
+    a started job does not expire.
+    """
+
+    def __init__(self, cluster: Cluster, exchange: str, deliver: Callable[[list[Message]], None]) -> None:
+        self._client, self._deliver = cluster.client, deliver
+        self._claim = {
+            "worker_id": f"{_ID_PREFIX}{_new_worker_id()}", "queues": [_control.QUEUE], "kinds": [KIND], "max": _KEYS,
+            "labels": {**_labels(cluster, exchange), _control.MAILBOX: secrets.token_hex(16)},
+            "start_confirmation_ms": 1_000,
+        }  # fmt: skip
+        self._reports: list[dict[str, Any]] = []
+        # A batch arrives again if its submission was repeated, or our report was late.
+        self._seen: deque[str] = deque(maxlen=1_000)
+        self._is_closed = False
+        # From here on, senders can find this listener.
+        self._receive(wait_ms=0)
+        threading.Thread(target=self._run, daemon=True, name="punctual-listen").start()
+
+    def close(self) -> None:
+        self._is_closed = True
+
+    def _run(self) -> None:
+        backoff = Backoff()
+        while not self._is_closed:
+            try:
+                time.sleep(self._receive(wait_ms=2_000))
+                backoff.failures = 0
+            except Error as error:
+                log.warning("cannot receive Celery's events; trying again: %s", error)
+                time.sleep(backoff.next(None))
+
+    def _receive(self, wait_ms: int) -> float:
+        """Returns the seconds until the next claim."""
+        claim = {**self._claim, "request_id": secrets.token_hex(16), "wait_ms": wait_ms, "reports": self._reports}
+        response = self._client.call("POST", "/v1/leases:claim", claim)
+        self._reports = [{**COMPLETE, **reference(lease)} for lease in response["leases"]]
+        for lease in response["leases"]:
+            try:
+                if (batch := lease["payload"])["id"] not in self._seen:
+                    self._seen.append(batch["id"])
+                    self._deliver(kombu_json.loads(_messages.decompress(batch["events"])))
+            except Exception as error:
+                log.error("job %s is not a batch of Celery's events: %r", lease["execution_id"], error)
+        return 0.0 if self._reports else float(response["poll_after_ms"]) / 1000
