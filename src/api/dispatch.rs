@@ -255,7 +255,7 @@ impl Api {
                 result
             }
             _ if origin == RequestOrigin::Peer => Err(self.no_leader()),
-            _ => Box::pin(self.forward_to_leader(&call, waits)).await,
+            _ => Box::pin(self.forward_to_leader(route, &call, waits)).await,
         }
     }
 
@@ -407,12 +407,18 @@ impl Api {
         Err(Error::new(Code::DiskReserve, detail).after(DISK_RETRY_AFTER))
     }
 
-    async fn forward_to_leader(&self, call: &Call, waits: bool) -> Result<Reply, Error> {
+    async fn forward_to_leader(
+        &self,
+        route: &Route,
+        call: &Call,
+        waits: bool,
+    ) -> Result<Reply, Error> {
         let Some(leader) = self.consensus.remote_leader() else {
             return Err(self.no_leader());
         };
         let deadline = match waits {
             true => forward::WAITING_DEADLINE,
+            false if route.handler.cost.may_be_slow() => forward::SLOW_DEADLINE,
             false => forward::DEADLINE,
         };
         let message = forward::encode_request(&call.request)?;

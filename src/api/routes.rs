@@ -63,6 +63,15 @@ pub enum Cost {
 }
 
 impl Cost {
+    /// Whether the request computes on a thread, which can take long on a busy machine.
+    #[must_use]
+    pub const fn may_be_slow(self) -> bool {
+        !matches!(
+            self,
+            Self::Small | Self::NewWork | Self::Token | Self::Vital | Self::Claim | Self::Repair
+        )
+    }
+
     /// Whether the request needs disk space, so that a nearly full or slow disk holds it back.
     #[must_use]
     pub const fn adds_work(self) -> bool {

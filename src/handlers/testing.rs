@@ -135,6 +135,8 @@ impl Consensus for FakeConsensus {
 pub struct FakeForwarder {
     /// The receiving node. If `None`, forwarding fails as unreachable.
     pub to: Mutex<Option<Arc<dyn punctual_raft::ForwardHandler>>>,
+    /// The timeout of the latest request.
+    pub deadline: Mutex<Duration>,
 }
 
 impl RequestForwarder for FakeForwarder {
@@ -142,8 +144,9 @@ impl RequestForwarder for FakeForwarder {
         &self,
         to: u64,
         request: Bytes,
-        _: Duration,
+        deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
+        *self.deadline.lock() = deadline;
         match self.to.lock().clone() {
             Some(handler) => async move { Ok(handler.handle(1, request).await) }.boxed(),
             None => futures::future::ready(Err(ForwardError::Unreachable(to))).boxed(),

@@ -142,6 +142,25 @@ async fn forwarding_failures_become_no_leader_or_outcome_unknown() {
 }
 
 #[tokio::test]
+async fn a_follower_waits_longer_only_for_slow_requests() {
+    let leader = TestNode::leading();
+    let follower = following(&leader, "").await;
+    for (method, path, seconds) in [
+        ("POST", "/v1/plans", 300),
+        ("POST", "/v1/tenants/default/executions", 20),
+        ("PUT", "/v1/tzdata", 300),
+        ("POST", "/v1/leases:claim", 75),
+    ] {
+        follower.ask(method, path, "").await;
+        assert_eq!(
+            follower.forwarder.deadline.lock().as_secs(),
+            seconds,
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn leader_only_requests_are_forwarded() {
     let leader = TestNode::leading();
     let follower = following(&leader, "http://one").await;
