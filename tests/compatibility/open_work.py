@@ -56,17 +56,17 @@ def webhook():
 class Work:
     """The requests of a producer and its workers."""
 
-    def __init__(self, node):
-        self.node = node
+    def __init__(self, node, tenant=TENANT):
+        self.node, self.tenant = node, tenant
 
     def get(self, path):
-        return self.node.get(f"{TENANT}/{path}")
+        return self.node.get(f"{self.tenant}/{path}")
 
     def post(self, path, body=None):
-        return self.node.request("POST", f"{TENANT}/{path}", body)
+        return self.node.request("POST", f"{self.tenant}/{path}", body)
 
     def schedule(self, name, **fields):
-        self.node.request("PUT", f"{TENANT}/schedules/{name}", {"queue": name, **fields})
+        self.node.request("PUT", f"{self.tenant}/schedules/{name}", {"queue": name, **fields})
 
     def in_a_minute(self):
         now = self.node.request("POST", "/v1/dev/clock:advance", {"by": "1ms"})["now"]
@@ -87,8 +87,8 @@ class Work:
         for member in members:
             self.post(f"executions?batch={batch}", {"execution_id": member["kind"], "queue": name, **member})
 
-    def poll(self, name, host=None, kind=None):
-        claim = {"worker_id": host or "w", "lease_ms": 3_600_000, "wait_ms": 0}
+    def poll(self, name, host=None, kind=None, lease_ms=3_600_000):
+        claim = {"worker_id": host or "w", "lease_ms": lease_ms, "wait_ms": 0}
         claim |= {"labels": {"host": host}} if host else {}
         claim |= {"kinds": [kind]} if kind else {}
         return self.node.request("POST", f"/v1/queues/{name}/leases:claim", claim)["leases"]

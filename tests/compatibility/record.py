@@ -9,7 +9,9 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+import manual
 import names
+import open_alerts
 import open_problems
 import open_work
 import openapi
@@ -57,6 +59,9 @@ def populate(node):
     has_problems = "/v1/problems" in routes
     if has_problems:
         open_problems.begin(node)
+    has_alerts = "/v1/activity" in routes
+    if has_alerts:
+        begun_paths += open_alerts.begin(node)
     node.request("PUT", TENANT, {"weight": 3, "max_leased": 50})
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
@@ -101,6 +106,7 @@ def populate(node):
         "repeat": {"path": EXECUTIONS, "body": keyed, "key": "once", "execution_id": first["execution_id"]},
         "open_work": begun,
         "open_problems": has_problems,
+        "open_alerts": has_alerts,
         "responses": {path: node.get(path) for path in paths + begun_paths},
     }
 
@@ -122,6 +128,20 @@ def without_traces(member):
     return None if Path(member.name).name.startswith("LOG") else member
 
 
+def archive_data(directory: str, path: Path) -> None:
+    with tarfile.open(path, "w:xz") as archive:
+        archive.add(directory, "data", filter=without_traces)
+
+
+def record_manual(binary: str, checkout: Path, folder: Path) -> None:
+    # A manual clock resumes at the time in its data directory, so the dates in the examples never pass.
+    with tempfile.TemporaryDirectory() as scratch:
+        with running(binary, scratch) as node:
+            node.advance("1s")
+        archive_data(scratch, folder / "empty.tar.xz")
+    write_json(folder / "manual.json", manual.record(binary, checkout, folder / "empty.tar.xz"))
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
@@ -134,8 +154,7 @@ def main():
         with running(args.binary, scratch) as node:
             document = node.get("/openapi.json")
             write_json(args.folder / "data.json", populate(node))
-        with tarfile.open(args.folder / "data.tar.xz", "w:xz") as archive:
-            archive.add(scratch, "data", filter=without_traces)
+        archive_data(scratch, args.folder / "data.tar.xz")
     if not args.data_only:
         write_json(args.folder / "openapi.json", openapi.without_prose(document))
         (metrics,) = args.checkout.glob("docs/**/metrics.md")
@@ -143,6 +162,7 @@ def main():
             names.of_all_commands(args.binary) | names.of_configuration(args.binary) | names.of_metrics(metrics.read_text())
         )
         (args.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(found)))
+        record_manual(args.binary, args.checkout, args.folder)
 
 
 if __name__ == "__main__":

@@ -28,16 +28,21 @@ BASE_PORT = 20_000 + os.getpid() % 1_000 * 10
 SECONDS_MAX = 120
 FIRST_LEVEL_WITH_GROUPS = 3
 FIRST_LEVEL_WITH_ROLLBACK = 4
+FIRST_LEVEL_WITH_FAIR_KEYS = 5
 
 
 class Load:
     """One producer, one schedule that fires every second, and a worker that fails each job's first attempt."""
 
-    def __init__(self, client):
+    def __init__(self, client, level):
         self.client, self.acknowledged, self.is_over = client, [], threading.Event()
         retry = {"initial_backoff": "100ms", "max_backoff": "100ms"}
         self.job = {"kind": "job", "queue": "q", "retry": retry}
-        policies = {"overlap": {"policy": "allow"}, "misfire": {"policy": "fire_all"}}
+        policies: dict = {"overlap": {"policy": "allow"}, "misfire": {"policy": "fire_all"}}
+        if level >= FIRST_LEVEL_WITH_FAIR_KEYS:
+            client.put_queue("q", {"fair_keys": True})
+            self.job["concurrency_key"] = "customer"
+            policies["long_history"] = True
         client.put_schedule("default", "tick", {"rule": {"every": "1s"}, **self.job, **policies})
         self.worker = punctual.Worker("q", client=client, slots=4)
         self.worker.job("job")(self.handle)
@@ -79,8 +84,8 @@ def upgrade(old, new, directory, cluster, cleanup):
     servers = [f"http://127.0.0.1:{BASE_PORT + node}" for node in NODES]
     token = (directory / "admin-token").read_text().strip()
     client = punctual.Client(servers, token=token, timeout=SECONDS_MAX)
-    loads: list[Load | GroupLoad] = [Load(client)]
     level = client.get_cluster()["feature_level"]
+    loads: list[Load | GroupLoad] = [Load(client, level)]
     if level >= FIRST_LEVEL_WITH_GROUPS:
         loads.append(GroupLoad(client, token, [old, new], cleanup))
 

@@ -10,6 +10,7 @@ import unittest
 from pathlib import Path
 
 import names
+import open_alerts
 import open_problems
 import open_work
 import openapi
@@ -117,6 +118,8 @@ class Data(unittest.TestCase):
             node.advance("1m")
         self.assertEqual(len(node.get(ticks)["items"]), before + 3)
 
+        if stored.get("open_alerts"):
+            open_alerts.finish(node)
         if stored.get("open_problems"):
             open_problems.finish(node)
         if stored.get("open_work"):

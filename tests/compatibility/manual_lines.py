@@ -1,0 +1,32 @@
+"""Finds the `punctual` command lines in the code blocks of a manual."""
+
+import re
+import shlex
+from pathlib import Path
+
+BLOCK = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+WORD = r"""(?!#|\d>)(?:'[^']*'|"[^"]*"|\$\([^)]*\)|[^\s'"|;&<>()])+"""
+COMMAND = re.compile(
+    rf"(?:^|[|;&({{$]|\b(?:until|do|if|then)| --) *(?:\w+=\S+ +)*(?:\S*/)?punctual((?: +{WORD})+)", re.MULTILINE
+)
+
+
+def of_page(page: str) -> list[str]:
+    """The arguments of each command, without the pipes, redirections and comments around it."""
+    lines = []
+    for language, code in BLOCK.findall(page):
+        if language not in ("sh", "bash", "shell", "console"):
+            # The CLI reference has help texts, whose examples are indented.
+            code = "\n".join(re.findall(r"^  \S.*", code, re.MULTILINE)) if language == "text" else ""
+        lines += [" ".join(re.findall(WORD, found)) for found in COMMAND.findall(code.replace("\\\n", " "))]
+    # The body of a shell function is not a whole command.
+    return [line for line in lines if '"$@"' not in line]
+
+
+def of_checkout(checkout: Path) -> set[str]:
+    return {line for page in [checkout / "README.md", *checkout.glob("docs/**/*.md")] for line in of_page(page.read_text())}
+
+
+def words(line: str) -> list[str]:
+    """Removes the quotes, and expands nothing."""
+    return [word if word.startswith("$(") else shlex.split(word)[0] for word in re.findall(WORD, line)]

@@ -1,0 +1,117 @@
+"""Runs a manual's command lines in a temporary folder, with a node and a web server on loopback in place of its hosts."""
+
+import contextlib
+import os
+import re
+import secrets
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from manual_lines import words
+from node import free_port, running
+from open_work import PATIENCE, until, webhook
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+# For the scripts in manual.toml, which describes them.
+FUNCTIONS = rf"""
+p() {{ punctual --timeout {PATIENCE}s "$@"; }}
+means() {{ printf '%s\t%s\n' "$1" "${{2:?}}" >> words; }}
+field() {{ p -o json "${{@:2}}" | grep -o "\"$1\": *\"[^\"]*" | sed -n '1s/.*"//p'; }}
+shows() {{ p -o json "${{@:2}}" | grep -Ee "$1"; }}
+await() {{ until "$@"; do sleep 0.1; done; }}
+"""
+
+
+class Sandbox:
+    def __init__(self, binary: str, data: Path, stack: contextlib.ExitStack, authenticates: bool = False) -> None:
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (self.folder / "words").touch()
+        (self.folder / "bin").mkdir()
+        (self.folder / "bin/punctual").symlink_to(Path(binary).resolve())
+        # Nothing else is inherited, so that no command finds the user's server, token or proxy.
+        self.environment = {
+            "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
+            "HOME": str(self.folder),
+            "TMPDIR": str(self.folder),
+            "TZ": "UTC",
+            "CHECKOUT": str(CHECKOUT),
+        }
+        self.web = stack.enter_context(webhook())[0]["url"].split("/")[2]
+        own = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        settings, token = {**self.environment, "PUNCTUAL_DATA_DIR": f"{own}/data"}, None
+        if authenticates:
+            token = self.environment["PUNCTUAL_TOKEN"] = f"punctual_{secrets.token_hex(32)}"
+            (own / "token").touch(0o600)
+            (own / "token").write_text(token)
+            settings["PUNCTUAL_ADMIN_TOKEN_FILE"] = f"{own}/token"
+        else:
+            subprocess.run(["tar", "-xf", data, "--no-same-owner", "-C", own], check=True)
+        self.node = stack.enter_context(running(binary, own / "data", settings, token))
+        self.environment |= {"PUNCTUAL_SERVER": self.node.url, "WEB": f"http://{self.web}"}
+
+    def shell(self, script: str) -> subprocess.CompletedProcess[str]:
+        command = ["bash", "-euc", FUNCTIONS + script]
+        return subprocess.run(
+            command, cwd=self.folder, env=self.environment, input="", capture_output=True, text=True, timeout=PATIENCE
+        )
+
+    def prepare(self, script: str) -> str:
+        done = self.shell(script)
+        assert done.returncode == 0, f"{script}\nfailed: {done.stdout[-1000:]}{done.stderr}"
+        return done.stdout
+
+    def arguments(self, line: str) -> list[str]:
+        """Replaces the line's placeholders, hosts and absolute paths."""
+        meanings = dict(entry.split("\t") for entry in (self.folder / "words").read_text().splitlines())
+        found = ["punctual"]
+        for word in words(line):
+            if word in meanings:
+                word = meanings[word]
+            elif found[-1] == "--server":
+                word = self.node.url
+            elif found[-1] == "--listen":
+                word = self.environment["LISTEN"] = f"127.0.0.1:{free_port()}"
+            elif found[-1] == "--peer":
+                word = self.web
+            elif word.startswith("/") and word != "/dev/null":
+                word = f".{word}"
+            else:
+                assert not re.search(r"\.\./|^--(server|listen|peer)=|^--[\w-]+=/", word), (
+                    f"cannot confine {word} in: {line}"
+                )
+                word = re.sub(r"://[^/\s]+", f"://{self.web}", word).replace("https://", "http://")
+            found.append(word)
+        return found
+
+    @contextlib.contextmanager
+    def started(self, line: str, output: str, stdin: str = "") -> Iterator[subprocess.Popen[bytes]]:
+        command = self.arguments(line)
+        for flag, value in (("--timeout", f"{PATIENCE}s"), ("-o", "json")):
+            if flag not in command:
+                command[1:1] = [flag, value]
+        with (
+            open(self.folder / output, "w") as out,
+            open(self.folder / f"{output}.errors", "w") as errors,
+            open(self.folder / (stdin or os.devnull)) as given,
+            subprocess.Popen(
+                command, cwd=self.folder, env=self.environment, stdin=given, stdout=out, stderr=errors
+            ) as process,
+        ):
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def run(self, line: str, stdin: str = "", stop_when: str = "") -> tuple[int, str, str]:
+        """Returns the exit code, the output and the error output."""
+        with self.started(line, "output", stdin) as process:
+            if stop_when:
+                self.environment["PID"] = str(process.pid)
+                until(
+                    f"{stop_when} after {line}", lambda: process.poll() is not None or self.shell(stop_when).returncode == 0
+                )
+                process.terminate()
+            code = process.wait(PATIENCE)
+        return code, (self.folder / "output").read_text(), (self.folder / "output.errors").read_text()
