@@ -31,9 +31,9 @@ const MESSAGE_MAX: u64 = 9 * 1024 * 1024;
 /// The internal header that carries the caller's credential. Clients cannot set it, because it is not in
 /// [`crate::request::HEADERS`].
 const CREDENTIAL: &str = "credential";
-/// Timeout for a forwarded request that neither long-polls nor computes much.
+/// Timeout for a forwarded request that is always quick, such as a submission.
 pub const DEADLINE: Duration = Duration::from_secs(20);
-/// Timeout for a forwarded request that computes much, such as a plan. It matches a client's longest attempt. The request
+/// Timeout for a forwarded request that may be slow, such as a plan. It matches a client's longest attempt. The request
 /// ends sooner if the client gives up or the leader is lost.
 pub const SLOW_DEADLINE: Duration = Duration::from_secs(300);
 /// Timeout for a forwarded long poll, which waits up to 60 s for jobs or a result.

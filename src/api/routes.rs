@@ -63,13 +63,10 @@ pub enum Cost {
 }
 
 impl Cost {
-    /// Whether the request computes on a thread, which can take long on a busy machine.
+    /// Whether the request can take long on a healthy leader. Submissions and the requests of workers do not.
     #[must_use]
     pub const fn may_be_slow(self) -> bool {
-        !matches!(
-            self,
-            Self::Small | Self::NewWork | Self::Token | Self::Vital | Self::Claim | Self::Repair
-        )
+        !matches!(self, Self::NewWork | Self::Vital | Self::Claim)
     }
 
     /// Whether the request needs disk space, so that a nearly full or slow disk holds it back.
