@@ -15,10 +15,9 @@ import processes
 import punctual
 
 T = TypeVar("T")
-TRANSPORT = "punctual.celery:Transport"
 # Celery prefers its environment variables to the settings that name these brokers.
 ENVIRONMENT = {
-    name: value for name, value in processes.ENVIRONMENT.items() if not name.startswith(("CELERY_", "PAPERLESS_"))
+    name: value for name, value in processes.ENVIRONMENT.items() if not name.startswith(("CELERY_", "MAYAN_", "PAPERLESS_"))
 }
 
 
@@ -49,3 +48,9 @@ def until(what: str, condition: Callable[[], T], pause: float = 0.05) -> T:
             raise RuntimeError(f"timed out while waiting for {what}")
         time.sleep(pause)
     return value
+
+
+def wait_for_jobs(broker: Broker, kind: str, state: str, count: int = 1) -> None:
+    client, what = punctual.Client(f"127.0.0.1:{broker.port}"), f"{count} {state} of {kind}"
+    until(what, lambda: len(client.list_executions("default", kind=kind, state=state)["items"]) >= count, 1)
+    processes.log(what)

@@ -6,7 +6,6 @@ Argument: Celery's source package.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import subprocess
 import sys
@@ -40,7 +39,6 @@ def start(stack: contextlib.ExitStack, name: str, report: Path, selection: list[
     broker = backend = stack.enter_context(brokers.running("redis"))
     if name == "punctual":
         broker = stack.enter_context(brokers.running(name))
-        Path(source, "integration-tests-config.json").write_text(json.dumps({"broker_transport": brokers.TRANSPORT}))
     variables = {
         "TEST_BROKER": broker.url,
         "TEST_BACKEND": backend.url,

@@ -1,4 +1,4 @@
-"""Runs Paperless-ngx on Punctual with three added settings, and uses it through its HTTP API. Argument: its checkout.
+"""Runs Paperless-ngx with Punctual's URL as its broker, and uses it through its HTTP API. Argument: its checkout.
 
 It signs pickled messages, replaces its pool child after each task, and uses chords, beat and `ping`.
 """
@@ -11,6 +11,7 @@ import secrets
 import subprocess
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,26 +20,13 @@ import httpx
 import processes
 from PIL import Image, ImageDraw
 
-import punctual
-
-SETTINGS = """
-from paperless.settings import *
-from paperless.settings import _CHANNELS_REDIS_URL
-
-CELERY_BROKER_TRANSPORT = "punctual.celery:Transport"
-CELERY_BROKER_URL = "{url}"
-CELERY_BEAT_SCHEDULER = "punctual.celery:Scheduler"
-"""
-
 
 def start(stack: contextlib.ExitStack, broker: brokers.Broker) -> httpx.Client:
     home, source = stack.enter_context(tempfile.TemporaryDirectory()), str(Path(sys.argv[1], "src").resolve())
-    Path(home, "on_punctual.py").write_text(SETTINGS.format(url=broker.url))
     password = secrets.token_hex(16)
     environment = {
         **brokers.ENVIRONMENT,
-        "PYTHONPATH": f"{brokers.ENVIRONMENT['PYTHONPATH']}:{home}",
-        "DJANGO_SETTINGS_MODULE": "on_punctual",
+        "CELERY_BROKER_URL": broker.url,
         "PAPERLESS_REDIS": stack.enter_context(brokers.running("redis")).url,
         "PAPERLESS_SECRET_KEY": secrets.token_hex(32),
         "PAPERLESS_ADMIN_PASSWORD": password,
@@ -73,11 +61,8 @@ def scan(text: str) -> bytes:
     return file.getvalue()
 
 
-def use(web: httpx.Client, client: punctual.Client) -> None:
-    def wait_for(kind: str, state: str, count: int = 1) -> None:
-        what = f"{count} {state} of {kind}"
-        brokers.until(what, lambda: len(client.list_executions("default", kind=kind, state=state)["items"]) >= count, 1)
-        processes.log(what)
+def use(web: httpx.Client, broker: brokers.Broker) -> None:
+    wait_for = partial(brokers.wait_for_jobs, broker)
 
     def get(path: str) -> Any:
         return web.get(path).raise_for_status().json()
@@ -105,4 +90,4 @@ def use(web: httpx.Client, client: punctual.Client) -> None:
 if __name__ == "__main__":
     processes.exit_on_sigterm()
     with brokers.running("punctual") as node, contextlib.ExitStack() as started:
-        use(start(started, node), punctual.Client(f"127.0.0.1:{node.port}"))
+        use(start(started, node), node)
