@@ -77,5 +77,5 @@ def test_the_go_archive(release: Finder) -> None:
 def test_no_page_installs_the_package_of_another_project() -> None:
     foreign = re.compile(r"""\b(pip[3x]?|uv|p?npm|yarn|cargo) (install|add|i)( -\S+)* ["']?punctual(?![-\w]|@npm:| ?@ ?git)""")
     assert foreign.search("pip install -U 'punctual[django]'") and foreign.search("pnpm add punctual@latest")
-    pages = output("git", "-C", CHECKOUT, "ls-files", "*.md", "*.html").splitlines()
+    pages = output("git", "-C", CHECKOUT, "ls-files", "*.md", "*.html", "clients/python/src/*.py").splitlines()
     assert [page for page in pages if foreign.search((CHECKOUT / page).read_text())] == []
