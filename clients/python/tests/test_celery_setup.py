@@ -17,7 +17,7 @@ pytestmark = pytest.mark.celery
 OTHER_BROKER = """
 import sys, celery, kombu.serialization
 celery.Celery(broker="memory://").send_task("a")
-assert "punctual._kombu" in sys.modules and "punctual.celery" not in sys.modules
+assert "_punctual_kombu" in sys.modules and "punctual" not in sys.modules
 assert "punctual" not in str([kombu.serialization.registry._encoders.keys(), kombu.serialization.registry._decoders.keys()])
 """
 

@@ -15,7 +15,6 @@ from celery.utils.imports import load_extension_class_names, symbol_by_name
 from celery.worker import strategy
 from kombu import serialization
 
-from .._kombu import TRANSPORT
 from . import _config, _internals, _schedules
 
 WORKS, DIFFERS, REFUSED = "works", "differs", "refused"
@@ -29,7 +28,8 @@ NO_EVENTS = (
 _FAILOVER = "punctual.celery:FailoverScheduler"
 DATABASE_ENTRIES = (
     "django-celery-beat is installed, but punctual.celery:Scheduler does not send the entries in its database; "
-    f'to keep them, set beat_scheduler = "{_FAILOVER}" and punctual_beat_scheduler = "django"'
+    f'to keep them, set beat_scheduler = "{_FAILOVER}" and punctual_beat_scheduler = "django" '
+    "(in Django's settings, CELERY_BEAT_SCHEDULER and CELERY_PUNCTUAL_BEAT_SCHEDULER)"
 )
 # The settings that behave differently if they are set.
 _DIFFERENCES = {
@@ -63,7 +63,7 @@ def broker(app: Any) -> Findings:
     yield (REFUSED, NO_RPC) if uses_rpc(app) else (WORKS, "results stay in the result backend")
     yield WORKS, f"the serializer {conf.task_serializer}"
     yield from _queues(app)
-    has_events = conf.broker_transport != TRANSPORT or conf.worker_send_task_events
+    has_events = conf.broker_transport != _config.TRANSPORT or conf.worker_send_task_events
     yield (WORKS, "events, for Flower and `celery events`") if has_events else (DIFFERS, NO_EVENTS)
     if warning := _internals.version_warning():
         yield DIFFERS, warning
@@ -98,7 +98,7 @@ def _connection(app: Any) -> Findings:
     if not conf.broker_transport and _config.is_broker(app) and "punctual" not in serialization.registry.name_to_type:
         yield (
             DIFFERS,
-            f'install this library with pip or set broker_transport = "{TRANSPORT}", or Celery cannot find punctual://',
+            f'install this library with pip or set broker_transport = "{_config.TRANSPORT}", or Celery cannot find punctual://',
         )
     if order == "rabbitmq":
         yield WORKS, "priority 9 runs first, as on RabbitMQ"

@@ -11,10 +11,11 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from .. import _settings
-from .._kombu import SCHEMES, TRANSPORT
 from ..client import Client
 from ..errors import Error, Unavailable
 
+TRANSPORT = "punctual.celery:Transport"
+SCHEMES = {"punctual": "http", "punctuals": "https"}
 # Long enough for an election or a restart. Celery's own retries follow.
 _REQUEST_SECONDS = 10.0
 

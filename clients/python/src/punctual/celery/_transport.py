@@ -18,7 +18,6 @@ from celery import _state, current_app
 from kombu import Producer
 from kombu.transport import virtual
 
-from .._kombu import TRANSPORT
 from ..errors import Unavailable
 from . import _backlog, _check, _config, _control, _events, _messages
 from ._config import Unsupported
@@ -80,7 +79,7 @@ class Channel(virtual.Channel):
 
     def queue_bind(self, queue: str, exchange: str | None = None, *more: Any, **options: Any) -> None:
         # With the settings of release 0.4.0, events cause no jobs until the application asks for them.
-        is_opt_in = exchange in self._event_exchanges and self._transport.client.transport_cls == TRANSPORT
+        is_opt_in = exchange in self._event_exchanges and self._transport.client.transport_cls == _config.TRANSPORT
         if is_opt_in and not any(app.conf.worker_send_task_events for app in _apps()):
             raise Unsupported(_check.NO_EVENTS)
         super().queue_bind(queue, exchange, *more, **options)
