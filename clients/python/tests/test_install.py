@@ -42,7 +42,7 @@ def test_the_readme_works_after_installing(source, repository, tmp_path, node, s
         package = f"git+{repository.as_uri()}#subdirectory=clients/python"
     run(*pip, "--python", python, "install", package)
     [site] = (tmp_path / "venv").glob("lib/*/site-packages")
-    assert {path.name.split("-")[0] for path in site.iterdir()} == {"punctual", "_punctual_kombu.py", "__pycache__"}
+    assert {path.name.split("-")[0] for path in site.iterdir()} - {"__pycache__"} == {"punctual", "_punctual_kombu.py"}
     assert (site / "punctual/py.typed").exists()
 
     tasks, caller, *others = re.findall(r"```python\n(.*?)```", (HERE.parent / "README.md").read_text(), re.S)
