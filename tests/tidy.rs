@@ -326,7 +326,7 @@ fn only_the_libraries_use_their_compatibility_modules() {
         // releases.
         let is_worker = [
             "src/channels/lib.rs",
-            "src/cli/cron/replicas.rs",
+            "src/cron/replicas.rs",
             "src/node/http_calls.rs",
         ]
         .contains(&path.as_str());

@@ -15,6 +15,7 @@ use super::{
 };
 use punctual_base::time::{Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
+pub(super) use punctual_terminal::input::span;
 use punctual_wire::v1::Token;
 use punctual_wire::{Instant, Pause, Span};
 
@@ -254,7 +255,7 @@ pub(super) enum CliCommand {
     /// Run a server node.
     Serve(Box<super::serve::ServeArgs>),
     /// Run a crontab, with history, logs, alerts and the console. It needs no server or configuration.
-    Cron(Box<super::cron::CronArgs>),
+    Cron(Box<punctual_cron::CronArgs>),
     /// Measure a cluster's throughput and latency.
     Bench(super::bench::BenchArgs),
     /// Check or print a node's configuration.
@@ -424,13 +425,6 @@ impl PauseArgs {
             ramp: self.ramp,
         }
     }
-}
-
-/// Reads a duration for clap.
-pub(super) fn span(text: &str) -> Result<Duration, String> {
-    duration::parse(text)
-        .map(punctual_base::time::Millis::to_duration)
-        .map_err(|e| e.to_string())
 }
 
 /// Parses a past time for clap: a timestamp, a duration before now, or the most recent occurrence of a local time of

@@ -249,7 +249,8 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
     }
     let Loaded {
         config, warnings, ..
-    } = Loaded::read(args.config.as_deref(), &flags)?;
+    } = Loaded::read(args.config.as_deref(), &flags)
+        .map_err(|why| Failure::usage(why.to_string()))?;
     for warning in warnings {
         output.note(&format!("warning: {warning}"));
     }

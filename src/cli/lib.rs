@@ -27,7 +27,6 @@ use clap::{ArgMatches, FromArgMatches};
 
 mod args;
 mod audit;
-mod background_output;
 mod backup;
 mod batch;
 mod bench;
@@ -42,12 +41,9 @@ mod concurrency_key;
 mod config;
 mod conformance;
 mod control;
-mod cron;
 mod dead_letters;
 mod execution;
-pub mod exit;
 mod explain;
-mod failure;
 mod feed;
 mod field_diff;
 mod forecast;
@@ -60,11 +56,9 @@ mod job_kind;
 mod logging;
 mod login;
 mod logs;
-mod machine_zone;
 mod newer_server;
 mod notify;
 mod operation;
-mod output;
 mod paging;
 mod platform;
 mod preview;
@@ -75,6 +69,7 @@ mod queue;
 mod request_body;
 mod retry;
 mod rules_and_times;
+mod run_crontab;
 mod run_worker;
 mod schedule;
 mod serve;
@@ -97,6 +92,8 @@ use args::{CliCommand, Connection};
 use failure::Failure;
 use output::Output;
 use punctual_client::worker::process::exec_as;
+pub use punctual_terminal::exit;
+use punctual_terminal::{background_output, failure, output};
 
 /// The read-only subcommands, which may be used with `--watch`.
 const READS: &[&str] = &[
@@ -249,7 +246,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         CliCommand::Login(args) => block_on(login::login(&args, &connection, output)),
         CliCommand::Logout => block_on(login::logout(&connection, output)),
         CliCommand::Serve(serve) => serve::run(&serve, output),
-        CliCommand::Cron(args) => block_on(platform::orphans::reaping(Box::pin(cron::run(
+        CliCommand::Cron(args) => block_on(platform::orphans::reaping(Box::pin(run_crontab::run(
             &args,
             &connection,
             output,

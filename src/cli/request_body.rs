@@ -14,6 +14,8 @@ use serde_json::Value;
 
 use super::failure::Failure;
 use punctual_base::text;
+pub(super) use punctual_terminal::input::read_bytes;
+use punctual_terminal::input::unreadable;
 use punctual_wire::Json;
 
 /// A JSON object that is being built. The file's fields come first, in their order, followed by those that flags added.
@@ -204,17 +206,4 @@ pub(super) fn read_long_text(path: &Path) -> Result<String, Failure> {
         }
     };
     read().map_err(|error| unreadable(path, &error))
-}
-
-/// The bytes of a file; `-` is standard input.
-pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
-    let bytes = match path == Path::new("-") {
-        true => text::read_bytes(std::io::stdin()),
-        false => std::fs::File::open(path).and_then(text::read_bytes),
-    };
-    bytes.map_err(|error| unreadable(path, &error))
-}
-
-fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::usage(format!("{}: {error}", path.display()))
 }

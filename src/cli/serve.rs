@@ -92,13 +92,16 @@ impl NodeConfigArgs {
     /// Reads and validates the node's whole configuration, without opening its data directory.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
         let overrides = self.overrides()?;
-        let loaded = Loaded::read(self.config.as_deref(), &overrides)?;
+        let loaded = Loaded::read(self.config.as_deref(), &overrides)
+            .map_err(|why| Failure::usage(why.to_string()))?;
         if self.config.is_none() && !loaded.config.dev && !overrides.environment.replaces_file() {
             let what = "specify a configuration file with --config FILE, set PUNCTUAL_DATA_DIR to configure the node \
                         through environment variables, or use --dev for a development node";
             return Err(Failure::usage(what));
         }
-        loaded.refuse(node::wrong_files(&loaded.config))?;
+        loaded
+            .refuse(node::wrong_files(&loaded.config))
+            .map_err(|why| Failure::usage(why.to_string()))?;
         Ok(loaded)
     }
 

@@ -1,5 +1,6 @@
 //! Converts systemd timers, Kubernetes CronJobs and EventBridge schedules to Punctual schedules. The result is a
-//! [`Reading`], which accounts for every line of the file, and is used for crontabs too. The crate does no I/O.
+//! [`Reading`], which accounts for every line of the file, and is used for crontabs too. The readers do no I/O;
+//! [`server`] saves their schedules.
 //!
 //! Start reading here and at `line_tracker`. Then read `systemd` with `on_calendar`, or `yaml_tree` with `kubernetes`
 //! and `eventbridge`.
@@ -37,12 +38,16 @@ use punctual_validate::convert::schedule::definition;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 
 mod cron_field;
+pub mod crontabs;
 mod eventbridge;
 pub mod holidays;
 mod kubernetes;
 mod line_tracker;
+pub mod machine_zone;
 pub mod manifests;
+mod merge;
 mod on_calendar;
+pub mod server;
 mod systemd;
 mod yaml_tree;
 

@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use punctual_base::time::Millis;
 use punctual_crontab::{self as crontab, Options};
 use punctual_import::Format;
+use punctual_import::crontabs::{Flavour, UserColumn};
 
 /// The subcommands of `punctual import`. Each only shows what would happen, unless --apply is given.
 #[derive(Debug, Subcommand)]
@@ -136,29 +137,6 @@ impl ImportCommand {
     }
 }
 
-/// The values of `--user-column`.
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub(crate) enum UserColumn {
-    /// Detect from the path and the content.
-    #[default]
-    Auto,
-    /// Lines have a user column.
-    Yes,
-    /// Lines have no user column.
-    No,
-}
-
-/// The values of `--flavour`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Flavour {
-    /// Debian, Ubuntu and their derivatives.
-    Debian,
-    /// Fedora, Red Hat, SUSE, Arch and others.
-    Cronie,
-    /// supercronic, as used in containers.
-    Supercronic,
-}
-
 /// The values of `--dialect`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Dialect {
@@ -169,26 +147,6 @@ enum Dialect {
     Seconds,
     /// Six fields, ending with the year. For supercronic, use --flavour supercronic.
     Years,
-}
-
-impl From<Flavour> for crontab::Flavour {
-    fn from(flavour: Flavour) -> Self {
-        match flavour {
-            Flavour::Debian => Self::Debian,
-            Flavour::Cronie => Self::Cronie,
-            Flavour::Supercronic => Self::Supercronic,
-        }
-    }
-}
-
-impl From<UserColumn> for crontab::UserColumn {
-    fn from(column: UserColumn) -> Self {
-        match column {
-            UserColumn::Auto => Self::Auto,
-            UserColumn::Yes => Self::Yes,
-            UserColumn::No => Self::No,
-        }
-    }
 }
 
 impl CrontabArgs {

@@ -15,29 +15,24 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
-use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{CompiledRule, ZoneData};
+use punctual_calendar::ZoneData;
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Job, Known, Plan};
+use punctual_import::crontabs::{WAIT_FOR_WORKER, check_job_limit, compile};
+pub(super) use punctual_import::server::{self, now};
 use punctual_import::{self as import, Context, Entry, Format, Reading};
 
 mod args;
 mod files;
 mod legacy_imports;
-mod merge;
 mod report;
-pub(super) mod server;
 
+pub(super) use args::ImportCommand;
 use args::{CrontabArgs, ImportFileArgs, SourceHostArgs};
-pub(super) use args::{Flavour, ImportCommand, UserColumn};
 use files::InputFile;
 use report::{ImportInputs, ImportReport};
 
-/// Maximum number of jobs in one import.
-const JOBS_MAX: usize = 10_000;
-/// How long a run waits for a worker by default.
-pub(super) const WAIT_FOR_WORKER: Millis = Millis::minutes(1);
 /// How long a dry run looks for a server.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -252,15 +247,6 @@ fn crontabs(
     Ok(sources.into_iter().zip(plans).map(file).collect())
 }
 
-pub(super) fn check_job_limit(jobs: usize) -> Result<(), Failure> {
-    if jobs > JOBS_MAX {
-        return Err(Failure::usage(format!(
-            "cannot import more than {JOBS_MAX} jobs at once; split the files over several imports"
-        )));
-    }
-    Ok(())
-}
-
 fn find_orphans(earlier: PreviousImports, entries: &[&Entry]) -> Vec<OrphanedSchedule> {
     let renamed = entries.iter().filter_map(|e| e.renamed_from.as_deref());
     let there: BTreeSet<&str> = entries.iter().map(|e| e.id()).chain(renamed).collect();
@@ -311,29 +297,10 @@ async fn prune(gone: &mut [OrphanedSchedule], apply: bool, client: &Client) -> R
     Ok(())
 }
 
-pub(super) fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<CompiledRule, String> {
-    let mut rule = RuleSpec::new(When::Cron(cron.to_owned()));
-    rule.time_zone = Some(zone.to_owned());
-    CompiledRule::new(&rule, zones, "default/crontab").map_err(|errors| {
-        let details: Vec<_> = errors.into_iter().map(|e| e.detail).collect();
-        details.join("; ")
-    })
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "shown to a person at this machine; nothing is decided by it"
-)]
-pub(super) fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let ms = since.map_or(0, |d| d.as_millis());
-    Timestamp::from_millis(i64::try_from(ms).unwrap_or(0))
-}
-
 /// Returns the time zone from `--time-zone`, or else this machine's.
 fn zone_of(machine: &SourceHostArgs) -> Result<String, Failure> {
     let given = machine.time_zone.clone();
     given
-        .map_or_else(crate::machine_zone::name, Ok)
+        .map_or_else(import::machine_zone::name, Ok)
         .map_err(Failure::usage)
 }

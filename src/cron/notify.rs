@@ -6,9 +6,9 @@ use axum::http::Uri;
 use serde_json::{Value, json};
 
 use super::CronArgs;
-use crate::failure::Failure;
-use crate::output::Output;
 use punctual_client::{Client, Error, ExecutionFilter};
+use punctual_terminal::failure::Failure;
+use punctual_terminal::output::Output;
 
 /// How long a shutdown waits for undelivered notifications.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 
 use super::jobs::{Loaded, stored_payload};
 use super::sync::Occasion;
-use crate::import::server;
 use punctual_base::time::Millis;
 use punctual_client::worker::LeaseCalls;
 use punctual_client::{Client, Error};
 use punctual_crontab::{Job, Known, Plan};
 use punctual_import::Entry;
+use punctual_import::server;
 use punctual_wire::{
     AppendLogs, AppendLogsResult, Claim, ClaimResult, LogItem, RenewLeases, ReportLeases,
     ReportResults, Warning, Worker, v1,

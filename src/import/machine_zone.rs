@@ -12,7 +12,7 @@ const SAMPLES: [Timestamp; 2] = [
 ];
 
 /// The zone in `TZ`, or else the machine's. A container often has no zone files, and is then in UTC.
-pub(super) fn name() -> Result<String, String> {
+pub fn name() -> Result<String, String> {
     let variable = std::env::var_os("TZ").unwrap_or_default();
     let variable = variable.to_string_lossy();
     let variable = variable.trim_start_matches(':');

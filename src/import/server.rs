@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
-use crate::import::merge::{has_hidden_settings, merge};
-use crate::import::now;
+use crate::Entry;
+use crate::merge::{has_hidden_settings, merge};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
-use punctual_import::Entry;
+use punctual_terminal::failure::Failure;
 use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
 
 type Labels = BTreeMap<String, String>;
@@ -22,17 +21,13 @@ const BATCH_MAX: usize = 1_000;
 const SUSPENDED: &str = "suspended in the file that it was imported from";
 
 /// Lists the schedules that earlier imports of `origin` created.
-pub(crate) async fn known(
-    origin: &str,
-    source: &str,
-    client: &Client,
-) -> Result<Vec<Known>, Error> {
+pub async fn known(origin: &str, source: &str, client: &Client) -> Result<Vec<Known>, Error> {
     let is_wanted = |labels: &Labels| labels.get(SOURCE_LABEL.0).is_some_and(|it| it == source);
     list(format!("{ORIGIN_LABEL}={origin}"), is_wanted, client).await
 }
 
 /// Lists the schedules of old crontab imports, which have no `origin` label to name their source file.
-pub(super) async fn without_origin(client: &Client) -> Result<Vec<Known>, Error> {
+pub async fn without_origin(client: &Client) -> Result<Vec<Known>, Error> {
     let (label, value) = SOURCE_LABEL;
     let is_wanted = |labels: &Labels| !labels.contains_key(ORIGIN_LABEL);
     list(format!("{label}={value}"), is_wanted, client).await
@@ -78,17 +73,17 @@ async fn list(
 }
 
 /// A schedule to save.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     entry: &'a Entry,
     /// The job's current schedule, which may have another name.
     known: Option<&'a Known>,
     /// The file's settings, and the current ones that the file cannot express.
-    pub(crate) schedule: Value,
+    pub schedule: Value,
 }
 
 impl Change<'_> {
     /// Names the parts of the stored command that the file overwrites, because they may have been set by hand.
-    pub(super) fn overwritten(&self) -> Option<String> {
+    pub fn overwritten(&self) -> Option<String> {
         let old = &self.known?.schedule["payload"];
         let new = &self.schedule["payload"];
         let parts = [
@@ -129,7 +124,7 @@ impl Change<'_> {
 }
 
 /// Merges each entry with its `known` schedule. Fails if a name from a comment belongs to another job.
-pub(crate) async fn changes<'a>(
+pub async fn changes<'a>(
     entries: &[&'a Entry],
     known: &[&'a Known],
     sets_wait: bool,
@@ -179,7 +174,7 @@ async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
 }
 
 /// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run.
-pub(crate) async fn send(
+pub async fn send(
     changes: &[Change<'_>],
     apply: bool,
     client: &Client,
@@ -241,7 +236,7 @@ async fn pause(entry: &Entry, exists: bool, reason: &str, client: &Client) -> Re
 }
 
 /// Deletes a schedule whose job is no longer in the input. It is not an error if the schedule is already gone.
-pub(crate) async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
+pub async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
     match client.delete_schedule(schedule, None).await {
         Err(error) if error.status() != Some(404) => Err(error.into()),
         _ => Ok(()),
@@ -250,9 +245,20 @@ pub(crate) async fn remove(schedule: &str, client: &Client) -> Result<(), Failur
 
 /// Returns the server's time, rounded down to a second, by previewing a rule that fires every second. Falls back to
 /// this machine's time.
-pub(crate) async fn time(client: &Client) -> Timestamp {
+pub async fn time(client: &Client) -> Timestamp {
     let ask = json!({"rule": {"cron": "* * * * * *", "time_zone": "UTC"}, "count": 1});
     let answer = client.preview(&ask).await.ok();
     let next = answer.and_then(|a| Some(a.value.occurrences.first()?.nominal_at));
     next.map_or_else(now, |next| next.0.minus(Millis::secs(1)))
+}
+
+/// This machine's time.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "shown to a person at this machine; nothing is decided by it"
+)]
+pub fn now() -> Timestamp {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let ms = since.map_or(0, |d| d.as_millis());
+    Timestamp::from_millis(i64::try_from(ms).unwrap_or(0))
 }

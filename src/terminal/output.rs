@@ -24,7 +24,7 @@ use punctual_client::Answer;
 
 /// The values of `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum OutputFormat {
+pub enum OutputFormat {
     /// Human-readable text.
     #[default]
     Table,
@@ -34,7 +34,7 @@ pub(super) enum OutputFormat {
 
 /// When colours are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum ColorMode {
+pub enum ColorMode {
     /// On a terminal, unless `NO_COLOR` is set or `TERM` is `dumb`.
     #[default]
     Auto,
@@ -47,7 +47,7 @@ pub(super) enum ColorMode {
 type OutputSink = Mutex<Box<dyn Write + Send>>;
 
 /// Standard output and error of a command.
-pub(super) struct Output {
+pub struct Output {
     format: OutputFormat,
     color: bool,
     /// Terminal width of standard output, or `None` if it is not a terminal.
@@ -60,7 +60,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn to_terminal(format: OutputFormat, color: ColorMode) -> Self {
+    pub fn to_terminal(format: OutputFormat, color: ColorMode) -> Self {
         let color = match color {
             ColorMode::Always => true,
             ColorMode::Never => false,
@@ -79,7 +79,7 @@ impl Output {
         }
     }
 
-    pub(super) fn new(
+    pub fn new(
         format: OutputFormat,
         color: bool,
         out: Box<dyn Write + Send>,
@@ -98,7 +98,7 @@ impl Output {
 
     /// Creates another handle to standard output and error with the same settings, for background tasks to own.
     /// Writing to it never blocks.
-    pub(super) fn for_worker(&self) -> Self {
+    pub fn for_worker(&self) -> Self {
         Self::new(
             self.format,
             self.color,
@@ -107,16 +107,16 @@ impl Output {
         )
     }
 
-    pub(super) const fn is_json(&self) -> bool {
+    pub const fn is_json(&self) -> bool {
         matches!(self.format, OutputFormat::Json)
     }
 
-    pub(super) const fn has_colours(&self) -> bool {
+    pub const fn has_colours(&self) -> bool {
         self.color
     }
 
     /// Prints a response: unchanged with `--output json`, and otherwise through `show`.
-    pub(super) fn response<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
+    pub fn response<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
         if self.is_json() {
             let text = answer.text.trim_end();
             self.write_line(&self.out, if text.is_empty() { "{}" } else { text });
@@ -126,7 +126,7 @@ impl Output {
     }
 
     /// Prints a value as one line of JSON.
-    pub(super) fn json<T: Serialize + ?Sized>(&self, value: &T) {
+    pub fn json<T: Serialize + ?Sized>(&self, value: &T) {
         match serde_json::to_string(value) {
             Ok(text) => self.write_line(&self.out, &text),
             Err(error) => self.write_line(&self.err, &format!("error: {error}")),
@@ -134,17 +134,17 @@ impl Output {
     }
 
     /// Prints a human-readable line to standard output.
-    pub(super) fn line(&self, text: &str) {
+    pub fn line(&self, text: &str) {
         self.write_line(&self.out, &self.paint(&clean(text)));
     }
 
     /// Prints a message to standard error, whatever the output format.
-    pub(super) fn note(&self, text: &str) {
+    pub fn note(&self, text: &str) {
         self.write_line(&self.err, &clean(text));
     }
 
     /// Prints a table. Columns are as wide as their content, as far as the terminal allows.
-    pub(super) fn table(&self, headings: &[&str], rows: &[Vec<String>]) {
+    pub fn table(&self, headings: &[&str], rows: &[Vec<String>]) {
         let rows: Vec<Vec<String>> = rows
             .iter()
             .map(|r| r.iter().map(|c| clean(c)).collect())
@@ -180,7 +180,7 @@ impl Output {
     }
 
     /// Prints one name and value per line, omitting empty values.
-    pub(super) fn record(&self, pairs: &[(&str, String)]) {
+    pub fn record(&self, pairs: &[(&str, String)]) {
         let shown: Vec<_> = pairs.iter().filter(|(_, v)| !v.is_empty()).collect();
         let width = shown
             .iter()
@@ -193,14 +193,14 @@ impl Output {
     }
 
     /// Prints multi-line text, indented.
-    pub(super) fn block(&self, text: &str) {
+    pub fn block(&self, text: &str) {
         for line in text.lines() {
             self.line(&format!("    {line}"));
         }
     }
 
     /// Prints an error to standard error, as text or as one JSON object.
-    pub(super) fn failure(&self, failure: &Failure) {
+    pub fn failure(&self, failure: &Failure) {
         if self.is_json() {
             return self.write_line(&self.err, &failure.to_json().to_string());
         }
@@ -223,7 +223,7 @@ impl Output {
     }
 
     /// Writes raw bytes, such as a child process's output, and ignores write errors.
-    pub(super) fn write_raw(&self, to_err: bool, bytes: &[u8]) {
+    pub fn write_raw(&self, to_err: bool, bytes: &[u8]) {
         let sink = if to_err { &self.err } else { &self.out };
         let mut sink = sink.lock();
         // A closed pipe is not an error here.
@@ -231,19 +231,19 @@ impl Output {
     }
 
     /// Writes raw bytes to standard output, and fails if the pipe is closed. Use it for data that must be complete.
-    pub(super) fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         let mut out = self.out.lock();
         out.write_all(bytes)?;
         out.flush()
     }
 
     /// Whether standard error is a terminal, so that a line can be redrawn.
-    pub(super) const fn redraws(&self) -> bool {
+    pub const fn redraws(&self) -> bool {
         self.error_columns.is_some()
     }
 
     /// Replaces the current terminal line with `text`.
-    pub(super) fn redraw(&self, text: &str) {
+    pub fn redraw(&self, text: &str) {
         if let Some(columns) = self.error_columns {
             let line = cut(&clean(text), columns.saturating_sub(1));
             self.write_raw(true, format!("\r\u{1b}[K{line}").as_bytes());
@@ -251,7 +251,7 @@ impl Output {
     }
 
     /// Clears the screen if standard output is a terminal.
-    pub(super) fn clear_screen(&self) -> &Self {
+    pub fn clear_screen(&self) -> &Self {
         if self.columns.is_some() {
             self.write_raw(false, b"\x1b[H\x1b[2J");
         }
@@ -259,7 +259,7 @@ impl Output {
     }
 
     /// Whether the reader has closed the pipe, as `| head` does. The output then ends silently.
-    pub(super) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }
 
@@ -296,7 +296,7 @@ impl Output {
 
 /// Prints clap's message, and returns the exit code. Help and version go to standard output, and usage errors to
 /// standard error.
-pub(super) fn usage(error: &clap::Error) -> ExitCode {
+pub fn usage(error: &clap::Error) -> ExitCode {
     // A closed pipe is not an error here.
     let _closed = error.print();
     if error.use_stderr() {
@@ -371,15 +371,15 @@ fn clean(text: &str) -> String {
         .collect()
 }
 
-#[cfg(test)]
-pub(super) mod testing {
+/// Captures output, for the tests of this crate and of those that use it.
+pub mod testing {
     use std::sync::Arc;
 
     use super::*;
 
     /// Captures printed output for tests.
     #[derive(Clone, Default)]
-    pub(crate) struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
+    pub struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
     impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -393,15 +393,12 @@ pub(super) mod testing {
     }
 
     impl CapturedOutput {
-        pub(crate) fn text(&self) -> String {
-            String::from_utf8(self.0.lock().clone()).unwrap()
+        pub fn text(&self) -> String {
+            String::from_utf8_lossy(&self.0.lock()).into_owned()
         }
     }
 
-    pub(crate) fn captured(
-        format: OutputFormat,
-        color: bool,
-    ) -> (Output, CapturedOutput, CapturedOutput) {
+    pub fn captured(format: OutputFormat, color: bool) -> (Output, CapturedOutput, CapturedOutput) {
         let (out, err) = (CapturedOutput::default(), CapturedOutput::default());
         let output = Output::new(format, color, Box::new(out.clone()), Box::new(err.clone()));
         (output, out, err)

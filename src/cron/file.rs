@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use super::CronArgs;
-use crate::failure::Failure;
-use crate::import::{check_job_limit, compile};
-use crate::output::Output;
-use crate::request_body::read_bytes;
 use punctual_calendar::ZoneData;
 use punctual_crontab::{self as crontab, Dialect, Options, Plan};
+use punctual_import::crontabs::{check_job_limit, compile};
+use punctual_terminal::failure::Failure;
+use punctual_terminal::input::read_bytes;
+use punctual_terminal::output::Output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -83,7 +83,7 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
     let time_zone = args
         .time_zone
         .clone()
-        .map_or_else(crate::machine_zone::name, Ok);
+        .map_or_else(punctual_import::machine_zone::name, Ok);
     let options = Options {
         user_column: args.user_column.into(),
         flavour: Some(args.flavour.into()),

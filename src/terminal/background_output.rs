@@ -22,13 +22,13 @@ const WRITE_BYTES: usize = 4096;
 static STDOUT: OnceLock<BackgroundWriter> = OnceLock::new();
 static STDERR: OnceLock<BackgroundWriter> = OnceLock::new();
 
-pub(super) fn stdout() -> BackgroundWriter {
+pub fn stdout() -> BackgroundWriter {
     STDOUT
         .get_or_init(|| BackgroundWriter::start(io::stdout()))
         .clone()
 }
 
-pub(super) fn stderr() -> BackgroundWriter {
+pub fn stderr() -> BackgroundWriter {
     STDERR
         .get_or_init(|| BackgroundWriter::start(io::stderr()))
         .clone()
@@ -39,12 +39,12 @@ fn started() -> impl Iterator<Item = &'static BackgroundWriter> {
 }
 
 /// Whether commands should pause until the reader has caught up.
-pub(super) fn is_behind() -> bool {
+pub fn is_behind() -> bool {
     started().any(|writer| writer.buffer.lock().is_draining(PAUSE_BYTES))
 }
 
 /// Waits until all output is written, or its reader has stopped.
-pub(super) fn finish() {
+pub fn finish() {
     for writer in started() {
         let mut buffer = writer.buffer.lock();
         while buffer.is_draining(0) {
@@ -76,7 +76,7 @@ impl Buffer {
 
 /// A writer that never blocks or fails.
 #[derive(Clone, Default)]
-pub(super) struct BackgroundWriter {
+pub struct BackgroundWriter {
     buffer: Arc<Mutex<Buffer>>,
     changed: Arc<Condvar>,
 }

@@ -8,16 +8,12 @@ use nix::unistd::{User, geteuid};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::CronArgs;
-use crate::import::{WAIT_FOR_WORKER, server};
-use crate::output::Output;
-use crate::run_worker::{JobReporter, switch_with};
 use punctual_client::Client;
-use punctual_client::worker::process::{
-    AsCron, Command, ProcessHandler, Source, inherited_environment,
-};
+use punctual_client::worker::process::{Command, ProcessHandler, inherited_environment};
 use punctual_client::worker::{Handler, Outcome, Work};
 use punctual_crontab::Job;
+use punctual_import::crontabs::WAIT_FOR_WORKER;
+use punctual_import::server;
 use punctual_wire::{Cancel, Cause};
 
 /// How long a run waits before it is offered to the replicas again.
@@ -40,20 +36,10 @@ pub(super) struct LocalJobs {
 
 impl LocalJobs {
     pub(super) fn new(
-        args: &CronArgs,
         client: &Client,
         loaded: Arc<Mutex<Loaded>>,
-        output: &Output,
+        processes: ProcessHandler,
     ) -> Self {
-        let mut processes = ProcessHandler::new(Source::Payload(AsCron {
-            switch_with: switch_with(),
-            ..AsCron::default()
-        }));
-        processes.observer = Arc::new(JobReporter {
-            output: output.for_worker(),
-            quiet: args.quiet,
-            pass_output: true,
-        });
         Self {
             loaded,
             client: client.clone(),

@@ -11,12 +11,13 @@ use super::file::CrontabFile;
 use super::jobs::{Loaded, stored_payload};
 use super::replicas::{self, Rollout};
 use super::{CronArgs, WORKER_LABEL, notify, until_available};
-use crate::failure::Failure;
-use crate::import::{WAIT_FOR_WORKER, server};
-use crate::output::Output;
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Known, Plan};
+use punctual_import::crontabs::WAIT_FOR_WORKER;
+use punctual_import::server;
 use punctual_import::{Entry, Reading};
+use punctual_terminal::failure::Failure;
+use punctual_terminal::output::Output;
 
 /// How often the file is compared with the schedules.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);

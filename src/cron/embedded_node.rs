@@ -9,13 +9,12 @@ use nix::unistd::{AccessFlags, access};
 use tempfile::{NamedTempFile, TempDir};
 use tokio::sync::oneshot;
 
-use super::CronArgs;
-use crate::args::Connection;
-use crate::failure::Failure;
-use crate::output::Output;
+use super::{CronArgs, Program};
 use punctual_client::{ApiToken, Client, random_id};
 use punctual_config::{Loaded, Overrides, ServeConfig, variable_of};
 use punctual_node::{self as node, NodeError};
+use punctual_terminal::failure::Failure;
+use punctual_terminal::output::Output;
 use punctual_wire::v1::CreateToken;
 
 type NodeEnd = oneshot::Receiver<Result<(), NodeError>>;
@@ -33,13 +32,13 @@ impl EmbeddedNode {
     /// Starts the node, and prints how to reach its console.
     pub(super) async fn start(
         args: &CronArgs,
-        connection: &Connection,
+        program: &dyn Program,
         output: &Output,
     ) -> Result<Self, Failure> {
-        let (mut config, temporary) = configure(args, output)?;
+        let (mut config, temporary) = configure(args, program, output)?;
         // The node's own logger would block if the jobs' output filled the pipe.
         let level = format!("openraft=error,{}", config.log.level);
-        crate::logging::for_worker(&level, config.log.format)?;
+        program.start_logging(&level, config.log.format)?;
         let token_file = match config.admin_token_file.clone() {
             Some(path) => path,
             None => create_token_file(&config.data_dir).map_err(|why| {
@@ -50,13 +49,9 @@ impl EmbeddedNode {
             })?,
         };
         config.admin_token_file = Some(token_file.clone());
-        let connection = Connection {
-            server: local_url(&config),
-            tenant: "default".into(),
-            ..connection.clone()
-        };
-        let client = connection.client_with(Some(ApiToken::from_file(&token_file)?))?;
-        let console = config.console_url.get_or_insert(connection.server).clone();
+        let url = local_url(&config);
+        let client = program.node_client(&url, ApiToken::from_file(&token_file)?)?;
+        let console = config.console_url.get_or_insert(url).clone();
         let (ready, is_ready) = oneshot::channel();
         let (running, stop) = oneshot::channel();
         let (end, ended) = oneshot::channel();
@@ -141,7 +136,11 @@ async fn outcome(ended: NodeEnd) -> Result<(), Failure> {
 }
 
 /// Builds the configuration from the flags and the `PUNCTUAL_` variables. Also returns the data directory if it is temporary.
-fn configure(args: &CronArgs, output: &Output) -> Result<(ServeConfig, Option<TempDir>), Failure> {
+fn configure(
+    args: &CronArgs,
+    program: &dyn Program,
+    output: &Output,
+) -> Result<(ServeConfig, Option<TempDir>), Failure> {
     let mut environment = node::environment();
     // The API can start the file's commands and read their output, so it always needs a token.
     for key in ["dev", "insecure_no_auth"] {
@@ -153,8 +152,10 @@ fn configure(args: &CronArgs, output: &Output) -> Result<(ServeConfig, Option<Te
         environment,
         ..Overrides::default()
     };
-    let loaded = Loaded::read(None, &flags)?;
-    loaded.refuse(node::wrong_files(&loaded.config))?;
+    let loaded = Loaded::read(None, &flags).map_err(|why| Failure::usage(why.to_string()))?;
+    loaded
+        .refuse(node::wrong_files(&loaded.config))
+        .map_err(|why| Failure::usage(why.to_string()))?;
     let settings = loaded.settings();
     let is_default = |key: &str| {
         settings
@@ -166,7 +167,7 @@ fn configure(args: &CronArgs, output: &Output) -> Result<(ServeConfig, Option<Te
         .warnings
         .iter()
         .map(String::as_str)
-        .chain(crate::serve::warnings(&config))
+        .chain(program.config_warnings(&config))
     {
         output.note(&format!("warning: {warning}"));
     }

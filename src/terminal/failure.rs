@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 
 use punctual_client::Error;
-use punctual_config::ConfigError;
 use punctual_validate::problem::DISK_STALLED;
 
 use super::exit::Code;
@@ -28,11 +27,9 @@ const RENAMED: &[(&str, &str)] = &[
 
 /// The reason why a command failed.
 #[derive(Debug)]
-pub(super) enum Failure {
-    /// The command line or an input file is invalid.
+pub enum Failure {
+    /// The command line, a configuration or an input file is invalid.
     Usage(String),
-    /// The configuration of a node is wrong.
-    Config(ConfigError),
     /// An API request failed.
     Request(Error),
     /// Any other error, with its message.
@@ -42,17 +39,17 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    pub(super) fn usage(text: impl Into<String>) -> Self {
+    pub fn usage(text: impl Into<String>) -> Self {
         Self::Usage(text.into())
     }
 
-    pub(super) fn other(text: impl Into<String>) -> Self {
+    pub fn other(text: impl Into<String>) -> Self {
         Self::Other(text.into())
     }
 
-    pub(super) fn code(&self) -> Code {
+    pub fn code(&self) -> Code {
         match self {
-            Self::Usage(_) | Self::Config(_) | Self::Request(Error::Settings(_)) => Code::Usage,
+            Self::Usage(_) | Self::Request(Error::Settings(_)) => Code::Usage,
             Self::Request(Error::Unavailable { .. }) => Code::Unavailable,
             Self::Request(error) => match error.status() {
                 Some(404) => Code::NotFound,
@@ -67,7 +64,7 @@ impl Failure {
 
     /// Replaces API field names in the error with the flags that set those fields, if the command line `words` has
     /// them.
-    pub(super) fn with_flags(mut self, words: &[OsString]) -> Self {
+    pub fn with_flags(mut self, words: &[OsString]) -> Self {
         let Self::Request(Error::Problem(problem)) = &mut self else {
             return self;
         };
@@ -101,7 +98,7 @@ impl Failure {
     }
 
     /// Formats the failure for `--output json`: the exit code, the message, and the server's error response.
-    pub(super) fn to_json(&self) -> serde_json::Value {
+    pub fn to_json(&self) -> serde_json::Value {
         let mut told = serde_json::json!({
             "exit_code": self.code().number(),
             "detail": self.lines().join("\n"),
@@ -117,11 +114,10 @@ impl Failure {
     }
 
     /// Formats the message as lines: first the error, then its location and how to fix it.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         match self {
             Self::Usage(text) | Self::Other(text) => text.lines().map(str::to_owned).collect(),
             Self::Coded(_, failure) => failure.lines(),
-            Self::Config(error) => error.to_string().lines().map(str::to_owned).collect(),
             Self::Request(Error::Problem(problem)) => {
                 let what = if problem.detail.is_empty() {
                     &problem.title
@@ -172,12 +168,6 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Request(error)
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::Config(error)
     }
 }
 

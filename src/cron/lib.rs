@@ -14,17 +14,19 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use futures::future::LocalBoxFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::args::{Connection, span};
-use crate::exit::Code;
-use crate::failure::Failure;
-use crate::import::{Flavour, UserColumn};
-use crate::output::Output;
-use crate::worker_signals::{drain_on_hangup, on_signals};
 use punctual_base::ids::QueueId;
-use punctual_client::worker::{self, Drain, Settings, Worker};
-use punctual_client::{Backoff, Client};
+use punctual_client::worker::process::ProcessHandler;
+use punctual_client::worker::{Drain, Settings, Worker};
+use punctual_client::{ApiToken, Backoff, Client};
+use punctual_config::{LogFormat, ServeConfig};
+use punctual_import::crontabs::{Flavour, UserColumn};
+use punctual_terminal::exit::Code;
+use punctual_terminal::failure::Failure;
+use punctual_terminal::input::span;
+use punctual_terminal::output::Output;
 use punctual_validate::convert::command_job::CRONTAB_LABEL as WORKER_LABEL;
 
 mod embedded_node;
@@ -49,7 +51,7 @@ const START_GRACE: Duration = Duration::from_secs(30);
 #[command(after_help = "\
 Jobs inherit this process's environment and directory. The file is reloaded when it changes, and on SIGUSR2.
 On SIGTERM or SIGINT, running jobs finish first. A second signal stops them. See docs/guides/run-a-crontab.md.")]
-pub(super) struct CronArgs {
+pub struct CronArgs {
     /// The crontab. A comment `# punctual: name=backup` names the job below it.
     file: PathBuf,
     /// Check the file and exit.
@@ -105,7 +107,7 @@ fn name(text: &str) -> Result<String, String> {
 
 impl CronArgs {
     /// Records which of the global options the user gave.
-    pub(super) fn note_sources(&mut self, matches: &ArgMatches) {
+    pub fn note_sources(&mut self, matches: &ArgMatches) {
         self.server_source = matches.value_source("server");
         self.has_tenant = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
     }
@@ -144,11 +146,24 @@ impl CronArgs {
     }
 }
 
-pub(super) async fn run(
-    args: &CronArgs,
-    connection: &Connection,
-    output: &Output,
-) -> Result<Code, Failure> {
+/// The parts of the command line that `punctual cron` shares with other commands.
+pub trait Program {
+    /// Installs the signal handlers. With `announce`, they print a line for each signal.
+    fn drain_on_signals(&self, announce: bool) -> Result<Drain, Failure>;
+    /// Installs a logger that never blocks.
+    fn start_logging(&self, level: &str, format: LogFormat) -> Result<(), Failure>;
+    /// Returns warnings about insecure settings.
+    fn config_warnings(&self, config: &ServeConfig) -> Vec<&'static str>;
+    /// Connects to `--server`. Without `has_tenant`, the token selects the tenant.
+    fn cluster_client(&self, has_tenant: bool) -> LocalBoxFuture<'_, Result<Client, Failure>>;
+    /// Connects to the embedded node.
+    fn node_client(&self, url: &str, token: ApiToken) -> Result<Client, Failure>;
+    /// Creates the handler that runs commands and prints their output.
+    fn process_handler(&self, quiet: bool) -> ProcessHandler;
+}
+
+/// Runs the crontab until a signal stops it.
+pub async fn run(args: &CronArgs, program: &dyn Program, output: &Output) -> Result<Code, Failure> {
     let file = CrontabFile::open(args, output)?;
     if args.test {
         let jobs = file.plan().jobs.len();
@@ -160,22 +175,21 @@ pub(super) async fn run(
     }
     args.check_server(output)?;
     let output = &output.for_worker();
-    let (shutdown, drain) = worker::shutdown();
-    drain_on_hangup(shutdown.clone())?;
-    let _signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
+    let drain = program.drain_on_signals(!args.quiet)?;
     let reload = signal(SignalKind::user_defined2())
         .map_err(|e| Failure::other(format!("cannot install the signal handlers: {e}")))?;
     let runner = Runner {
         args,
+        program,
         output,
         file,
         drain: drain.clone(),
         reload,
     };
     if args.name.is_some() {
-        crate::logging::for_worker("warn", punctual_config::LogFormat::Text)?;
+        program.start_logging("warn", LogFormat::Text)?;
         let client = tokio::select! {
-            client = until_available(output, async || join(args, connection).await) => client?,
+            client = until_available(output, async || join(args, program).await) => client?,
             () = drain.requested() => return Ok(Code::Ok),
         };
         return runner.run(&client).await;
@@ -185,7 +199,7 @@ pub(super) async fn run(
         tokio::time::sleep(START_GRACE).await;
     };
     let node = tokio::select! {
-        node = EmbeddedNode::start(args, connection, output) => node?,
+        node = EmbeddedNode::start(args, program, output) => node?,
         () = abandoned => return Ok(Code::Ok),
     };
     let ended = runner.run(&node.client).await;
@@ -193,12 +207,8 @@ pub(super) async fn run(
     node.stop().await.and(ended)
 }
 
-async fn join(args: &CronArgs, connection: &Connection) -> Result<Client, Failure> {
-    let mut connection = connection.clone();
-    if !args.has_tenant {
-        connection.use_tenant_of_token(true).await?;
-    }
-    let client = connection.client()?;
+async fn join(args: &CronArgs, program: &dyn Program) -> Result<Client, Failure> {
+    let client = program.cluster_client(args.has_tenant).await?;
     // Lines are matched with their schedules by the commands in the payloads.
     match client.v1().own_token().await {
         Ok(own) if !own.value.payloads => Err(Failure::usage(
@@ -228,6 +238,7 @@ async fn until_available<T>(
 
 struct Runner<'a> {
     args: &'a CronArgs,
+    program: &'a dyn Program,
     output: &'a Output,
     file: CrontabFile<'a>,
     drain: Drain,
@@ -239,6 +250,7 @@ impl Runner<'_> {
     async fn run(self, client: &Client) -> Result<Code, Failure> {
         let Self {
             args,
+            program,
             output,
             file,
             drain,
@@ -260,7 +272,11 @@ impl Runner<'_> {
         settings
             .labels
             .insert(WORKER_LABEL.into(), args.worker_label(client));
-        let handler = jobs::LocalJobs::new(args, client, schedules.loaded(), output);
+        let handler = jobs::LocalJobs::new(
+            client,
+            schedules.loaded(),
+            program.process_handler(args.quiet),
+        );
         let calls = replicas::VersionedClient {
             client: client.clone(),
             loaded: schedules.loaded(),
