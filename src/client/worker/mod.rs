@@ -89,6 +89,7 @@ mod pools;
 mod prefetch;
 #[cfg(unix)]
 pub mod process;
+mod redact;
 mod renew;
 mod report;
 mod shutdown;

@@ -37,7 +37,6 @@ mod memory;
 mod notification_delivery;
 mod placeholders;
 mod proxy;
-mod redact;
 mod request;
 mod response;
 mod secrets;

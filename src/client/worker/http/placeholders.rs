@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::redact::Redactor;
 use super::secrets::Secrets;
 use crate::segment;
+use crate::worker::redact::Redactor;
 use punctual_wire::http_call::is_secret_name;
 use punctual_wire::{Json, limits};
 

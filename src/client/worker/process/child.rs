@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 
 use super::command::{Command, cannot_enter};
 use super::output_tail::{Output, OutputTail};
-use super::secrets::SecretMask;
 use super::session::{self, Session};
 use super::watchdog::{SessionGuard, Watchdog};
 use super::{Observer, Stream};
+use crate::worker::redact::SecretMask;
 use crate::worker::{Stop, Work};
 
 /// How long to keep reading output after the child exits. Background processes may keep the pipes open forever.

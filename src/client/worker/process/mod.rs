@@ -186,7 +186,7 @@ impl ProcessHandler {
         work: &Work,
         observer: Arc<dyn Observer>,
     ) -> Ending {
-        let mask = secrets::SecretMask::new(secrets.iter().map(|(_, value)| value.as_str()));
+        let mask = super::redact::SecretMask::new(secrets.iter().map(|(_, value)| value.as_str()));
         command.env.extend(secrets);
         let command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
