@@ -23,6 +23,22 @@ fn spawn(command: &mut Command) -> Process {
     Process(command.spawn().expect("the binary starts"))
 }
 
+const WORKER: &str = "worker --host db1 --run-payload-commands --inherit-environment";
+/// Also ends when a failed test removes its directory.
+const WAIT: &str = "while [ -e job.json ] && [ ! -e go ]; do sleep 0.1; done";
+
+fn signal(pid: &str, signal: Signal) {
+    kill(Pid::from_raw(pid.parse().expect("a process id")), signal).expect("a signal");
+}
+
+fn is_running(pid: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|it| !it.contains(") Z "))
+}
+
+fn wait_for_exit(pid: &str) {
+    until("a process's exit", || (!is_running(pid)).then_some(()));
+}
+
 impl Site {
     fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
@@ -57,6 +73,18 @@ impl Site {
             let done = self.command(line).stdout(Stdio::piped()).output().ok()?;
             let text = String::from_utf8(done.stdout).ok()?;
             (done.status.success() && text.contains(wanted)).then_some(text)
+        })
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.dir.path().join(name), text).expect("a file");
+    }
+
+    /// Waits until a file has a whole line.
+    fn read(&self, name: &str) -> String {
+        until(name, || {
+            let text = std::fs::read_to_string(self.dir.path().join(name)).ok()?;
+            Some(text.strip_suffix('\n')?.to_owned())
         })
     }
 
@@ -150,5 +178,50 @@ fn a_worker_whose_program_is_missing_warns_and_starts() {
     for wanted in ["warning: the program \"./no-such\"", "serves q"] {
         let line = lines.next().expect("a line").expect("text");
         assert!(line.contains(wanted), "{line}");
+    }
+}
+
+#[test]
+fn a_background_step_can_write_after_its_job_and_its_worker_have_ended() {
+    let site = Site::start();
+    let step = format!(
+        "printf '{{}}'; ({WAIT}; rm go; echo late; {WAIT}; head -c 200000 /dev/zero && echo > done) &"
+    );
+    site.submit("job", &json!({"shell": step}));
+    let mut worker = spawn(
+        site.command(WORKER)
+            .arg("--pass-output")
+            .stdout(Stdio::piped()),
+    );
+    site.shows("execution get job", "succeeded");
+    site.write("go", "");
+    let mut lines = BufReader::new(worker.0.stdout.take().expect("a pipe")).lines();
+    for start in ["started", "{}", "ended", "late"] {
+        let line = lines.next().expect("a line").expect("text");
+        assert!(line.starts_with(start), "{line}");
+    }
+    signal(&worker.0.id().to_string(), Signal::SIGTERM);
+    assert!(lines.next().is_none());
+    site.write("go", "");
+    site.read("done");
+}
+
+#[test]
+fn a_stop_or_crash_reaches_commands_behind_su_but_not_detached_ones() {
+    for how in [Signal::SIGTERM, Signal::SIGKILL] {
+        let site = Site::start();
+        // A shell under this name stands in for `su`, which needs root.
+        std::os::unix::fs::symlink("/bin/sh", site.dir.path().join("su")).expect("a link");
+        site.write("work", &format!("trap '' TERM; echo $$ > $1; {WAIT}"));
+        let line = "setsid sh work detached & ./su -c 'setsid sh work switched; true'";
+        site.submit("job", &json!({"shell": line}));
+        let worker = spawn(
+            site.command(WORKER)
+                .args(["--drain-timeout=1ms", "--kill-after=100ms"]),
+        );
+        let (switched, detached) = (site.read("switched"), site.read("detached"));
+        signal(&worker.0.id().to_string(), how);
+        wait_for_exit(&switched);
+        assert!(is_running(&detached));
     }
 }

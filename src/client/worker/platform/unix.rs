@@ -39,6 +39,16 @@ pub(crate) fn process_ids() -> impl Iterator<Item = Pid> {
         .map(Pid::from_raw)
 }
 
+pub(crate) fn name_and_parent(pid: Pid) -> Option<(String, Pid)> {
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    Some((
+        name.to_owned(),
+        Pid::from_raw(fields.split(' ').nth(1)?.parse().ok()?),
+    ))
+}
+
 /// Zombies do not count, because a container's PID 1 may never reap them. A process also looks like a zombie when only its
 /// main thread has ended.
 pub(crate) fn is_running(pid: Pid) -> bool {

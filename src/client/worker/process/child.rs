@@ -14,18 +14,19 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStdout};
+use tokio::process::{Child, ChildStderr, ChildStdout};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::command::{Command, cannot_enter};
 use super::output_tail::{Output, OutputTail};
 use super::session::{self, Session};
 use super::watchdog::{SessionGuard, Watchdog};
-use super::{Observer, Stream};
+use super::{Observer, Stream, background};
 use crate::worker::redact::SecretMask;
 use crate::worker::{Stop, Work};
 
-/// How long to keep reading output after the child exits. Background processes may keep the pipes open forever.
+/// How long output still belongs to the job after the child exits. Background processes may keep the pipes open forever.
 const DRAIN_OUTPUT: Duration = Duration::from_millis(300);
 /// SIGKILL is sent this long before the handler would be dropped, so that the handler can still see the child exit.
 const KILL_MARGIN: Duration = Duration::from_millis(100);
@@ -117,13 +118,14 @@ pub(super) async fn run(
         return Ending::NotStarted("the command exited before its process id could be read".into());
     };
     let session = Session::of(pid);
-    guard.began(session);
+    guard.began(session.clone());
     output.observer.started(work, pid);
     let sink = Arc::new(OutputSink {
         work: work.clone(),
         settings: output,
         tail: Mutex::default(),
         is_ending: AtomicBool::new(false),
+        is_over: watch::Sender::new(false),
     });
     let mut pipes = attach(&mut child, command.stdin.clone(), &sink);
 
@@ -136,15 +138,15 @@ pub(super) async fn run(
     let stopped = stopped.filter(|_| !matches!(child.try_wait(), Ok(Some(_))));
     sink.is_ending.store(true, Ordering::Relaxed);
     if stopped.is_some() {
-        stop(&mut child, session, kill_after, work).await;
+        guard.follow_user_switches();
+        stop(&mut child, &session, kill_after, work).await;
     }
     let status = child.wait().await;
     guard.ended();
-    let _slow_pipes = tokio::time::timeout(DRAIN_OUTPUT, async {
-        while pipes.join_next().await.is_some() {}
-    })
-    .await;
-    pipes.shutdown().await;
+    let all_closed = async { while pipes.join_next().await.is_some() {} };
+    let _slow_pipes = tokio::time::timeout(DRAIN_OUTPUT, all_closed).await;
+    sink.is_over.send_replace(true);
+    while pipes.join_next().await.is_some() {}
     let output = sink.tail.lock().output();
     match status {
         Ok(status) => exited(status, stopped, output),
@@ -199,9 +201,13 @@ fn with_one_pipe(mut command: tokio::process::Command) -> std::io::Result<Child>
 fn attach(child: &mut Child, input: Vec<u8>, sink: &Arc<OutputSink>) -> JoinSet<()> {
     let mut pipes = JoinSet::new();
     if let Some(mut stdin) = child.stdin.take() {
+        let sink = Arc::clone(sink);
         pipes.spawn(async move {
             // Ignore write errors, because the child does not have to read its input.
-            let _unread = stdin.write_all(&input).await;
+            tokio::select! {
+                _unread = stdin.write_all(&input) => {}
+                () = sink.over() => {}
+            }
         });
     }
     let reader = |stream| StreamReader {
@@ -210,10 +216,10 @@ fn attach(child: &mut Child, input: Vec<u8>, sink: &Arc<OutputSink>) -> JoinSet<
         sink: Arc::clone(sink),
     };
     if let Some(out) = child.stdout.take() {
-        pipes.spawn(reader(Stream::Out).read(out));
+        pipes.spawn(reader(Stream::Out).read(out, ChildStdout::into_owned_fd));
     }
     if let Some(err) = child.stderr.take() {
-        pipes.spawn(reader(Stream::Err).read(err));
+        pipes.spawn(reader(Stream::Err).read(err, ChildStderr::into_owned_fd));
     }
     pipes
 }
@@ -225,9 +231,15 @@ struct OutputSink {
     tail: Mutex<OutputTail>,
     /// The command has exited or is being stopped, so there is no time to wait for a slow observer.
     is_ending: AtomicBool,
+    /// The job takes no more output.
+    is_over: watch::Sender<bool>,
 }
 
 impl OutputSink {
+    async fn over(&self) {
+        let _sender_lives = self.is_over.subscribe().wait_for(|is| *is).await.is_ok();
+    }
+
     fn write(&self, stream: Stream, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.tail.lock().push(bytes);
@@ -244,11 +256,33 @@ struct StreamReader {
 }
 
 impl StreamReader {
-    async fn read(mut self, mut from: impl AsyncRead + Unpin) {
+    async fn read<P: AsyncRead + Unpin>(
+        mut self,
+        mut pipe: P,
+        into_blocking: fn(P) -> std::io::Result<OwnedFd>,
+    ) {
+        let sink = Arc::clone(&self.sink);
+        tokio::select! {
+            biased;
+            () = sink.over() => {}
+            () = self.copy(&mut pipe) => return,
+        }
+        sink.write(self.stream, &self.mask.finish());
+        let followed = into_blocking(pipe)
+            .and_then(|pipe| background::follow(pipe, move |piece| self.show(piece)));
+        if let Err(error) = followed {
+            tracing::warn!(%error, "cannot read the output of a command's background processes, so their next write may fail");
+        }
+    }
+
+    fn show(&mut self, piece: &[u8]) {
+        self.sink.write(self.stream, &self.mask.push(piece));
+    }
+
+    async fn copy(&mut self, mut from: impl AsyncRead + Unpin) {
         let mut buffer = vec![0; 8 << 10];
         while let Ok(n @ 1..) = from.read(&mut buffer).await {
-            let piece = buffer.get(..n).unwrap_or_default();
-            self.sink.write(self.stream, &self.mask.push(piece));
+            self.show(buffer.get(..n).unwrap_or_default());
             while self.sink.settings.observer.is_behind()
                 && !self.sink.is_ending.load(Ordering::Relaxed)
             {
@@ -259,7 +293,6 @@ impl StreamReader {
 }
 
 impl Drop for StreamReader {
-    // Reading is aborted if a background process keeps the pipe open, so `read` cannot do this.
     fn drop(&mut self) {
         self.sink.write(self.stream, &self.mask.finish());
     }
@@ -267,7 +300,7 @@ impl Drop for StreamReader {
 
 /// Sends SIGTERM to every process of the command. Those that still run get SIGKILL after `kill_after`, or earlier if the
 /// lease is about to end.
-async fn stop(child: &mut Child, session: Session, kill_after: Duration, work: &Work) {
+async fn stop(child: &mut Child, session: &Session, kill_after: Duration, work: &Work) {
     session.terminate();
     let all_exited = async {
         // A process that stays behind must not use up the time for reporting a success.

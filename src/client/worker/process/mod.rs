@@ -4,8 +4,8 @@
 //! Invariants:
 //! 1. Each child leads its own session. Stopping a job signals all of its processes: first SIGTERM, then SIGKILL
 //!    before the lease's deadline. If the handler is dropped, they are killed at once.
-//! 2. Every child is reaped, so no zombies remain. Pipes are closed when the child has exited, even if a background
-//!    process keeps them open.
+//! 2. Every child is reaped, so no zombies remain. The job ends with the child, and its background processes can keep
+//!    writing (see `background`).
 //! 3. If the worker crashes or is killed, a shell process kills the sessions (see `watchdog`). This works in any program
 //!    that uses this handler, if `/bin/sh` exists. Processes that start their own session survive.
 //! 4. Standard output and error go to the job's log in order of arrival. The outcome also holds their last [`TAIL_MAX`]
@@ -30,6 +30,7 @@ use serde_json::json;
 use super::{Handler, Outcome, Stop, Work, millis};
 use punctual_wire::{Json, WorkerError};
 
+mod background;
 mod child;
 mod command;
 mod error_line;
@@ -52,6 +53,8 @@ pub const RETRY_LATER: i32 = 75;
 pub const NOT_RETRYABLE: i32 = 65;
 /// How long a mail program may take.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
+const UNTRUSTED_EXIT: &str = "exit code 0 after SIGTERM is not a success, so the job may run again or fail although it \
+                              finished; if the command finishes its work on SIGTERM, start the worker with --trust-exit-code";
 const OTHER_COMMAND: &str = "the job has its own command, but this worker runs a fixed command instead; to run the job's \
                              command, start the worker with --run-payload-commands";
 
@@ -176,6 +179,18 @@ impl ProcessHandler {
         };
         let took = began.elapsed();
         self.observer.ended(work, &ending, took);
+        if let Ending::Exited {
+            code: Some(0),
+            stopped: Some(Stop::Shutdown | Stop::LeaseEnding),
+            ..
+        } = ending
+            && !self.trust_exit_code
+        {
+            tracing::warn!(
+                execution = work.lease().execution_id,
+                "{ending}; {UNTRUSTED_EXIT}"
+            );
+        }
         self.outcome(&ending, took, warning)
     }
 
@@ -246,6 +261,10 @@ impl ProcessHandler {
             (Some(RETRY_LATER), None) => Outcome::Release {
                 delay: self.retry_later,
                 reason: format!("exit status {RETRY_LATER}: {}", output.last_line()),
+            },
+            (Some(0), Some(Stop::Shutdown)) => Outcome::Release {
+                delay: Duration::ZERO,
+                reason: format!("{ending}; {UNTRUSTED_EXIT}"),
             },
             (_, Some(Stop::Shutdown)) => Outcome::Release {
                 delay: Duration::ZERO,

@@ -3,15 +3,19 @@
 //! A process group is not enough, because `timeout` and shells with job control start groups of their own. They stay in
 //! the command's session. No system call signals a session, so its members are found in `/proc`. Where that does not
 //! exist, only the command's first process group is reached.
+//!
+//! `su`, `runuser` and `sudo` start sessions of their own, which count as part of the command's.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, getpgid, getsid};
+use parking_lot::Mutex;
 use process_wrap::std::{CommandWrap, CommandWrapper, ProcessSession};
 
-use crate::worker::platform::{can_list_processes, is_running, process_ids};
+use crate::worker::platform::{can_list_processes, is_running, name_and_parent, process_ids};
 
 const POLL: Duration = Duration::from_millis(20);
 /// How often a kill looks again for process groups that were started meanwhile.
@@ -23,24 +27,58 @@ pub(super) fn start_own(command: &mut std::process::Command) -> std::io::Result<
     ProcessSession.pre_spawn(command, &CommandWrap::with_new("", |_| {}))
 }
 
-/// A session, named by its leader. The system does not reuse that id while the session has a member.
-#[derive(Clone, Copy)]
-pub(super) struct Session(pub(super) Pid);
+/// A command's session, named by its leader. The system does not reuse that id while the session has a member.
+#[derive(Clone)]
+pub(super) struct Session {
+    pub(super) leader: Pid,
+    /// The sessions that the command's user switches have started. They are remembered, because `su` exits on SIGTERM
+    /// and leaves nothing to find them by.
+    switched: Arc<Mutex<BTreeSet<Pid>>>,
+}
+
+/// Whether `su`, `runuser` or `sudo` made a session for this child. `sudo` makes one only for a copy of itself.
+fn is_user_switch(parent: &str, child: &str) -> bool {
+    matches!((parent, child), ("su" | "runuser", _) | ("sudo", "sudo"))
+}
 
 impl Session {
-    pub(super) const fn of(leader: u32) -> Self {
-        Self(Pid::from_raw(leader.cast_signed()))
+    pub(super) fn of(leader: u32) -> Self {
+        Self {
+            leader: Pid::from_raw(leader.cast_signed()),
+            switched: Arc::default(),
+        }
+    }
+
+    /// Updates and returns the sessions that user switches have started.
+    pub(super) fn switched(&self) -> BTreeSet<Pid> {
+        let all: BTreeSet<Pid> = process_ids()
+            .filter_map(|pid| getsid(Some(pid)).ok())
+            .collect();
+        let mut known = self.switched.lock();
+        known.retain(|it| all.contains(it));
+        let with_origin = |leader: Pid| {
+            let (name, parent) = name_and_parent(leader)?;
+            is_user_switch(&name_and_parent(parent)?.0, &name)
+                .then_some((leader, getsid(Some(parent)).ok()?))
+        };
+        let switches: Vec<_> = all.into_iter().filter_map(with_origin).collect();
+        while let Some((new, _)) = switches.iter().find(|(new, origin)| {
+            !known.contains(new) && (*origin == self.leader || known.contains(origin))
+        }) {
+            known.insert(*new);
+        }
+        known.clone()
     }
 
     /// Sends SIGTERM to every process, and wakes suspended ones so that they can handle it.
-    pub(super) fn terminate(self) {
+    pub(super) fn terminate(&self) {
         for group in self.groups() {
             let _gone =
                 killpg(group, Signal::SIGTERM).and_then(|()| killpg(group, Signal::SIGCONT));
         }
     }
 
-    pub(super) fn kill(self) {
+    pub(super) fn kill(&self) {
         let mut killed = BTreeSet::new();
         for _ in 0..KILL_PASSES_MAX {
             let groups = self.groups();
@@ -55,29 +93,31 @@ impl Session {
     }
 
     /// Waits until every process has exited.
-    pub(super) async fn emptied(self) {
+    pub(super) async fn emptied(&self) {
         // Watch one process at a time, which is much cheaper than listing them all for each poll.
         while let Some(member) = self.members().first().copied() {
             while self.has(member) {
                 tokio::time::sleep(POLL).await;
             }
         }
-        while !can_list_processes() && killpg(self.0, None).is_ok() {
+        while !can_list_processes() && killpg(self.leader, None).is_ok() {
             tokio::time::sleep(POLL).await;
         }
     }
 
-    fn groups(self) -> BTreeSet<Pid> {
+    fn groups(&self) -> BTreeSet<Pid> {
         let members = self.members().into_iter();
         let groups = members.filter_map(|pid| getpgid(Some(pid)).ok());
-        groups.chain([self.0]).collect()
+        groups.chain([self.leader]).collect()
     }
 
-    fn members(self) -> Vec<Pid> {
+    fn members(&self) -> Vec<Pid> {
+        self.switched();
         process_ids().filter(|pid| self.has(*pid)).collect()
     }
 
-    fn has(self, pid: Pid) -> bool {
-        getsid(Some(pid)) == Ok(self.0) && is_running(pid)
+    fn has(&self, pid: Pid) -> bool {
+        let is_own = |it| it == self.leader || self.switched.lock().contains(&it);
+        getsid(Some(pid)).is_ok_and(is_own) && is_running(pid)
     }
 }

@@ -38,18 +38,34 @@ while read -r change one; do
     -) live="${live%% "$one" *} ${live#* "$one" }" ;;
   esac
 done
+read_stat() {
+  read -r stat <"$1" || return
+  name=${stat#*(}
+  name=${name%) *}
+  set -- ${stat##*) }
+  state=$1 parent=$2 group=$3 session=$4
+}
 kill_sessions() {
+  # Add the sessions of user switches, while their parents still live.
+  known=
+  until [ "$known" = $# ]; do
+    known=$#
+    for file in /proc/[0-9]*/stat; do
+      read_stat "$file" && [ "$file" = "/proc/$session/stat" ] || continue
+      child=$name new=$session
+      read_stat "/proc/$parent/stat" || continue
+      case $name/$child in su/* | runuser/* | sudo/sudo) ;; *) continue ;; esac
+      case " $* " in *" $new "*) ;; *" $session "*) set -- "$@" "$new" ;; esac
+    done
+  done
   for one; do kill -KILL "-$one"; done
   # Look again after each kill, in case a process started another group meanwhile.
   for pass in 1 2 3 4 5 6 7 8 9 10; do
     found=
     for file in /proc/[0-9]*/stat; do
-      read -r stat <"$file" || continue
-      stat=${stat##*) }
-      group=${stat#* * }
-      session=${group#* }
+      read_stat "$file" || continue
       case " $* " in
-        *" ${session%% *} "*) kill -KILL "-${group%% *}" && [ "${stat%% *}" != Z ] && found=yes ;;
+        *" $session "*) kill -KILL "-$group" && [ "$state" != Z ] && found=yes ;;
       esac
     done
     [ "$found" ] || break
@@ -155,6 +171,8 @@ pub(super) struct SessionGuard {
     /// The id registered with the watchdog: first the environment marker, then the session id.
     known_as: String,
     session: Option<Session>,
+    /// Further registered sessions.
+    switched: Vec<String>,
 }
 
 impl SessionGuard {
@@ -166,6 +184,7 @@ impl SessionGuard {
             watchdog: Arc::clone(guardian),
             known_as,
             session: None,
+            switched: Vec::new(),
         }
     }
 
@@ -176,21 +195,32 @@ impl SessionGuard {
 
     /// Records that the command has started as the leader of `session`.
     pub(super) fn began(&mut self, session: Session) {
+        let mark = std::mem::replace(&mut self.known_as, session.leader.to_string());
         self.session = Some(session);
-        let mark = std::mem::replace(&mut self.known_as, session.0.to_string());
         self.watchdog.change(Some(&mark), Some(&self.known_as));
+    }
+
+    /// Registers the sessions of user switches before a stop. Afterwards, the watchdog could not find them.
+    pub(super) fn follow_user_switches(&mut self) {
+        for id in self.session.iter().flat_map(Session::switched) {
+            self.watchdog.change(None, Some(&id.to_string()));
+            self.switched.push(id.to_string());
+        }
     }
 
     /// Unregisters the session when the job has ended, because its id can now be reused.
     pub(super) fn ended(&mut self) {
         self.session = None;
+        for id in self.switched.drain(..) {
+            self.watchdog.change(Some(&id), None);
+        }
         self.watchdog.change(Some(&self.known_as), None);
     }
 }
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        if let Some(session) = self.session {
+        if let Some(session) = &self.session {
             session.kill();
         }
         self.ended();

@@ -78,7 +78,7 @@ async fn the_reason_for_a_stop_decides_what_exit_code_0_means() {
     };
     assert!(matches!(
         run(Stop::Shutdown, false).await,
-        Outcome::Release { .. }
+        Outcome::Release { reason, .. } if reason.contains("--trust-exit-code")
     ));
     for (why, kind) in [
         (Stop::CancelRequested, "Cancelled"),
