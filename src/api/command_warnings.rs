@@ -1,10 +1,11 @@
-//! Warns about commands that no known worker could run.
+//! Warns about commands that no known worker could run, or that would run in the wrong shell.
 
 use std::collections::BTreeMap;
 
 use crate::Api;
 use punctual_base::command_job::{
-    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, USER_LABEL, host_of,
+    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL,
+    USER_LABEL, host_of,
 };
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
@@ -17,17 +18,44 @@ use punctual_validate::convert::payload::payload_out;
 use punctual_wire::{CommandJob, Warning};
 
 /// Checks a stored job, if it is a command or looks as if it was meant to be one.
-pub(crate) fn stored_job_warning(
+pub(crate) fn stored_job_warnings(
     api: &Api,
     tenant: &str,
     queue: &str,
     job: &JobTemplate,
-) -> Option<Warning> {
+) -> Vec<Warning> {
     if job.kind.as_str() != KIND && host_of(queue).is_none() {
-        return None;
+        return Vec::new();
     }
-    command_out(&payload_out(&job.payload), &job.requires, queue)?;
-    worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires)
+    let Some(command) = command_out(&payload_out(&job.payload), &job.requires, queue) else {
+        return Vec::new();
+    };
+    let unserved = worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires);
+    unserved
+        .into_iter()
+        .chain(shebang_warning(&command))
+        .collect()
+}
+
+/// The warning does not quote the line, because the caller may have no right to read it.
+fn shebang_warning(command: &CommandJob) -> Option<Warning> {
+    let line = command
+        .shell
+        .as_ref()?
+        .trim_start()
+        .strip_prefix("#!")?
+        .lines()
+        .next()?;
+    let shell = command.env.as_ref().and_then(|env| env.get("SHELL"));
+    let shell = shell.map_or("sh", String::as_str).rsplit('/').next();
+    let names = line
+        .split_whitespace()
+        .filter_map(|word| word.rsplit('/').next());
+    names.skip_while(|name| *name == "env").ne(shell).then(|| Warning {
+        code: "shebang_ignored".to_owned(),
+        detail: "the command's #! line and its options are ignored, because the command runs with /bin/sh or the shell in its \
+                 variable SHELL; choose a shell with --env SHELL=/bin/bash, or run a script file".to_owned(),
+    })
 }
 
 /// The fields of a submission or schedule that decide which workers can run its command.
@@ -40,12 +68,16 @@ pub(crate) struct CommandRequest {
 }
 
 impl CommandRequest {
-    pub(crate) fn warning(&self, api: &Api, tenant: &str) -> Option<Warning> {
+    pub(crate) fn warnings(&self, api: &Api, tenant: &str) -> Vec<Warning> {
         let implied = default_queue(Some(&self.command), self.each.is_some());
         let queue = self.queue.as_deref().or(implied.as_deref());
         let mut requires = worker_labels(&self.command);
         requires.extend(self.requires.clone().unwrap_or_default());
-        worker_warning(api, tenant, queue.unwrap_or("default"), KIND, &requires)
+        let unserved = worker_warning(api, tenant, queue.unwrap_or("default"), KIND, &requires);
+        unserved
+            .into_iter()
+            .chain(shebang_warning(&self.command))
+            .collect()
     }
 }
 
@@ -103,6 +135,7 @@ fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Opt
         OWN_USER_LABEL.0,
         DIRECTORY_LABEL.0,
         SECRETS_LABEL.0,
+        SUCCESS_CODES_LABEL.0,
     ];
     let mut reasons = BTreeMap::new();
     for worker in workers
@@ -195,6 +228,7 @@ fn label_advice(name: &str, value: &str) -> String {
     match (name, value) {
         OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),
         DIRECTORY_LABEL => "a directory needs a worker of release 0.4.0 or later".to_owned(),
+        SUCCESS_CODES_LABEL => "success codes need a worker of release 0.5.0 or later".to_owned(),
         SECRETS_LABEL => {
             "secrets need a worker that was started with --command-secrets DIR".to_owned()
         }

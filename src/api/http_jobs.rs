@@ -137,6 +137,14 @@ pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(
             return Err(Error::new(Code::UpgradeUnfinished, detail));
         }
     }
+    if template
+        .requires
+        .contains_key(wire::command_job::SUCCESS_CODES_LABEL.0)
+        && !api.replica.memory().cluster.has(feature::SUCCESS_CODES)
+    {
+        let detail = "command.success_codes needs release 0.5.0 on every node; finish the upgrade";
+        return Err(Error::new(Code::UpgradeUnfinished, detail));
+    }
     crate::actions::executions::check_payload_level(api, &template.payload)
 }
 
@@ -193,8 +201,8 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Ve
     let missing = missing_channels(api, tenant, channels);
     let unserved = requests
         .command
-        .as_ref()
-        .and_then(|it| it.warning(api, tenant));
+        .iter()
+        .flat_map(|it| it.warnings(api, tenant));
     warnings.flatten().chain(missing).chain(unserved).collect()
 }
 

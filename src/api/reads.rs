@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::access::CallerPermissions;
 use crate::actions::schedules::upcoming;
 use crate::chains;
-use crate::command_warnings::stored_job_warning;
+use crate::command_warnings::stored_job_warnings;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
 use crate::problems::Diagnosis;
@@ -378,7 +378,7 @@ pub fn read_schedule_of(
         told.warnings.extend(warnings);
         told.warnings.extend(outdated_warning);
         told.outdated_runs = outdated.iter().map(ToString::to_string).collect();
-        told.warnings.extend(stored_job_warning(
+        told.warnings.extend(stored_job_warnings(
             api,
             tenant.as_str(),
             &view.queue,

@@ -10,6 +10,8 @@ pub const OWN_USER_LABEL: (&str, &str) = ("command-user", "optional");
 pub const DIRECTORY_LABEL: (&str, &str) = ("command-directory", "yes");
 /// The label of workers that have a directory of secrets for commands.
 pub const SECRETS_LABEL: (&str, &str) = ("command-secrets", "yes");
+/// The label of workers that understand a command's `success_codes`.
+pub const SUCCESS_CODES_LABEL: (&str, &str) = ("command-success-codes", "yes");
 /// The label that the jobs of `punctual cron` require, so that no other worker claims them.
 pub const CRONTAB_LABEL: &str = "crontab";
 /// The queue of commands that run on every host. Each host gets its job in its own queue, so access to this queue is

@@ -148,6 +148,8 @@ pub const PROBLEM_ALERTS: Feature = Feature(5);
 /// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
 /// queue.
 pub const COMMAND_JOBS: Feature = Feature(5);
+/// A command can list further exit codes that count as success.
+pub const SUCCESS_CODES: Feature = Feature(6);
 /// The runs of an infrequent schedule can be kept longer than the default retention.
 pub const LONG_HISTORY: Feature = Feature(5);
 /// Plans record when they were applied. The leader can purge old plans, deleted resources and the errors in problems.

@@ -87,6 +87,7 @@ bounds! {
     TIMEOUT_MS: 1 ..= 34_560_000_000 "ms", "Timeouts of an execution and of an HTTP job.";
     HTTP_SECRETS: 0 ..= 32 "items", "Secrets that one HTTP job uses.";
     COMMAND_SECRETS: 0 ..= 32 "items", "Secrets that one command uses.";
+    SUCCESS_CODES: 0 ..= 32 "items", "Further exit codes that count as a command's success.";
     COMMAND_ARGUMENT_BYTES: 0 ..= 131_071 "bytes", "Shell line, argument or variable of a command. Linux allows no more.";
     DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission.";
     MISFIRE_THRESHOLD_MS: 3_000 ..= 31_536_000_000 "ms", "How late a run can be before it counts as missed (`misfire.threshold`). The minimum leaves time for a failover.";

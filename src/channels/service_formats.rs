@@ -50,7 +50,8 @@ fn for_slack(c: char) -> String {
 /// 3,000.
 pub(super) fn slack(channel: &Channel, message: &NotificationMessage) -> HttpCall {
     let escaped = |text: &str, max| tail_escaped(text, max, for_slack);
-    let plain = |text: String| json!({"type": "plain_text", "text": text, "emoji": false});
+    // Plain text has no code blocks, and people copy commands from it.
+    let plain = |text: String| json!({"type": "plain_text", "text": text.replace(&in_code('`'), "`"), "emoji": false});
     // `verbatim` turns off the automatic links for URLs, @names and #channels.
     let markup = |text: String| json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}});
     let mut blocks = vec![

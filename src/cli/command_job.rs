@@ -37,6 +37,9 @@ pub(super) struct CommandArgs {
     /// Give the command this text as its standard input.
     #[arg(long, value_name = "TEXT", help_heading = HEADING)]
     stdin: Option<String>,
+    /// Count these exit codes as success besides 0, such as 1,24.
+    #[arg(long, alias = "success-code", value_name = "CODES", value_delimiter = ',', help_heading = HEADING)]
+    success_codes: Option<Vec<u8>>,
     /// Run this program with these arguments, without a shell. Use it instead of --command.
     #[arg(last = true, value_name = "PROGRAM", conflicts_with = "command", help_heading = HEADING)]
     argv: Vec<String>,
@@ -67,6 +70,7 @@ impl CommandArgs {
         command.set("user", self.user);
         command.set("directory", self.directory);
         command.set("stdin", self.stdin);
+        command.set("success_codes", self.success_codes);
         for (field, set, others) in [
             ("env", &self.env, &self.secret_env),
             ("secrets", &self.secret_env, &self.env),

@@ -16,7 +16,7 @@ use super::output::Output;
 use super::worker_signals::drain_on_hangup;
 pub(super) use super::worker_signals::on_signals;
 use punctual_base::command_job::{
-    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, host_of, host_queue,
+    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, host_of, host_queue,
 };
 use punctual_base::ids::QueueId;
 use punctual_base::time::Millis;
@@ -37,7 +37,7 @@ _DUE_AT, _DEADLINE_AT, _QUEUE, _KIND, _TENANT and _SCHEDULE_ID are in its enviro
 Where they apply, so are PUNCTUAL_PARENTS (a JSON array with the result of each execution that it ran after),
 PUNCTUAL_BATCH_ID, PUNCTUAL_HOST and, for a batch's follow-up, PUNCTUAL_ENDED_BATCH (the batch as JSON).
 Exit code 0 means success, 75 requeues the job for later, and 65 fails it permanently. Any other code, or a signal, fails the attempt.
-With --run-payload-commands every code but 0 is a failure, as under cron.
+With --run-payload-commands every code but 0 is a failure, unless the job has --success-codes.
 On SIGTERM, SIGINT or SIGQUIT the worker finishes its current jobs and exits. A second signal also stops the running commands.")]
 pub(super) struct RunWorkerArgs {
     /// Queue to take jobs from. Repeat it in order of preference, or give '*' alone for all queues.
@@ -262,6 +262,7 @@ impl RunWorkerArgs {
             (self.run_payload_commands && self.users.is_empty()).then_some(OWN_USER_LABEL),
             self.command_secrets.as_ref().map(|_| SECRETS_LABEL),
             self.run_payload_commands.then_some(DIRECTORY_LABEL),
+            self.run_payload_commands.then_some(SUCCESS_CODES_LABEL),
         ];
         for label in optional.into_iter().flatten() {
             settings.add_optional_label(label);

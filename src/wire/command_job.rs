@@ -12,7 +12,7 @@ pub use punctual_base::command_job::*;
 
 /// A command that a worker with `--run-payload-commands` runs. It needs either `shell` or `argv`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
+#[serde(default, expecting = "an object, such as {\"shell\": \"ls -l\"}")]
 #[non_exhaustive]
 pub struct CommandJob {
     /// A program and its arguments, which run without a shell.
@@ -42,10 +42,13 @@ pub struct CommandJob {
     /// The host that runs the command. It sets the job's queue to `cron-HOST`, which that host's worker serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    /// Exit codes that count as success besides 0, such as 24 for rsync. Up to 32 codes, each at most 255.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub success_codes: Option<Vec<u32>>,
 }
 
 /// The fields that a payload can have. The host is not among them, because it only selects the queue.
-const PAYLOAD_FIELDS: [&str; 8] = [
+const PAYLOAD_FIELDS: [&str; 9] = [
     "shell",
     "argv",
     "user",
@@ -53,6 +56,7 @@ const PAYLOAD_FIELDS: [&str; 8] = [
     "env",
     "secrets",
     "stdin",
+    "success_codes",
     "mail_only_on_failure",
 ];
 

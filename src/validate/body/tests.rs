@@ -39,6 +39,7 @@ fn wrong_types_unknown_fields_and_bad_durations_have_pointers() {
             "/labels/a~1b",
             "expected a string",
         ),
+        (r#"{"command":"ls"}"#, "/command", r#"such as {"shell""#),
         (r#"[]"#, "", "expected struct Schedule"),
         (r#"{"retry":[3]}"#, "/retry", "expected struct RetryPolicy"),
         (r#"{"labels":["a"]}"#, "/labels", "expected a map"),

@@ -12,8 +12,8 @@ use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::{Error, serialisation_error};
 use punctual_base::command_job::{
-    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, USER_LABEL, host_of,
-    host_queue,
+    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL,
+    USER_LABEL, host_of, host_queue,
 };
 use punctual_base::ids::QueueId;
 use punctual_model::execution::Labels;
@@ -114,6 +114,12 @@ pub fn worker_labels(command: &CommandJob) -> Labels {
         Some(user.map_or(OWN_USER_LABEL, |user| (USER_LABEL, user))),
         command.directory.as_ref().map(|_| DIRECTORY_LABEL),
         has_secrets.then_some(SECRETS_LABEL),
+        command
+            .success_codes
+            .iter()
+            .flatten()
+            .next()
+            .map(|_| SUCCESS_CODES_LABEL),
     ];
     let labels = labels.into_iter().flatten();
     labels
@@ -184,6 +190,18 @@ pub fn payload(
         if !directory.starts_with('/') {
             let detail = "must be an absolute path on the worker's machine, such as /srv/shop";
             issues.add(&place, "invalid", detail);
+        }
+    }
+    command.success_codes.take_if(|all| all.is_empty());
+    if let Some(codes) = &command.success_codes {
+        let place = at.key("success_codes");
+        issues.length(&place, codes.len(), &limits::SUCCESS_CODES);
+        if let Some(index) = codes.iter().position(|code| *code > 255) {
+            issues.add(
+                &place.index(index),
+                "invalid",
+                "must be an exit code, from 0 to 255",
+            );
         }
     }
     command.host = None;

@@ -55,13 +55,19 @@ pub enum Ending {
 impl Ending {
     /// Many programs exit with 0 on SIGTERM, so that code does not prove that a stopped command finished. The timeout is the
     /// exception, because its signal comes early, and the command did end in the time that it was given.
-    pub(super) const fn is_success(&self, trust_exit_code: bool) -> bool {
+    pub(super) fn is_success(&self, trust_exit_code: bool, success_codes: &[u32]) -> bool {
         match self {
             Self::Exited {
                 code: Some(0),
                 stopped,
                 ..
             } => trust_exit_code || matches!(stopped, None | Some(Stop::TimedOut)),
+            // After a signal, another code may only report the interruption.
+            Self::Exited {
+                code: Some(code),
+                stopped: None,
+                ..
+            } => success_codes.contains(&code.cast_unsigned()),
             _ => false,
         }
     }

@@ -60,27 +60,32 @@ pub struct Command {
     pub mail_only_on_failure: bool,
 }
 
-/// The name of the secret for each environment variable that comes from one.
-pub(super) type SecretNames = BTreeMap<String, String>;
+/// The settings of a job that [`Command`], a released type, has no fields for.
+#[derive(Debug, Default)]
+pub(super) struct JobOptions {
+    /// The name of the secret for each environment variable that comes from one.
+    pub(super) secrets: BTreeMap<String, String>,
+    pub(super) success_codes: Vec<u32>,
+}
 
 /// Builds the command for a job. An error explains why the job can never run on this worker.
 pub(super) fn for_job(
     handler: &ProcessHandler,
     work: &Work,
-) -> Result<(Command, SecretNames), String> {
+) -> Result<(Command, JobOptions), String> {
     let fixed = |argv| {
         (
             with_payload(argv, work.lease(), handler),
-            SecretNames::new(),
+            JobOptions::default(),
         )
     };
-    let (command, secrets) = match &handler.source {
+    let (command, options) = match &handler.source {
         Source::Argv(argv) => fixed(argv.clone()),
         Source::Shell(text) => fixed(shell("/bin/sh", text)),
         Source::Payload(cron) => from_payload(work, cron, handler)?,
     };
-    check_names(&secrets)?;
-    Ok((with_context(command, work)?, secrets))
+    check_names(&options.secrets)?;
+    Ok((with_context(command, work)?, options))
 }
 
 /// Prepares a command that the handler's caller built.
@@ -192,7 +197,7 @@ fn from_payload(
     work: &Work,
     cron: &AsCron,
     handler: &ProcessHandler,
-) -> Result<(Command, SecretNames), String> {
+) -> Result<(Command, JobOptions), String> {
     let payload = CommandJob::from_payload(&work.lease().payload).map_err(|e| {
         format!("the payload is not a command: {e}; it needs \"argv\" or \"shell\", and may have \"env\", \"secrets\", \"stdin\", \"directory\" and \"user\"")
     })?;
@@ -234,7 +239,11 @@ fn from_payload(
         other_user: other_user.map(|user| user.name),
         mail_only_on_failure: payload.mail_only_on_failure.unwrap_or_default(),
     };
-    Ok((command, payload.secrets.unwrap_or_default()))
+    let options = JobOptions {
+        secrets: payload.secrets.unwrap_or_default(),
+        success_codes: payload.success_codes.unwrap_or_default(),
+    };
+    Ok((command, options))
 }
 
 /// This process's environment variables, for commands to inherit. Of the `PUNCTUAL_` variables, which can hold tokens and

@@ -19,7 +19,7 @@
 //! | any other, or a signal | failure; retried as the policy says |
 //!
 //! Commands that come from a payload were written for cron, where 75 and 65 have no special meaning. For them, every
-//! non-zero code is an ordinary failure.
+//! non-zero code is an ordinary failure, unless the job lists it in `success_codes`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -139,8 +139,21 @@ impl ProcessHandler {
     /// Runs a command that the caller built, with the job's `PUNCTUAL_` variables. The payload is not read. Switching to
     /// [`Command::other_user`] needs [`Source::Payload`], and [`Command::inherits_env`] means [`inherited_environment`].
     pub async fn run_command(&self, command: Command, work: &Work) -> Outcome {
+        self.run_command_accepting(command, &[], work).await
+    }
+
+    /// Like [`ProcessHandler::run_command`], with further exit codes that count as success.
+    pub async fn run_command_accepting(
+        &self,
+        command: Command,
+        success_codes: &[u32],
+        work: &Work,
+    ) -> Outcome {
         match command::from_caller(command, &self.source, work) {
-            Ok(command) => self.supervise(command, Vec::new(), work, None).await,
+            Ok(command) => {
+                self.supervise(command, Vec::new(), success_codes, work, None)
+                    .await
+            }
             Err(reason) => Outcome::fail_for_good("Payload", reason),
         }
     }
@@ -150,6 +163,7 @@ impl ProcessHandler {
         &self,
         command: Command,
         secrets: Vec<(String, String)>,
+        success_codes: &[u32],
         work: &Work,
         warning: Option<&str>,
     ) -> Outcome {
@@ -159,9 +173,15 @@ impl ProcessHandler {
             Source::Payload(cron) if !cron.mail_with.is_empty() => {
                 let letter = Arc::new(mail::OutputMailer::new(observer));
                 let ending = self
-                    .child(command.clone(), secrets, work, letter.clone())
+                    .child(
+                        command.clone(),
+                        secrets,
+                        success_codes,
+                        work,
+                        letter.clone(),
+                    )
                     .await;
-                let is_success = ending.is_success(self.trust_exit_code);
+                let is_success = ending.is_success(self.trust_exit_code, success_codes);
                 let sent = match letter.sender(&cron.mail_with, &command, is_success) {
                     Ok(Some(sender)) => self.mail(sender, work).await,
                     other => other.map(drop),
@@ -175,7 +195,10 @@ impl ProcessHandler {
                 }
                 ending
             }
-            _ => self.child(command, secrets, work, observer).await,
+            _ => {
+                self.child(command, secrets, success_codes, work, observer)
+                    .await
+            }
         };
         let took = began.elapsed();
         self.observer.ended(work, &ending, took);
@@ -191,28 +214,34 @@ impl ProcessHandler {
                 "{ending}; {UNTRUSTED_EXIT}"
             );
         }
-        self.outcome(&ending, took, warning)
+        self.outcome(&ending, success_codes, took, warning)
     }
 
     async fn child(
         &self,
         mut command: Command,
         secrets: Vec<(String, String)>,
+        success_codes: &[u32],
         work: &Work,
         observer: Arc<dyn Observer>,
     ) -> Ending {
         let mask = super::redact::SecretMask::new(secrets.iter().map(|(_, value)| value.as_str()));
         command.env.extend(secrets);
-        let command = match &self.source {
+        let exit_code = command
+            .other_user
+            .as_ref()
+            .and_then(|_| run_as_user::failure_code(success_codes));
+        let mut command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
             _ => command,
         };
+        command.env.extend(exit_code);
         let output = child::OutputSettings { observer, mask };
         child::run(&command, work, self.kill_after, output, &self.watchdog).await
     }
 
     async fn mail(&self, sender: Command, work: &Work) -> Result<(), String> {
-        let sending = self.child(sender, Vec::new(), work, Arc::new(()));
+        let sending = self.child(sender, Vec::new(), &[], work, Arc::new(()));
         match tokio::time::timeout(MAIL_TIMEOUT, sending).await {
             Ok(Ending::Exited { code: Some(0), .. }) => Ok(()),
             Ok(ref sent @ Ending::Exited { ref output, .. }) => {
@@ -228,7 +257,13 @@ impl ProcessHandler {
     }
 
     /// Converts a command's exit into the job's outcome. A success carries the `warning` in its result.
-    fn outcome(&self, ending: &Ending, took: Duration, warning: Option<&str>) -> Outcome {
+    fn outcome(
+        &self,
+        ending: &Ending,
+        success_codes: &[u32],
+        took: Duration,
+        warning: Option<&str>,
+    ) -> Outcome {
         let Ending::Exited {
             code,
             stopped,
@@ -238,9 +273,9 @@ impl ProcessHandler {
         else {
             return Outcome::fail("NotStarted", ending.to_string());
         };
-        if ending.is_success(self.trust_exit_code) {
+        if ending.is_success(self.trust_exit_code, success_codes) {
             let mut result = json!({
-                "exit_code": 0,
+                "exit_code": code,
                 "took_ms": millis(took),
                 "output": output.text,
                 "output_truncated": output.truncated,
@@ -278,12 +313,12 @@ impl ProcessHandler {
 impl Handler for ProcessHandler {
     async fn run(&self, work: Work) -> Outcome {
         let lease = work.lease();
-        let (command, secret_names) = match command::for_job(self, &work) {
+        let (command, options) = match command::for_job(self, &work) {
             Ok(found) => found,
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
         let mut values = Vec::new();
-        for (variable, name) in secret_names {
+        for (variable, name) in options.secrets {
             match secrets::read(self.secrets.as_deref(), &lease.tenant, &name) {
                 Ok(value) => values.push((variable, value)),
                 // An operator can add the secret before the next attempt.
@@ -294,7 +329,8 @@ impl Handler for ProcessHandler {
         if let Some(warning) = warning {
             tracing::warn!(execution = lease.execution_id, "{warning}");
         }
-        self.supervise(command, values, &work, warning).await
+        self.supervise(command, values, &options.success_codes, &work, warning)
+            .await
     }
 }
 

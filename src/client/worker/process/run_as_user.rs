@@ -7,6 +7,7 @@
 //! under other names, and its directory and program are looked up only after the switch.
 
 use std::convert::Infallible;
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 
 use nix::unistd::{self, User};
@@ -21,6 +22,14 @@ pub const USER_LABEL: &str = punctual_wire::command_job::USER_LABEL;
 const WRAPPED: &str = "PUNCTUAL_FOR_COMMAND_";
 /// The variable that names the directory to enter after the switch. Without it, the command starts in `HOME`.
 const DIRECTORY: &str = "PUNCTUAL_COMMAND_DIRECTORY";
+/// The variable with the exit code for a command that cannot be started.
+const FAILURE_CODE: &str = "PUNCTUAL_COMMAND_FAILURE_CODE";
+
+/// Returns the variable that keeps a failure of [`exec_as`] from ending with one of the job's success codes.
+pub(super) fn failure_code(success_codes: &[u32]) -> Option<(String, String)> {
+    let code = (1..=255).find(|code| !success_codes.contains(code))?;
+    (!success_codes.is_empty()).then(|| (FAILURE_CODE.to_owned(), code.to_string()))
+}
 
 /// Settings for running the commands in job payloads as cron would.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,8 +132,18 @@ fn named(name: &str) -> Result<User, String> {
 /// Permanently switches this process to the user `name`, then replaces it with the command `argv`.
 ///
 /// # Errors
-/// The reason why either step failed. The command has not run.
+/// The reason why either step failed. The command has not run. If the job has success codes, the process
+/// instead prints the reason, and exits with another code.
 pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
+    let Err(reason) = switch_and_exec(name, argv);
+    if let Some(code) = std::env::var_os(FAILURE_CODE).and_then(|it| it.to_str()?.parse().ok()) {
+        let _closed = writeln!(std::io::stderr(), "error: {reason}");
+        std::process::exit(code);
+    }
+    Err(reason)
+}
+
+fn switch_and_exec(name: &str, argv: &[String]) -> Result<Infallible, String> {
     let (program, arguments) = argv.split_first().ok_or("there is no program to run")?;
     let user = named(name)?;
     join_groups(&user)

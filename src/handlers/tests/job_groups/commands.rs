@@ -47,6 +47,9 @@ async fn only_a_worker_that_can_run_the_command_gets_it() {
     for (field, value, advice) in [
         ("user", Value::Null, "add --user"),
         ("directory", json!("/srv"), "0.4.0"),
+        ("success_codes", json!([24]), "0.5.0"),
+        ("shell", json!("#!/bin/bash\njob"), "shebang_ignored"),
+        ("shell", json!("#!/bin/sh -e\njob"), "shebang_ignored"),
         ("secrets", json!({"A": "a"}), "--command-secrets"),
     ] {
         let mut command = plain.clone();

@@ -101,3 +101,24 @@ async fn the_reason_for_a_stop_decides_what_exit_code_0_means() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_listed_exit_code_is_a_success_unless_the_command_was_stopped() {
+    let interrupted = format!("trap 'exit 24' TERM; {LOOP}");
+    for (line, code, is_success) in [
+        ("true", 0, true),
+        ("exit 24", 24, true),
+        ("exit 23", 23, false),
+        (&interrupted, 24, false),
+    ] {
+        let payload = json!({"shell": line, "success_codes": [1, 24]}).to_string();
+        let handler = ProcessHandler::new(Source::Payload(AsCron::default()));
+        let outcome = stopped(handler, Stop::TimedOut, work(&payload)).await;
+        assert_eq!(
+            matches!(outcome, Outcome::Success { .. }),
+            is_success,
+            "{line}"
+        );
+        assert_eq!(details(&outcome)["exit_code"], code);
+    }
+}
