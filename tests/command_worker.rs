@@ -63,6 +63,8 @@ impl Site {
         let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
         command
             .env("PUNCTUAL_SERVER", &self.url)
+            .env("STATE_DIRECTORY", self.dir.path().join("state"))
+            .env("RUNTIME_DIRECTORY", self.dir.path())
             .current_dir(&self.dir);
         command
     }
@@ -224,4 +226,25 @@ fn a_stop_or_crash_reaches_commands_behind_su_but_not_detached_ones() {
         wait_for_exit(&switched);
         assert!(is_running(&detached));
     }
+}
+
+#[test]
+fn the_long_lease_of_a_killed_worker_ends_when_the_next_one_starts() {
+    let site = Site::start();
+    let start = || spawn(site.command(WORKER).arg("--survive-outage=30m"));
+    site.submit(
+        "job",
+        &json!({"shell": format!("echo > attempt$PUNCTUAL_ATTEMPT; {WAIT}")}),
+    );
+    let first = start();
+    site.read("attempt1");
+    until("the lease file", || {
+        let only_entry = |path| Some(std::fs::read_dir(path).ok()?.next()?.ok()?.path());
+        let file = only_entry(only_entry(site.dir.path().join("state"))?)?;
+        (file.metadata().ok()?.len() > 0).then_some(())
+    });
+    drop(first);
+    let _second = start();
+    site.read("attempt2");
+    site.shows("execution get job", "lease_expired");
 }

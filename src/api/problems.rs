@@ -11,7 +11,7 @@ mod outdated_runs;
 mod parents;
 mod waits;
 
-pub use open_runs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN};
+pub use open_runs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN, silent_since};
 pub use waits::{ConnectedWorkers, LATE_IF_BUSY, Obstacle, Wait, waiting_since};
 
 use punctual_base::fault::Fault;

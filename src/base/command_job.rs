@@ -17,6 +17,9 @@ pub const CRONTAB_LABEL: &str = "crontab";
 /// The queue of commands that run on every host. Each host gets its job in its own queue, so access to this queue is
 /// access to all of those.
 pub const ALL_HOSTS_QUEUE: &str = "all-hosts.cron";
+/// A claim whose request id starts with this promises to renew its leases every few seconds, however long they last. Leases
+/// store that id, so every later leader knows the promise too.
+pub const HEARTBEAT_PREFIX: &str = "heartbeat:";
 
 const HOST_QUEUE_PREFIX: &str = "cron-";
 

@@ -66,6 +66,10 @@ pub(super) struct RunWorkerArgs {
     /// Lease duration. The worker renews the lease after each third of it.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     lease: Duration,
+    /// Keep running jobs going while the server is unreachable for this long, such as 30m (at most 20h). If this machine
+    /// dies, its jobs wait as long for a retry elsewhere.
+    #[arg(long, value_parser = span, value_name = "DURATION")]
+    survive_outage: Option<Duration>,
     /// Take only jobs of this kind (default: all kinds). Repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
@@ -375,13 +379,13 @@ pub(super) async fn run(
     let ended = match args.http {
         true => {
             let calls = args.http_handler(connection, watch)?;
-            configured(Worker::new(settings, client, calls), &args)
+            configured(Worker::new(settings, client, calls), &args, connection)
                 .run(drain)
                 .await
         }
         false => {
             let processes = args.process_handler(watch);
-            configured(Worker::new(settings, client, processes), &args)
+            configured(Worker::new(settings, client, processes), &args, connection)
                 .run(drain)
                 .await
         }
@@ -399,12 +403,48 @@ pub(super) async fn run(
     Ok(Code::Ok)
 }
 
-fn configured<H: Handler>(mut worker: Worker<H>, args: &RunWorkerArgs) -> Worker<H> {
+fn configured<H: Handler>(
+    mut worker: Worker<H>,
+    args: &RunWorkerArgs,
+    connection: &Connection,
+) -> Worker<H> {
+    if let Some(length) = args.survive_outage {
+        worker = worker.survive_outage(length, lease_directory(args, connection));
+    }
     for (queue, slots) in &args.queue_slots {
         worker = worker.queue_slots(queue, *slots);
     }
     let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
     worker.health_listen(health).without_prefetch()
+}
+
+/// Where this worker and its successors list their leases. Other workers' tokens may be unable to end those.
+fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
+    let variable = |name| {
+        std::env::var_os(name)
+            .map(PathBuf::from)
+            .filter(|it| it.is_absolute())
+    };
+    let state = variable("STATE_DIRECTORY").unwrap_or_else(|| {
+        let in_home = || {
+            std::env::home_dir()
+                .unwrap_or_default()
+                .join(".local/state")
+        };
+        variable("XDG_STATE_HOME")
+            .unwrap_or_else(in_home)
+            .join("punctual")
+    });
+    let host = args
+        .host
+        .clone()
+        .or_else(worker::host_name)
+        .unwrap_or_default();
+    let name = format!("{host} {} {}", args.queues.join(" "), connection.server);
+    let plain = name
+        .chars()
+        .map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });
+    state.join(String::from_iter(plain.take(200)))
 }
 
 fn as_json(s: &Summary) -> serde_json::Value {

@@ -1,13 +1,16 @@
 //! Decides whether an unfinished execution is running or waiting as usual.
 
-use super::{Diagnosis, Finding, latest_time};
+use super::waits::workers_subject;
+use super::{Diagnosis, Finding, SharedCause, latest_time};
+use punctual_base::command_job::HEARTBEAT_PREFIX;
 use punctual_base::fault::Fault;
-use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_model::problem::{ProblemCause, REPEATED};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::memory::MemoryState;
 use punctual_state::overlap;
 use punctual_state::problems::{error_line, twice_usual};
 use punctual_state::reader::StoredExecution;
@@ -22,6 +25,18 @@ pub const HUNG_MAX: Millis = Millis::days(1);
 const DELAY_MAX: Millis = Millis::hours(1);
 /// How many of a schedule's oldest runs, and of each run's hosts, are examined.
 const EXAMINED_MAX: usize = 20;
+/// A worker that has promised frequent renewals counts as missing after this long without one.
+const SILENT_AFTER: Millis = Millis::minutes(2);
+
+/// If the worker of a long lease is missing, returns the time of its last renewal, or of a later election.
+#[must_use]
+pub fn silent_since(state: &MemoryState, lease: &Lease, now: Timestamp) -> Option<Timestamp> {
+    let is_promised = lease.request_id.as_ref()?.starts_with(HEARTBEAT_PREFIX);
+    let since = lease
+        .effective_deadline(state.cluster.took_office_at)
+        .minus(lease.duration);
+    (is_promised && now.since(since) >= SILENT_AFTER).then_some(since)
+}
 
 /// Whether a later run has succeeded. A triggered run has no scheduled time, so its end stands in.
 fn is_overtaken(run: &Execution, status: &ScheduleStatus) -> bool {
@@ -89,6 +104,9 @@ impl Diagnosis<'_> {
         run: &Execution,
         lease: Option<&Lease>,
     ) -> Result<Option<Finding>, Fault> {
+        if let Some(found) = lease.and_then(|lease| self.lost_contact(run, lease)) {
+            return Ok(Some(found));
+        }
         let own = match lease {
             Some(lease) => self
                 .hung(run, lease, Some(status))
@@ -140,6 +158,30 @@ impl Diagnosis<'_> {
                 format!("run {command}"),
             )
         }
+    }
+
+    /// Reports a running job whose worker is missing, long before its lease expires.
+    #[must_use]
+    pub fn lost_contact(&self, run: &Execution, lease: &Lease) -> Option<Finding> {
+        let since = silent_since(self.reader, lease, self.now)?;
+        let queue = self.reader.queue_name(run.queue)?;
+        let what = format!(
+            "lost contact with a worker of queue {queue} {} ago",
+            rough(self.now.since(since))
+        );
+        let cancel = self.command(run.tenant, &format!("execution cancel {} --now", run.id));
+        let next_step = format!(
+            "check the worker's host and network; if the host will not return, run {cancel}"
+        );
+        Some(Finding {
+            execution: Some(run.id.clone()),
+            shared: Some(SharedCause::Queue(
+                run.queue,
+                workers_subject(queue.as_str()),
+            )),
+            missed_at: Some(since),
+            ..Finding::new(ProblemCause::NoWorker, since, what, next_step)
+        })
     }
 
     /// Reports an attempt that takes much longer than usual. `status` is that of the job's schedule.

@@ -145,20 +145,27 @@ impl Diagnosis<'_> {
                 && self.now.since(waiting_since(job)) < TURN_MAX;
         };
         workers.serving(job.tenant, queue).any(|worker| {
+            let keys = self
+                .reader
+                .leases_by_worker
+                .get(&worker.worker)
+                .into_iter()
+                .flatten();
+            let mut held = keys.filter_map(|key| self.reader.leases.get(key));
+            if self.now.since(worker.last_seen_at) >= GONE_AFTER
+                && held
+                    .clone()
+                    .any(|lease| super::silent_since(self.reader, lease, self.now).is_some())
+            {
+                return false;
+            }
             if worker.has_claimed {
                 return worker
                     .filter
                     .admits(&job.template.kind, &job.template.requires);
             }
             // The worker has been busy since the election, so only its leases show what it serves.
-            let held = self
-                .reader
-                .leases_by_worker
-                .get(&worker.worker)
-                .into_iter()
-                .flatten();
-            held.filter_map(|key| self.reader.leases.get(key))
-                .any(|lease| lease.queue == job.queue)
+            held.any(|lease| lease.queue == job.queue)
         })
     }
 

@@ -10,7 +10,6 @@
 //!    the attempt by its own clock, and the worker follows with the latency of the fastest response so far.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use tokio::time::Instant;
 
 use super::health::Health;
 use super::log::LogBuffer;
+pub use super::stop::Stop;
 use punctual_wire::{
     Batch, Instant as ServerTime, Json, Lease, LeaseRef, ParentResult, RenewItem, v1,
 };
@@ -35,35 +35,6 @@ const PROGRESS_RETRY: Duration = Duration::from_secs(5);
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
 const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(86_400);
 
-/// Why a handler should stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stop {
-    /// Cancellation was requested. The job can still succeed, but any other outcome counts as cancelled.
-    CancelRequested,
-    /// The server has ended the lease for the given reason, so reporting an outcome would have no effect.
-    LeaseLost(String),
-    /// The lease could not be renewed and is about to end.
-    LeaseEnding,
-    /// The attempt has reached its time limit.
-    TimedOut,
-    /// The worker is being stopped.
-    Shutdown,
-}
-
-impl fmt::Display for Stop {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::CancelRequested => f.write_str("a cancel was requested"),
-            Self::LeaseLost(reason) => write!(f, "the lease was lost ({reason})"),
-            Self::LeaseEnding => {
-                f.write_str("the lease could not be renewed and was about to expire")
-            }
-            Self::TimedOut => f.write_str("the attempt reached its time limit"),
-            Self::Shutdown => f.write_str("the worker was stopped"),
-        }
-    }
-}
-
 /// The stage that a lease has reached on the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeasePhase {
@@ -78,6 +49,7 @@ pub(super) enum LeasePhase {
 #[derive(Clone, Debug)]
 struct ActiveLeaseState {
     phase: LeasePhase,
+    /// The lease length from which renewal times, request timeouts and grace periods are derived.
     lease: Duration,
     deadline: Instant,
     renew_at: Instant,
@@ -120,6 +92,8 @@ pub(super) struct ActiveLease {
     /// lease before its first renewal does not use up an attempt.
     pub(super) needs_confirmation: bool,
     reference: LeaseRef,
+    /// A longer lease is renewed as often as one of this length.
+    renewed_like: Duration,
     stop_grace: Duration,
     /// Maximum time by which the handler is told to stop ahead of the attempt's time limit.
     timeout_warning: Duration,
@@ -188,12 +162,24 @@ impl ActiveLease {
             links: WorkflowLinks::default(),
             table: Weak::new(),
             needs_confirmation: false,
+            renewed_like: Duration::MAX,
             stop_grace,
             // Tell the handler to stop at most a tenth of its time limit early, so that the job keeps most of its time.
             timeout_warning: limit.unwrap_or_default() / 10,
             state: watch::Sender::new(state),
             log: Mutex::default(),
         }
+    }
+
+    /// Renews the lease as often as one of `length`, and first before the handler starts. That first renewal is retried
+    /// for the whole lease, because the server may have accepted one whose response was lost.
+    pub(super) fn renew_like(&mut self, length: Duration) {
+        self.renewed_like = length;
+        self.state.send_modify(|s| {
+            s.lease = s.lease.min(length);
+            s.renew_at = Instant::now();
+            s.unconfirmed_until = Some(s.renew_at + length_of(&self.lease));
+        });
     }
 
     pub(super) const fn lease(&self) -> &Lease {
@@ -341,9 +327,9 @@ impl ActiveLease {
         let length = length_of(&self.lease);
         let time_up = limit_left(&self.lease, server_time).map(|limit| Instant::now() + limit);
         self.state.send_modify(|s| {
-            s.lease = length;
+            s.lease = length.min(self.renewed_like);
             s.deadline = s.deadline.max(deadline(sent, length));
-            s.renew_at = sent + length / 3;
+            s.renew_at = sent + s.lease / 3;
             s.unconfirmed_until = None;
             s.is_sending_progress = false;
             s.schedule_progress();
@@ -518,6 +504,8 @@ pub(super) struct LeaseTable {
     changed: Notify,
     /// Wakes the task that sends logs.
     pub(super) logged: Arc<Notify>,
+    /// Wakes the task that writes the lease file.
+    pub(super) inserted: Notify,
     pub(super) health: Arc<Health>,
 }
 
@@ -529,6 +517,7 @@ impl LeaseTable {
             return false;
         }
         leases.insert(held.reference().clone(), held);
+        self.inserted.notify_one();
         self.changed.notify_one();
         true
     }

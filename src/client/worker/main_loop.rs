@@ -21,12 +21,14 @@ use super::attempt::{AttemptContext, FinishedAttempt, run_attempt};
 use super::hooks::{self, Hooks};
 use super::lease_api::LeaseCalls;
 use super::log::send_all;
+use super::outage::{self, Outage};
 use super::prefetch::PrefetchQueue;
 use super::renew::{renew_all, set_reporting};
 use super::report::{ReportBatch, ReportQueue};
 use super::shutdown::{ShutdownLevel, next_level};
 use super::{Drain, Handler, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
+use punctual_wire::command_job::HEARTBEAT_PREFIX;
 use punctual_wire::{Claim, ReportLeases, ReportResults, v1};
 
 /// How long a draining worker still waits for the response to its last claim.
@@ -42,6 +44,8 @@ const TOKEN_WAIT: Duration = Duration::from_secs(120);
 /// If the worker crashes, prefetched jobs that it has not renewed go back to their queue after this time, without spending an
 /// attempt. It is the longest time that the server allows.
 const START_CONFIRMATION: Duration = Duration::from_secs(10);
+/// How long a stopped worker with long leases still tries to report outcomes.
+const LAST_REPORTS: Duration = Duration::from_secs(30);
 
 type RequestFuture<T> = BoxFuture<'static, Result<T, Error>>;
 
@@ -66,6 +70,8 @@ struct WorkerLoop<H> {
     /// The handler and background tasks. A `JoinSet` aborts them when the loop ends for any reason.
     tasks: JoinSet<()>,
     prefetches: bool,
+    /// The lease length with which jobs survive an outage, if they should.
+    long_lease: Option<Duration>,
     prefetch: PrefetchQueue,
     running: u32,
     reports: ReportQueue,
@@ -88,6 +94,8 @@ struct WorkerLoop<H> {
     /// When to abandon a claim that is still in flight. It is set when draining starts.
     last_poll_until: Option<Instant>,
     stop_at: Option<Instant>,
+    /// When to exit without the remaining reports, rather than wait for their long leases to end.
+    exit_at: Option<Instant>,
     fatal_error: Option<Error>,
     summary: Summary,
 }
@@ -104,6 +112,20 @@ pub(super) async fn run<H: Handler>(
     let id = || settings.worker_id.clone();
     tasks.spawn(renew_all(Arc::clone(&table), Arc::clone(&calls), id()));
     tasks.spawn(send_all(Arc::clone(&table), Arc::clone(&calls), id()));
+    let lease_file = worker.outage.as_ref().map(|it| {
+        let path = it.new_file();
+        tasks.spawn(outage::record_leases(
+            Arc::clone(&table),
+            id(),
+            path.clone(),
+        ));
+        tasks.spawn(outage::end_abandoned_leases(
+            Arc::clone(&calls),
+            id(),
+            it.directory.clone(),
+        ));
+        path
+    });
     let now = Instant::now();
     let mut it = WorkerLoop {
         settings,
@@ -120,6 +142,7 @@ pub(super) async fn run<H: Handler>(
         table,
         tasks,
         prefetches: worker.prefetches,
+        long_lease: worker.outage.as_ref().map(Outage::lease),
         prefetch: PrefetchQueue::default(),
         running: 0,
         reports: ReportQueue::default(),
@@ -138,15 +161,27 @@ pub(super) async fn run<H: Handler>(
         level: ShutdownLevel::Work,
         last_poll_until: None,
         stop_at: None,
+        exit_at: None,
         fatal_error: None,
         summary: Summary::default(),
     };
     while !it.is_done() {
+        if it.running == 0 && it.exit_at.is_some_and(|at| at <= Instant::now()) {
+            // Signing off would run the finished jobs again. The next worker ends their leases instead.
+            tracing::error!(
+                "the worker was stopped before it could report the outcomes of its jobs"
+            );
+            it.summary.lost += it.table.all().len() as u64;
+            return Ok(it.summary);
+        }
         it.start_requests();
         it.step(&mut ended, &mut shutdown).await?;
         it.start_handlers();
     }
     it.sign_off().await;
+    if let Some(path) = lease_file.filter(|_| it.summary.lost == 0) {
+        let _never_written = std::fs::remove_file(path);
+    }
     match it.fatal_error {
         Some(error) => Err(error),
         None => Ok(it.summary),
@@ -264,7 +299,12 @@ impl<H: Handler> WorkerLoop<H> {
         };
         set_reporting(&self.table, reports.references(), true);
         self.asked = free;
-        let id = self.request_id.get_or_insert_with(random_id).clone();
+        let mut id = self.request_id.get_or_insert_with(random_id).clone();
+        if self.long_lease.is_some() {
+            id.insert_str(0, HEARTBEAT_PREFIX);
+            // A long lease that never reaches this worker must end soon.
+            self.confirms_starts = true;
+        }
         // Keep the long poll well below the lease length, because a lease counts from when its claim was sent.
         let mut wait = self.settings.wait.min(self.settings.lease / 3);
         if reports.len() > 0 || (self.has_health_check && !self.table.health.is_connected()) {
@@ -281,7 +321,9 @@ impl<H: Handler> WorkerLoop<H> {
             queues: Some(self.settings.queues.clone()),
             max: Some(free),
             wait_ms: Some(millis(wait)),
-            lease_ms: Some(millis(self.settings.lease)),
+            lease_ms: Some(millis(
+                self.long_lease.unwrap_or_default().max(self.settings.lease),
+            )),
             kinds: self.settings.kinds.clone(),
             labels: (!labels.is_empty()).then(|| labels.clone()),
             start_confirmation_ms: self.confirms_starts.then(|| millis(START_CONFIRMATION)),
@@ -332,6 +374,9 @@ impl<H: Handler> WorkerLoop<H> {
             held.links = links;
             held.table = Arc::downgrade(&self.table);
             held.needs_confirmation = needs_confirmation;
+            if self.long_lease.is_some() {
+                held.renew_like(self.settings.lease.min(outage::RENEWED_LIKE));
+            }
             let held = Arc::new(held);
             if !self.table.insert(Arc::clone(&held)) {
                 continue;
@@ -445,6 +490,7 @@ impl<H: Handler> WorkerLoop<H> {
 
     fn stop_attempts(&mut self) {
         self.stop_at = None;
+        self.exit_at = self.long_lease.map(|_| Instant::now() + LAST_REPORTS);
         for held in self.table.all() {
             held.stop(Stop::Shutdown);
         }
@@ -455,7 +501,7 @@ impl<H: Handler> WorkerLoop<H> {
             .then_some(self.claim_at);
         let report = (self.report.is_none() && !self.reports.is_empty()).then_some(self.report_at);
         let last_poll = self.claim.as_ref().and(self.last_poll_until);
-        let stop = self.stop_at.filter(|_| self.running > 0);
+        let stop = self.stop_at.or(self.exit_at.filter(|_| self.running == 0));
         [claim, report, last_poll, stop, self.prefetch.overdue_at()]
             .into_iter()
             .flatten()
@@ -464,7 +510,7 @@ impl<H: Handler> WorkerLoop<H> {
 
     fn on_timer(&mut self) {
         let now = Instant::now();
-        if self.stop_at.is_some_and(|at| at <= now) && self.running > 0 {
+        if self.stop_at.is_some_and(|at| at <= now) {
             self.stop_attempts();
         }
         if self.last_poll_until.is_some_and(|at| at <= now)

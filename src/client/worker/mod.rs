@@ -84,6 +84,7 @@ pub mod http;
 mod lease_api;
 mod log;
 mod main_loop;
+mod outage;
 mod platform;
 mod pools;
 mod prefetch;
@@ -93,6 +94,7 @@ mod redact;
 mod renew;
 mod report;
 mod shutdown;
+mod stop;
 
 use active_leases::ActiveLease;
 pub use active_leases::Stop;
@@ -425,6 +427,7 @@ pub struct Worker<H> {
     handler: Arc<H>,
     prefetches: bool,
     confirms_singly: bool,
+    outage: Option<outage::Outage>,
     queue_slots: BTreeMap<String, u32>,
     hooks: hooks::Hooks,
     health_listen: Option<String>,
@@ -439,6 +442,7 @@ impl<H: Handler> Worker<H> {
             handler: Arc::new(handler),
             prefetches: true,
             confirms_singly: false,
+            outage: None,
             queue_slots: BTreeMap::new(),
             hooks: hooks::Hooks::default(),
             health_listen: crate::environment::variable("PUNCTUAL_HEALTH_LISTEN"),
@@ -459,6 +463,15 @@ impl<H: Handler> Worker<H> {
     #[must_use]
     pub fn confirm_singly(mut self) -> Self {
         self.confirms_singly = true;
+        self
+    }
+
+    /// Keeps running jobs going while the server is unreachable for up to `length`, at most 20 hours. Their leases last that
+    /// long, and are renewed at least every 10 seconds. The worker lists them in `directory`, so that its successor can end
+    /// them after a crash or reboot. Only workers with the same machine, server and queues may share a directory.
+    #[must_use]
+    pub fn survive_outage(mut self, length: Duration, directory: std::path::PathBuf) -> Self {
+        self.outage = Some(outage::Outage { length, directory });
         self
     }
 
@@ -523,6 +536,15 @@ impl<H: Handler> Worker<H> {
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         let pools = pools::split(&self.settings, &self.queue_slots)?;
         pools.iter().try_for_each(check)?;
+        if self
+            .outage
+            .as_ref()
+            .is_some_and(|it| it.length > outage::OUTAGE_MAX)
+        {
+            return Err(Error::Settings(
+                "a worker can survive an outage of at most 20h".into(),
+            ));
+        }
         let on_sigterm = shutdown
             .is_abandoned()
             .then(platform::drain_on_sigterm)

@@ -18,6 +18,7 @@ mod bulk;
 mod fake_server;
 mod hooks_and_pools;
 mod isolation;
+mod outages;
 mod prefetch;
 mod progress;
 mod proxy_and_auth_errors;

@@ -73,7 +73,7 @@ pub(super) fn shared_host_names(
     let mut hosts: BTreeMap<&str, Vec<&KnownWorker>> = BTreeMap::new();
     for seen in workers
         .iter()
-        .filter(|seen| now.since(seen.last_seen_at) <= LIVE_FOR)
+        .filter(|seen| !seen.draining && now.since(seen.last_seen_at) <= LIVE_FOR)
     {
         if let Some(name) = host::name_in(&seen.filter.labels) {
             hosts.entry(name).or_default().push(seen);

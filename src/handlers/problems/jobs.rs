@@ -3,7 +3,7 @@
 use super::dead_letters::{failed_subject, target_note};
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
 use punctual_api::problems::{
-    CLUSTER_PAUSE, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, waiting_since,
+    CLUSTER_PAUSE, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, silent_since, waiting_since,
 };
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
@@ -109,11 +109,16 @@ impl Finder<'_> {
 
     fn old_lease(&mut self, tenant: TenantNo, id: &ExecutionId) -> Result<(), Fault> {
         let reader = &self.api.replica.read();
-        if let Some((job, _)) = self.suspect(reader, tenant, id)?
-            && job.occurrence.is_none()
-            && let Some(lease) = reader.lease(tenant, id)
-            && let Some(mut found) = self.diagnosis(reader).hung(&job, lease, None)
-        {
+        let one_off = self
+            .suspect(reader, tenant, id)?
+            .filter(|(job, _)| job.occurrence.is_none());
+        let Some(((job, _), lease)) = one_off.zip(reader.lease(tenant, id)) else {
+            return Ok(());
+        };
+        if let Some(found) = self.diagnosis(reader).lost_contact(&job, lease) {
+            let problem = self.problem(reader, tenant, job.queue, None, found);
+            self.add_late(problem);
+        } else if let Some(mut found) = self.diagnosis(reader).hung(&job, lease, None) {
             let kind = &job.template.kind;
             let queue = reader
                 .queue_name(job.queue)
@@ -254,7 +259,11 @@ impl Finder<'_> {
             let old = memory
                 .leases
                 .values()
-                .filter(|it| self.now.since(it.granted_at) >= HUNG_MIN && is_examined(&it.tenant));
+                .filter(|it| {
+                    self.now.since(it.granted_at) >= HUNG_MIN
+                        || silent_since(&memory, it, self.now).is_some()
+                })
+                .filter(|it| is_examined(&it.tenant));
             let parents = memory.followers.keys().filter(|(no, _)| is_examined(no));
             (
                 old.map(|it| (it.tenant, it.execution.clone())).collect(),

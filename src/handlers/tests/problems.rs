@@ -136,6 +136,22 @@ fn rarely() -> Value {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_silent_worker_with_a_long_lease_is_reported_if_it_promised_heartbeats() {
+    for (request_id, wanted) in [("heartbeat:1", vec!["no_worker"]), ("1", Vec::new())] {
+        let site = Site::with(rarely()).await;
+        site.post("schedules/s:trigger").await;
+        let claim = json!({"worker_id": "w", "request_id": request_id, "wait_ms": 0, "lease_ms": 2_000_000});
+        let claimed = site.send("POST /v1/queues/q/leases:claim", claim).await;
+        site.pass(1).await;
+        assert_eq!(site.causes().await, NONE);
+        site.pass(2).await;
+        assert_eq!(site.causes().await, wanted);
+        site.report(&claimed["leases"][0], "renew").await;
+        assert_eq!(site.causes().await, NONE);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_outlasts_edits_and_its_dead_letter() {
     let site = Site::with(rarely()).await;
     site.post("schedules/s:trigger").await;
