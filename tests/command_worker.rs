@@ -248,3 +248,47 @@ fn the_long_lease_of_a_killed_worker_ends_when_the_next_one_starts() {
     site.read("attempt2");
     site.shows("execution get job", "lease_expired");
 }
+
+#[test]
+fn a_replaced_worker_finishes_its_job_until_the_service_stops() {
+    let unit = include_str!("../config/package/punctual-cron.service");
+    let start = unit.lines().find_map(|it| it.strip_prefix("ExecStart="));
+    assert!(unit.contains(&format!(
+        " replace $MAINPID -- {}\n",
+        start.expect("a setting")
+    )));
+
+    let site = Site::start();
+    let socket = site.dir.path().join("notify");
+    let systemd = std::os::unix::net::UnixDatagram::bind(&socket).expect("a socket");
+    let line = format!(
+        "{WORKER} --worker-id w --survive-outage 30m --drain-timeout 1ms --health-listen {}",
+        free_address()
+    );
+    site.submit("long", &json!({"shell": format!("echo $$ > long; {WAIT}")}));
+    let old = spawn(&mut site.command(&line));
+    let long = site.read("long");
+    let replace = |option| {
+        let mut command = site.command(&format!("worker replace {} --", old.0.id()));
+        command
+            .arg(env!("CARGO_BIN_EXE_punctual"))
+            .args(line.split(' '))
+            .arg(option);
+        command
+            .env("NOTIFY_SOCKET", &socket)
+            .status()
+            .expect("a status")
+            .success()
+    };
+    assert!(!replace("--lease=1ms"));
+    assert!(replace("--quiet"));
+    site.submit("next", &json!({"shell": "echo $PPID > next"}));
+    let new = site.read("next");
+    let has_survived = is_running(&long);
+    signal(&new, Signal::SIGTERM);
+    wait_for_exit(&new);
+    assert!(has_survived && !is_running(&long) && !is_running(&old.0.id().to_string()));
+    let mut message = [0; 64];
+    let length = systemd.recv(&mut message).expect("a message");
+    assert_eq!(&message[..length], format!("MAINPID={new}").as_bytes());
+}

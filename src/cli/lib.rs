@@ -84,7 +84,9 @@ mod throttle;
 mod time_limit;
 mod token;
 mod tzdata;
+mod worker_replacement;
 mod worker_signals;
+mod worker_token;
 mod workers;
 
 pub use args::Arguments;

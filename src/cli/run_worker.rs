@@ -13,8 +13,10 @@ use super::args::{Connection, pair, span};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use super::worker_replacement::{is_replacement, replaceable, take_over};
 use super::worker_signals::drain_on_hangup;
 pub(super) use super::worker_signals::on_signals;
+use super::worker_token;
 use punctual_base::command_job::{
     DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, host_of, host_queue,
 };
@@ -26,7 +28,7 @@ use punctual_client::worker::process::{
     AsCron, Ending, Observer, ProcessHandler, Source, Stream, USER_LABEL,
 };
 use punctual_client::worker::{
-    self, HOST_LABEL, Handler, Outcome, Settings, Summary, Work, Worker,
+    self, Drain, HOST_LABEL, Handler, Outcome, Settings, Summary, Work, Worker,
 };
 
 /// The arguments of `punctual worker run`.
@@ -251,6 +253,10 @@ impl RunWorkerArgs {
         settings.stop_grace = self.kill_after.min(Duration::from_secs(5));
         if let Some(id) = &self.worker_id {
             settings.worker_id.clone_from(id);
+            // The old worker's sign-off would release the jobs of a worker with the same id.
+            if is_replacement() {
+                settings.worker_id += &format!("-{}", std::process::id());
+            }
         }
         if self.http {
             http::claim_calls(&mut settings);
@@ -375,21 +381,17 @@ pub(super) async fn run(
     }
     let (shutdown, drain) = worker::shutdown();
     drain_on_hangup(shutdown.clone())?;
-    let signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
-    let ended = match args.http {
-        true => {
-            let calls = args.http_handler(connection, watch)?;
-            configured(Worker::new(settings, client, calls), &args, connection)
-                .run(drain)
-                .await
-        }
-        false => {
-            let processes = args.process_handler(watch);
-            configured(Worker::new(settings, client, processes), &args, connection)
-                .run(drain)
-                .await
+    let signals = on_signals(shutdown.clone(), !args.quiet, output.for_worker())?;
+    let work = async {
+        if args.http {
+            let worker = Worker::new(settings, client, args.http_handler(connection, watch)?);
+            serve(worker, drain, &args, connection, output).await
+        } else {
+            let worker = Worker::new(settings, client, args.process_handler(watch));
+            serve(worker, drain, &args, connection, output).await
         }
     };
+    let ended = replaceable(&shutdown, Box::pin(work)).await;
     signals.abort();
     let summary = ended?;
     if output.is_json() {
@@ -403,11 +405,13 @@ pub(super) async fn run(
     Ok(Code::Ok)
 }
 
-fn configured<H: Handler>(
+async fn serve<H: Handler>(
     mut worker: Worker<H>,
+    drain: Drain,
     args: &RunWorkerArgs,
     connection: &Connection,
-) -> Worker<H> {
+    output: &Output,
+) -> Result<Summary, Failure> {
     if let Some(length) = args.survive_outage {
         worker = worker.survive_outage(length, lease_directory(args, connection));
     }
@@ -415,7 +419,17 @@ fn configured<H: Handler>(
         worker = worker.queue_slots(queue, *slots);
     }
     let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
-    worker.health_listen(health).without_prefetch()
+    let client = connection.client()?;
+    if is_replacement() {
+        worker.check()?;
+        worker_token::check(&client).await?;
+        take_over(health).await?;
+    }
+    let mut run = std::pin::pin!(worker.health_listen(health).without_prefetch().run(drain));
+    Ok(tokio::select! {
+        ended = &mut run => ended,
+        () = worker_token::warn_if_unlimited(&client, output), if args.run_payload_commands => run.await,
+    }?)
 }
 
 /// Where this worker and its successors list their leases. Other workers' tokens may be unable to end those.

@@ -14,7 +14,7 @@ use super::output::Output;
 use super::platform::ignores_hangup;
 use punctual_client::worker::Shutdown;
 
-fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+pub(super) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|e| Failure::other(format!("cannot install the signal handlers: {e}")))
 }
 

@@ -8,7 +8,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::rules_and_times::format_time;
-use super::{conformance, run_worker};
+use super::{conformance, run_worker, worker_replacement};
 use punctual_wire::Worker;
 
 /// The arguments of `punctual worker`: a subcommand, or the arguments of `worker run`.
@@ -25,6 +25,8 @@ pub(super) struct WorkerArgs {
 enum WorkerCommand {
     /// Run a command for every execution in a queue. The word "run" is optional.
     Run(Box<run_worker::RunWorkerArgs>),
+    /// Start a new worker on this machine, and let a running one finish its jobs without a time limit.
+    Replace(worker_replacement::ReplaceArgs),
     /// Run lease protocol conformance tests against your own worker program.
     Test(conformance::WorkerTestArgs),
     /// List the workers that the leader has seen, and their leases.
@@ -57,6 +59,7 @@ pub(super) async fn run(
             )))
             .await;
         }
+        WorkerCommand::Replace(args) => return worker_replacement::run(&args, output).await,
         WorkerCommand::Test(test) => return conformance::run(test, output).await,
         WorkerCommand::List(page) => {
             let fetch = |_, cursor: Option<String>| async move {

@@ -459,8 +459,13 @@ impl<H: Handler> WorkerLoop<H> {
     fn on_shutdown(&mut self, level: ShutdownLevel) {
         self.level = level;
         self.begin_drain();
-        if level == ShutdownLevel::Stop {
-            self.stop_attempts();
+        match level {
+            ShutdownLevel::Work | ShutdownLevel::Replaced => self.stop_at = None,
+            ShutdownLevel::Drain => {
+                let timeout = self.settings.drain_timeout;
+                self.stop_at = self.stop_at.or(timeout.map(|it| Instant::now() + it));
+            }
+            ShutdownLevel::Stop => self.stop_attempts(),
         }
     }
 

@@ -524,6 +524,25 @@ impl<H: Handler> Worker<H> {
         self
     }
 
+    /// Checks the settings without starting the worker.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] for settings out of range.
+    pub fn check(&self) -> Result<(), Error> {
+        if self
+            .outage
+            .as_ref()
+            .is_some_and(|it| it.length > outage::OUTAGE_MAX)
+        {
+            return Err(Error::Settings(
+                "a worker can survive an outage of at most 20h".into(),
+            ));
+        }
+        pools::split(&self.settings, &self.queue_slots)?
+            .iter()
+            .try_for_each(check)
+    }
+
     /// Runs jobs until `shutdown` or an operator drains the worker. It then reports all outcomes, and deregisters.
     /// Needs a tokio runtime. Dropping the future drops the handlers, and their leases then expire.
     ///
@@ -534,17 +553,8 @@ impl<H: Handler> Worker<H> {
     /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews
     /// leases dies; [`Error::Problem`] when the server permanently rejects the claims.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
+        self.check()?;
         let pools = pools::split(&self.settings, &self.queue_slots)?;
-        pools.iter().try_for_each(check)?;
-        if self
-            .outage
-            .as_ref()
-            .is_some_and(|it| it.length > outage::OUTAGE_MAX)
-        {
-            return Err(Error::Settings(
-                "a worker can survive an outage of at most 20h".into(),
-            ));
-        }
         let on_sigterm = shutdown
             .is_abandoned()
             .then(platform::drain_on_sigterm)

@@ -49,7 +49,9 @@ pub(super) async fn run<H: Handler>(
         loops.push(async move {
             let ended = main_loop::run(worker, settings, table, all.subscribe()).await;
             // After an error or an operator's drain, the process must not go on with only some of its queues.
-            all.drain();
+            if !all.subscribe().is_requested() {
+                all.drain();
+            }
             ended
         });
     }
@@ -66,6 +68,9 @@ pub(super) async fn run<H: Handler>(
             summaries = &mut loops => break summaries,
         };
         all.raise(level);
+        if level == ShutdownLevel::Replaced {
+            server.abort_all();
+        }
     };
     let mut total = Summary::default();
     for summary in summaries {

@@ -10,6 +10,7 @@ use crate::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ShutdownLevel {
     Work,
+    Replaced,
     Drain,
     Stop,
 }
@@ -93,6 +94,12 @@ impl Shutdown {
     /// Tells the worker to stop claiming jobs, finish the running ones, and deregister.
     pub fn drain(&self) {
         self.raise(ShutdownLevel::Drain);
+    }
+
+    /// Like [`Shutdown::drain`], for a worker that another replaces. It closes its health check's port, and its drain timeout
+    /// starts only with a later [`Shutdown::drain`].
+    pub fn hand_over(&self) {
+        self.raise(ShutdownLevel::Replaced);
     }
 
     /// Like [`Shutdown::drain`], but also stops running handlers and releases their leases.

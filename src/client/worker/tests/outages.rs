@@ -69,3 +69,13 @@ async fn a_stop_during_an_outage_does_not_wait_for_the_lease() {
     assert_eq!(ended.unwrap().unwrap().unwrap().lost, 1);
     assert_ne!(fake.last(), Some(RecordedRequest::SignOff));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_worker_has_no_drain_timeout_until_it_is_stopped() {
+    let (fake, shutdown, running) = start(100).await;
+    shutdown.hand_over();
+    sleep(secs(3_000)).await;
+    shutdown.drain();
+    assert_eq!(running.await.unwrap().unwrap().failed, 1);
+    assert_eq!(fake.reported().1, secs(3_610));
+}
