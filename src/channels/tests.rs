@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::message::{NotificationMessage, head, tail, tail_escaped};
-use crate::service_formats::dedup_key;
+use crate::service_formats::{dedup_key, slack};
 
 fn message(event: &Value) -> NotificationMessage {
     let payload = json!({"channel": "ops", "source": "schedule/invoices", "event": event});
@@ -43,6 +43,14 @@ fn text_from_a_job_adds_no_line_and_does_not_change_the_link() {
         message.link,
         "https://jobs.example/t/billing/executions/a%2Fb%3Fc"
     );
+}
+
+#[test]
+fn a_command_in_a_slack_message_has_no_invisible_character() {
+    let mut advice = message(&json!({}));
+    advice.text = "run `punctual status`".to_owned();
+    let request = slack(&punctual_wire::Channel::default(), &advice);
+    assert!(request.body.unwrap().text().contains(&advice.text));
 }
 
 #[test]

@@ -383,6 +383,9 @@ pub(super) async fn run(
     drain_on_hangup(shutdown.clone())?;
     let signals = on_signals(shutdown.clone(), !args.quiet, output.for_worker())?;
     let work = async {
+        if is_replacement() {
+            worker_token::check(&client, &settings).await?;
+        }
         if args.http {
             let worker = Worker::new(settings, client, args.http_handler(connection, watch)?);
             serve(worker, drain, &args, connection, output).await
@@ -422,7 +425,6 @@ async fn serve<H: Handler>(
     let client = connection.client()?;
     if is_replacement() {
         worker.check()?;
-        worker_token::check(&client).await?;
         take_over(health).await?;
     }
     let mut run = std::pin::pin!(worker.health_listen(health).without_prefetch().run(drain));

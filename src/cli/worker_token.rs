@@ -3,22 +3,26 @@
 use std::time::Duration;
 
 use super::output::Output;
-use punctual_client::{Backoff, Call, Client, Error, Method};
+use punctual_client::worker::{LeaseCalls, Settings};
+use punctual_client::{Backoff, Call, Client, Error, Method, random_id};
+use punctual_wire::Claim;
 use punctual_wire::v1::Token;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn own_token(client: &Client) -> Result<Token, Error> {
-    Ok(client
-        .call_once(Call::new(Method::Get, "/v1/tokens:self"))
-        .await?
-        .value)
-}
-
-/// Fails if the server rejects the token. An unreachable server is no error, because an upgrade also restarts it.
-pub(super) async fn check(client: &Client) -> Result<(), Error> {
-    match tokio::time::timeout(CHECK_TIMEOUT, own_token(client)).await {
-        Ok(Err(error)) if error.status() == Some(401) => Err(error),
+/// Fails if the server would reject the worker's claims. An unreachable server is no error, because an upgrade also
+/// restarts it.
+pub(super) async fn check(client: &Client, settings: &Settings) -> Result<(), Error> {
+    let claim = Claim {
+        worker_id: settings.worker_id.clone(),
+        queues: Some(settings.queues.clone()),
+        // No job has this kind.
+        kinds: Some(vec![random_id()]),
+        wait_ms: Some(0),
+        ..Claim::default()
+    };
+    match tokio::time::timeout(CHECK_TIMEOUT, LeaseCalls::claim(client, claim)).await {
+        Ok(Err(error)) if matches!(error.status(), Some(401 | 403 | 422)) => Err(error),
         _ => Ok(()),
     }
 }
@@ -27,8 +31,11 @@ pub(super) async fn check(client: &Client) -> Result<(), Error> {
 pub(super) async fn warn_if_unlimited(client: &Client, output: &Output) {
     let mut backoff = Backoff::default();
     let token = loop {
-        match own_token(client).await {
-            Ok(token) => break token,
+        match client
+            .call_once::<Token>(Call::new(Method::Get, "/v1/tokens:self"))
+            .await
+        {
+            Ok(answer) => break answer.value,
             Err(error) if error.is_transient() => {
                 tokio::time::sleep(backoff.next(error.retry_after())).await
             }
