@@ -97,8 +97,13 @@ impl Handler for LocalJobs {
             }
             work.log("punctual: the schedule's command differs from the local crontab; running the crontab's");
         }
+        let codes = job.success_codes.clone();
         match command(job) {
-            Ok(command) => self.processes.run_command(command, &work).await,
+            Ok(command) => {
+                self.processes
+                    .run_command_accepting(command, &codes, &work)
+                    .await
+            }
             Err(why) => Outcome::fail_for_good("NotStarted", why),
         }
     }

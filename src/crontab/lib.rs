@@ -141,6 +141,8 @@ pub struct Job {
     pub schedule_id: String,
     /// The name from a comment `# punctual: name=NAME` directly above the line.
     pub given_name: Option<String>,
+    /// Further exit codes that count as success, from the same comment.
+    pub success_codes: Vec<u32>,
     /// The schedule that the line had before it got [`Self::given_name`].
     pub renamed_from: Option<String>,
     /// Whether a run may start while the previous one is still running.
@@ -220,6 +222,9 @@ impl Job {
         if self.mail_only_on_failure {
             payload.insert("mail_only_on_failure".into(), json!(true));
         }
+        if !self.success_codes.is_empty() {
+            payload.insert("success_codes".into(), json!(self.success_codes));
+        }
         Value::Object(payload)
     }
 
@@ -244,6 +249,12 @@ impl Job {
             "overlap": {"policy": "allow"},
             "retry": {"max_attempts": 1},
         });
+        if !self.success_codes.is_empty() {
+            let (label, value) = punctual_base::command_job::SUCCESS_CODES_LABEL;
+            schedule["requires"][label] = json!(value);
+            // The next import removes codes that came from the file, but keeps those that a user has set.
+            schedule["labels"]["imported-success-codes"] = json!("yes");
+        }
         if !self.may_overlap {
             schedule["overlap"]["policy"] = json!("skip");
             schedule["labels"][OVERLAP_LABEL] = json!("skip");

@@ -59,13 +59,51 @@ pub fn read(text: &str) -> Line<'_> {
     }
 }
 
-/// Returns the name in a comment of the form `# punctual: name=NAME`.
-pub(super) fn given_name(text: &str) -> Option<&str> {
-    let mut rest = text;
-    for part in ["#", "punctual:", "name", "="] {
-        rest = rest.trim_start().strip_prefix(part)?;
+/// The settings in a comment such as `# punctual: name=backup success-codes=1,24`.
+#[derive(Default)]
+pub(super) struct JobComment<'a> {
+    pub(super) name: Option<&'a str>,
+    success_codes: Option<&'a str>,
+}
+
+impl<'a> JobComment<'a> {
+    pub(super) fn read(text: &'a str) -> Option<Self> {
+        let after = |text: &'a str, start: &str| text.trim_start().strip_prefix(start);
+        let value = |text, key| Some(after(after(text, key)?, "=")?.trim());
+        let text = after(after(text, "#")?, "punctual:")?;
+        let starts_setting = |text| {
+            value(text, "name")
+                .or(value(text, "success-codes"))
+                .is_some()
+        };
+        // A second setting starts with the last word before the last `=`.
+        let at = text
+            .rsplit_once('=')?
+            .0
+            .trim_end()
+            .rfind(BLANKS)
+            .unwrap_or(0);
+        let (first, second) = match text.split_at(at) {
+            (first, second) if starts_setting(first) && starts_setting(second) => (first, second),
+            _ => (text, ""),
+        };
+        let setting = |key| value(first, key).or(value(second, key));
+        starts_setting(text).then(|| Self {
+            name: setting("name"),
+            success_codes: setting("success-codes"),
+        })
     }
-    Some(rest.trim())
+
+    pub(super) fn success_codes(&self) -> Result<Vec<u32>, String> {
+        let max = punctual_base::limits::SUCCESS_CODES.longest();
+        let words = self.success_codes.iter().flat_map(|list| list.split(','));
+        let codes: Option<Vec<_>> = words
+            .map(|it| it.trim().parse::<u8>().ok().map(u32::from))
+            .collect();
+        codes.filter(|all| all.len() <= max).ok_or_else(|| {
+            format!("success-codes in the comment above it must be up to {max} exit codes from 0 to 255, such as 1,24")
+        })
+    }
 }
 
 /// Splits `text` into its first word and the rest, dropping the blanks between them.

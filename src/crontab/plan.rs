@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use punctual_base::ids::ScheduleId;
 
 use super::line::{
-    BLANKS, Line, Setting, as_debian, ends_in_quotes, given_name, percent, read, split_word,
+    BLANKS, JobComment, Line, Setting, as_debian, ends_in_quotes, percent, read, split_word,
 };
 use super::user_column::{CrontabLocation, begins_with_user, column, is_user, place};
 use super::{
@@ -203,16 +203,17 @@ impl<'a> CrontabParser<'a> {
         }
     }
 
-    /// Gives jobs the names in the comments above them. A name never skips a line, or it would move to the next job
+    /// Gives jobs the settings in the comments above them. A name never skips a line, or it would move to the next job
     /// when its own is commented out.
     fn name_jobs(&mut self, texts: &[Result<&str, String>]) {
         let text_of = |line: usize| texts.get(line - 1)?.as_ref().ok().copied();
-        let mut names: BTreeMap<usize, &str> = (1..=texts.len())
-            .filter_map(|line| Some((line + 1, given_name(text_of(line)?)?)))
+        let mut names: BTreeMap<usize, JobComment<'_>> = (1..=texts.len())
+            .filter_map(|line| Some((line + 1, JobComment::read(text_of(line)?)?)))
             .collect();
         let mut used = BTreeMap::new();
         for mut job in std::mem::take(&mut self.plan.jobs) {
-            let name = names.remove(&job.line);
+            let comment = names.remove(&job.line).unwrap_or_default();
+            let name = comment.name;
             let problem = name.and_then(|name| match ScheduleId::new(name) {
                 Err(why) => Some(format!(
                     "the name in the comment above it is invalid: {why}"
@@ -222,7 +223,10 @@ impl<'a> CrontabParser<'a> {
                 }),
             });
             job.given_name = name.map(str::to_owned);
-            match problem {
+            let codes = comment
+                .success_codes()
+                .map(|codes| job.success_codes = codes);
+            match problem.or(codes.err()) {
                 Some(reason) => {
                     self.reject(job.line, text_of(job.line).unwrap_or_default(), reason)
                 }
@@ -235,7 +239,7 @@ impl<'a> CrontabParser<'a> {
         }
         self.plan.notes.extend(names.keys().map(|below| {
             format!(
-                "the name in line {} is ignored, because the next line is not a job",
+                "the comment in line {} is ignored, because the next line is not a job",
                 below - 1
             )
         }));
@@ -390,6 +394,7 @@ impl<'a> CrontabParser<'a> {
             line,
             schedule_id: String::new(),
             given_name: None,
+            success_codes: Vec::new(),
             renamed_from: None,
             may_overlap: !is_supercronic,
             cron: time.cron,

@@ -115,3 +115,20 @@ fn a_line_keeps_a_schedule_whose_user_was_set_on_the_server() {
     known[0].payload["user"] = json!("ann");
     assert_eq!(import("@daily /x\n", "o", &known).0, ids);
 }
+
+#[test]
+fn a_comment_can_list_success_codes() {
+    let with = |settings| read(&format!("# punctual: {settings}\n@daily /x\n"));
+    for (settings, name) in [
+        ("success-codes=1,24", None),
+        ("name=a success-codes = 1, 24", Some("a")),
+        ("success-codes=1,24\tname=a", Some("a")),
+    ] {
+        let job = &with(settings).jobs[0];
+        assert_eq!(job.given_name.as_deref(), name);
+        assert_eq!(job.payload()["success_codes"], json!([1, 24]));
+    }
+    for settings in ["success-codes=", "success-codes=256", "success-codes=1 24"] {
+        assert!(with(settings).refusals[0].reason.contains("exit codes"));
+    }
+}
