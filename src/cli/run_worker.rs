@@ -514,8 +514,10 @@ impl Observer for JobReporter {
 
     fn output(&self, _: &Work, stream: Stream, bytes: &[u8]) {
         if self.pass_output {
-            self.output
-                .write_raw(stream == Stream::Err || self.output.is_json(), bytes);
+            match stream == Stream::Err || self.output.is_json() {
+                true => super::background_output::stderr().pass_on(bytes),
+                false => super::background_output::stdout().pass_on(bytes),
+            }
         }
     }
 

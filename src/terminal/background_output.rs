@@ -59,6 +59,8 @@ struct Buffer {
     /// Includes the bytes that the thread has taken from `queued`.
     unwritten: usize,
     dropped: usize,
+    /// A job's output has left its last line unfinished.
+    is_in_job_line: bool,
     /// When the write that is in progress began.
     writing_since: Option<Instant>,
 }
@@ -112,17 +114,30 @@ impl BackgroundWriter {
             self.changed.notify_all();
         }
     }
-}
 
-impl Write for BackgroundWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    /// Writes a job's output unchanged. The worker's next message starts on a new line.
+    pub fn pass_on(&self, bytes: &[u8]) {
+        self.queue(bytes, true);
+    }
+
+    fn queue(&self, bytes: &[u8], is_of_job: bool) {
         let mut buffer = self.buffer.lock();
+        if buffer.is_in_job_line && !is_of_job && buffer.dropped == 0 {
+            buffer.push(b"\n");
+        }
+        buffer.is_in_job_line = is_of_job && !bytes.ends_with(b"\n");
         if buffer.dropped > 0 || buffer.unwritten + bytes.len() > BUFFER_BYTES_MAX {
             buffer.dropped += bytes.len();
         } else {
             buffer.push(bytes);
         }
         self.changed.notify_all();
+    }
+}
+
+impl Write for BackgroundWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.queue(bytes, false);
         Ok(bytes.len())
     }
 
