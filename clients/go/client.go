@@ -130,7 +130,7 @@ func (c *Client) Tenant() string { return c.tenant }
 func (c *Client) Close() { c.failover.closeIdle() }
 
 // Call sends any request, with retries, and decodes the response into out unless out is nil.
-// Retries are safe because a POST carries an idempotency key and every other method is idempotent.
+// A write takes effect at most once, because it carries an idempotency key and a write epoch.
 func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
 	_, err := c.call(ctx, given, out)
 	return err
@@ -212,8 +212,7 @@ func newRequest(given api.Request) (r *request, err error) {
 	if revision := r.Header.Get("If-Match"); revision != "" && revision != "*" {
 		r.Header.Set("If-Match", `"`+strings.Trim(revision, `"`)+`"`)
 	}
-	// A claim is repeated under its request_id, and the server rejects a key there.
-	if r.Method == http.MethodPost && !strings.Contains(r.Path, "/leases:") && r.Header.Get("Idempotency-Key") == "" {
+	if repeatOf(r.Method, r.Path).hasKey && r.Header.Get("Idempotency-Key") == "" {
 		r.Header.Set("Idempotency-Key", randomID())
 	}
 	waitMS, _ := strconv.ParseInt(r.Query.Get("wait_ms"), 10, 64)
@@ -352,7 +351,7 @@ func (c *Client) failure(server string, response *http.Response, content []byte)
 	problem.Status = int64(status)
 	failure := &UnavailableError{Err: fmt.Errorf("%s responded with status %d: %s", server, status, problem.Detail)}
 	switch {
-	case status == 429 || problem.Code == "idempotency_in_progress":
+	case status == 429 || problem.Code == "idempotency_in_progress" || problem.Code == "stale_epoch":
 		failure.isBusy = true
 	case status == 408 || status == 502 || status == 503 || status == 504 || status == 507:
 		c.nodes.failed(server)

@@ -7,8 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"path"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,31 +21,8 @@ const (
 
 var errAbandoned = errors.New("no response, and the node failed a health check")
 
-// requestKind says in which ways a request may be repeated early.
-type requestKind int
-
-const (
-	otherKind  requestKind = iota // may be slow or concern one node, so it is abandoned only if that node is silent
-	hedgedKind                    // a copy is harmless, even if both arrive
-	pollKind                      // cheap to repeat, but a copy would compete with the original
-	secretKind                    // issues a secret, which a repeat cannot fetch again, so it is never abandoned
-)
-
-func kindOfRequest(r *http.Request) requestKind {
-	switch last := path.Base(r.URL.Path); {
-	case last == "leases:claim" || r.Method == http.MethodGet && strings.Contains(r.URL.RawQuery, "wait_ms="):
-		return pollKind
-	case r.Method == http.MethodGet && last != "backup" && last != "readyz":
-		return hedgedKind
-	case r.Method != http.MethodPost:
-		return otherKind
-	case last == "sso:redeem" || strings.HasPrefix(r.URL.Path, "/v1/tokens"):
-		return secretKind
-	case last == "executions" || last == "executions:batch" || last == "leases:renew" || last == "leases:report":
-		return hedgedKind
-	}
-	return otherKind
-}
+// The retry after this error starts a new write epoch, which settles the outcome.
+var errUnsettled = errors.New("one of two copies of the request was rejected, and the other may still arrive")
 
 // failover notices silent nodes and dead connections long before a request times out.
 // docs/reference/failover.md has the rules.
@@ -56,6 +31,7 @@ type failover struct {
 	transport    http.RoundTripper
 	isDefault    bool        // otherwise the program's transport chooses addresses and connections
 	hasForwarded atomic.Bool // shows that a single address has several nodes behind it
+	epoch        writeEpoch
 
 	mu                   sync.Mutex
 	routes               map[string]*nodeRoute
@@ -103,7 +79,22 @@ func sendThrough(ctx context.Context, through http.RoundTripper, r *http.Request
 
 // exchange sends one try of a request, which must have a deadline.
 func (f *failover) exchange(server string, r *http.Request) httpResult {
-	kind, ctx := kindOfRequest(r), r.Context()
+	how := repeatOf(r.Method, r.URL.RequestURI())
+	if !how.hasKey {
+		return f.send(server, r, how.kind)
+	}
+	epoch := f.epoch.header()
+	r.Header.Set(epochHeader, epoch)
+	got := f.send(server, r, how.kind)
+	// A caller that cancels wants no outcome, and a new epoch would make other goroutines repeat their writes.
+	if !errors.Is(r.Context().Err(), context.Canceled) {
+		f.epoch.observe(epoch, got)
+	}
+	return got
+}
+
+func (f *failover) send(server string, r *http.Request, kind requestKind) httpResult {
+	ctx := r.Context()
 	if kind == secretKind {
 		if err := f.precede(ctx, server); err != nil {
 			return httpResult{err: err}
@@ -163,6 +154,7 @@ type quietRequest struct {
 	sentAt                 time.Time
 	cancel                 context.CancelFunc
 	isReceiving, isOverdue atomic.Bool
+	isCopied               atomic.Bool
 	instead                atomic.Pointer[httpResult]
 }
 
@@ -180,10 +172,13 @@ func (f *failover) watched(route *nodeRoute, r *http.Request, kind requestKind) 
 	}
 	got := sendThrough(ctx, route.sender, r, &q.isReceiving)
 	if instead := q.instead.Load(); got.err != nil && instead != nil {
-		return *instead
-	}
-	if got.err == nil && got.StatusCode < 300 && q.isOverdue.Load() {
+		got = *instead
+	} else if got.err == nil && got.StatusCode < 300 && q.isOverdue.Load() {
 		f.postpone(&f.hedgeFrom, slowTime)
+	}
+	if q.isCopied.Load() && r.Header.Get(epochHeader) != "" && isRejection(got) {
+		f.postpone(&f.hedgeFrom, slowTime)
+		return httpResult{err: errUnsettled}
 	}
 	return got
 }
@@ -217,12 +212,14 @@ func (f *failover) hedge(ctx context.Context, q *quietRequest) {
 	if q.isOverdue.Store(!q.isReceiving.Load()); isPaused || !q.isOverdue.Load() {
 		return
 	}
+	q.isCopied.Store(true)
 	sender := f.open(q.route.addresses)
 	defer f.release(sender)
 	switch got := sendThrough(ctx, sender, q.Request, new(atomic.Bool)); {
 	case got.err != nil:
 	case got.StatusCode == 429 || bytes.Contains(got.content, []byte("idempotency_in_progress")):
 		// The cluster may still be working on the original. A batch says so for each item, with status 200.
+		q.isCopied.Store(false)
 		f.postpone(&f.hedgeFrom, slowTime)
 	default:
 		f.reconnect()

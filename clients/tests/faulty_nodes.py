@@ -29,6 +29,7 @@ class Node(ThreadingHTTPServer):
     - `a third frozen` never responds to every third request of each kind, like a balancer with a frozen node.
     - `slow` delays each submission.
     - `very slow` delays each submission for longer than a client's first attempt.
+    - `rejects a copy` holds the first submission, and rejects the second.
     - `overloaded` delays each probe.
     """
 
@@ -42,6 +43,7 @@ class Node(ThreadingHTTPServer):
         #: The last segment of each request's path.
         self.seen: list[str] = []
         self.probe_tokens: set[str | None] = set()
+        self.epochs: list[str] = []
         self.first_contact = float("inf")
         self.turns: dict[str, Any] = {}
         self.closed = threading.Event()
@@ -95,6 +97,13 @@ class Handler(BaseHTTPRequestHandler):
         if fault == "cut off":
             problem = {"status": 503, "code": "no_quorum", "title": "No quorum", "detail": "cut off", "errors": []}
             return self.reply(503, json.dumps(problem).encode())
+        if fault == "rejects a copy" and kind == "executions":
+            node.epochs.append(self.headers["x-write-epoch"])
+            if len(node.epochs) == 1:
+                node.hang()
+            if len(node.epochs) == 2:
+                problem = {"status": 404, "code": "tenant_not_found", "title": "No tenant", "detail": "none", "errors": []}
+                return self.reply(404, json.dumps(problem).encode())
         if fault == "slow" and kind == "executions":
             time.sleep(SLOW_SECONDS)
         if fault == "very slow" and kind == "executions":

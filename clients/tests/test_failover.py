@@ -204,6 +204,15 @@ def a_longer_timeout_reaches_a_slow_request(site: Site) -> Iterator[None]:
     assert producer.wait(PATIENCE) == 0 if site.is_cli else "id" in test_rules.next_line(producer)
 
 
+def a_rejected_copy_is_repeated_in_a_new_epoch(site: Site) -> Iterator[None]:
+    node = site.in_use()
+    node.fault = "rejects a copy"
+    site.enqueue()
+    yield
+    assert node.epochs[:3] == [f"{node.epochs[0][:32]}.{number}" for number in (0, 0, 1)]
+    assert site.enqueued() == 1
+
+
 def checks_back_off_when_every_node_is_slow(site: Site) -> Iterator[None]:
     site.start_worker(0)
     yield
@@ -229,6 +238,7 @@ CASES: list[tuple[str, Callable[[Site], Iterator[None]]]] = [
     ("balancer", partial(work_continues, "old route cut off")),
     ("balancer", partial(work_continues, "a third frozen")),
     ("balancer", a_longer_timeout_reaches_a_slow_request),
+    ("balancer", a_rejected_copy_is_repeated_in_a_new_epoch),
 ]
 
 

@@ -4,13 +4,17 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
+	"net/http"
 	"os"
 	"strings"
 	"time"
 
 	"punctual"
+	"punctual/api"
 )
 
 type arguments struct {
@@ -43,10 +47,32 @@ func submit(client *punctual.Client, name string) {
 	}
 }
 
+// request makes one request for src/chaos/reorder, and returns its outcome.
+func request(client *punctual.Client, method, path, body, ifNoneMatch string) any {
+	given := api.Request{Method: method, Path: path}
+	if body != "null" {
+		given.Body = json.RawMessage(body)
+	}
+	if ifNoneMatch != "" {
+		given.Header = http.Header{"If-None-Match": {ifNoneMatch}}
+	}
+	var refused *punctual.RefusedError
+	if err := client.Call(context.Background(), given, nil); errors.As(err, &refused) {
+		return refused.Status
+	} else if err != nil {
+		return err
+	}
+	return "ok"
+}
+
 func main() {
 	client, err := punctual.NewClient(punctual.Config{})
 	if err != nil {
 		log.Fatal(err)
+	}
+	if len(os.Args) > 2 {
+		fmt.Println(request(client, os.Args[1], os.Args[2], os.Args[3], os.Args[4]))
+		return
 	}
 	go func() {
 		for names := bufio.NewScanner(os.Stdin); names.Scan(); {

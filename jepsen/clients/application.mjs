@@ -3,7 +3,18 @@ import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { App } from "punctual";
+import { App, Client } from "punctual";
+
+// With more arguments, it makes one request for src/chaos/reorder.
+if (process.argv.length > 3) {
+  const [method, path, body, ifNoneMatch] = process.argv.slice(2);
+  const parts = { body: JSON.parse(body) ?? undefined, headers: { "if-none-match": ifNoneMatch } };
+  await new Client().call(method, path, parts).then(
+    () => console.log("ok"),
+    (error) => console.log(error.status ?? error.message),
+  );
+  process.exit();
+}
 
 const app = new App();
 const work = app.task("work", { queue: process.argv[2] }, async ({ id }, job) => {

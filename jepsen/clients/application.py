@@ -1,11 +1,22 @@
 """The Python application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol."""
 
+import json
 import os
 import sys
 import threading
 import time
 
 import punctual
+
+# With more arguments, it makes one request for src/chaos/reorder.
+if sys.argv[2:]:
+    method, path, body, if_none_match = sys.argv[1:]
+    try:
+        punctual.Client().call(method, path, json.loads(body), headers={"If-None-Match": if_none_match or None})
+        sys.stdout.write("ok")
+    except punctual.Error as failure:
+        sys.stdout.write(str(failure.status if isinstance(failure, punctual.Refused) else failure))
+    sys.exit()
 
 app = punctual.App(queue=sys.argv[1])
 

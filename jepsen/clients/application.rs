@@ -9,9 +9,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use punctual_client::Client;
 use punctual_client::task::{Task, Tasks};
 use punctual_client::worker::{self, Worker};
+use punctual_client::{Call, Client, Error, Method};
 
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Arguments {
@@ -33,10 +33,36 @@ async fn submit(client: Client, queue: &'static str, name: String) {
     }
 }
 
+/// Makes one request for `src/chaos/reorder`, and returns its outcome.
+async fn request(
+    client: &Client,
+    [method, path, body, if_none_match]: &[String; 4],
+) -> Result<String, Box<dyn std::error::Error>> {
+    let body: serde_json::Value = body.parse()?;
+    let call = match method.as_str() {
+        "DELETE" => Call::new(Method::Delete, path),
+        "PATCH" => Call::new(Method::Patch, path).json(&body)?,
+        _ => Call::new(Method::Put, path).json(&body)?,
+    };
+    let call = call.header(
+        "if-none-match",
+        Some(if_none_match).filter(|it| !it.is_empty()),
+    );
+    Ok(match client.call::<serde_json::Value>(call).await {
+        Ok(_) => "ok".to_owned(),
+        Err(Error::Problem(problem)) => problem.status.to_string(),
+        Err(error) => error.to_string(),
+    })
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let queue: &str = std::env::args().nth(1).ok_or("name a queue")?.leak();
     let client = Client::from_env()?;
+    if let Some(arguments) = std::env::args().collect::<Vec<_>>().last_chunk() {
+        println!("{}", request(&client, arguments).await?);
+        return Ok(());
+    }
     let tasks = Tasks::new().register(&task(queue), |Arguments { id }, work| async move {
         println!("started {id} {}", work.lease().execution_id);
         while Path::new(&id).exists() {

@@ -1,5 +1,21 @@
 #!/usr/bin/env bash
 # The CLI's application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol.
+
+# With more arguments, it makes one request for src/chaos/reorder.
+if [ $# -gt 1 ]; then
+  noun=schedule
+  [[ $2 != /v1/queues/* ]] || noun=queue
+  case $1 in
+    PUT) verb=(put --file - ${4:+--create-only}) ;;
+    PATCH) verb=(set --file -) ;;
+    *) verb=(delete) ;;
+  esac
+  said=$("$PUNCTUAL_BIN" $noun "${verb[@]}" "${2##*/}" --output json <<<"$3" 2>&1) && said=ok
+  [[ ! $said =~ \"status\":\ ?(4[0-9]+) ]] || said=${BASH_REMATCH[1]}
+  echo "$said"
+  exit 0
+fi
+
 queue=$1
 
 submit() {

@@ -20,7 +20,8 @@ use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
 use crate::reply::Reply;
 use crate::request::{Call, Request};
-use crate::routes::{Route, RouteMatch, ServedBy};
+use crate::routes::{RepeatWith, Route, RouteMatch, ServedBy};
+use crate::write_epochs::WriteEpoch;
 use punctual_base::time::Millis;
 use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
@@ -107,10 +108,10 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
             "is supported only with PUT; remove the header",
         )?;
     }
-    if let Some(field) = route.repeated_by {
+    if route.repeat.with == RepeatWith::RequestId {
         let detail =
-            format!("this endpoint detects retries by the {field} in its body; remove the header");
-        refuse("idempotency-key", &detail)?;
+            "this endpoint detects retries by the request_id in its body; remove the header";
+        refuse("idempotency-key", detail)?;
     }
     Ok(())
 }
@@ -237,6 +238,12 @@ impl Api {
             _ if self.leader.is_leading() => {
                 if let Some(index) = fresh.min_index {
                     Box::pin(self.wait_for_index(index)).await?;
+                }
+                if route.repeat.with == RepeatWith::Key
+                    && let Some(epoch) = WriteEpoch::of(&call)?
+                    && !call.is_dry_run()?
+                {
+                    self.enter_epoch(&call, epoch).await?;
                 }
                 if route.handler.cost.adds_work() && !call.is_dry_run()? {
                     self.check_disk()?;

@@ -259,7 +259,7 @@ fn scope_hash(method: &str, path: &str, key: &str) -> [u8; 16] {
     first_sixteen(&scope)
 }
 
-fn first_sixteen(parts: &[&[u8]]) -> [u8; 16] {
+pub(crate) fn first_sixteen(parts: &[&[u8]]) -> [u8; 16] {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update(part);

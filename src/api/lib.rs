@@ -42,6 +42,7 @@ pub mod reply;
 pub mod request;
 pub mod routes;
 pub mod tenant_shares;
+mod write_epochs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -120,6 +121,9 @@ pub struct Api {
     pub document: OnceLock<Bytes>,
     pub metrics: Metrics,
     keys_in_progress: ActiveIdempotencyKeys,
+    write_epochs: write_epochs::WriteEpochs,
+    /// The idempotency keys of recent requests that advanced the manual clock, each with its target time.
+    pub clock_targets: parking_lot::Mutex<std::collections::VecDeque<([u8; 16], Timestamp)>>,
     pub locks: ObjectLocks,
     pub logs: logs::JobLogLimits,
     pub access: access::AccessRecorder,
@@ -159,6 +163,8 @@ impl Api {
             routes,
             document: OnceLock::new(),
             keys_in_progress: ActiveIdempotencyKeys::default(),
+            write_epochs: write_epochs::WriteEpochs::default(),
+            clock_targets: parking_lot::Mutex::default(),
             locks: ObjectLocks::default(),
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),

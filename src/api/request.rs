@@ -46,6 +46,7 @@ pub const HEADERS: &[&str] = &[
     "traceparent",
     "tracestate",
     "user-agent",
+    "x-write-epoch",
 ];
 /// The only `User-Agent` that handlers get.
 pub const PYTHON_AGENT: &str = "punctual-python";

@@ -4,6 +4,7 @@
 
 mod matching;
 mod nearest;
+mod repeat;
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use punctual_base::time::Millis;
 use punctual_validate::problem::{Code, Error};
 
 pub use matching::{RouteMatch, Routes};
+pub use repeat::{EarlyRepeat, Repeat, RepeatWith};
 
 /// The function that handles the requests to one endpoint, and what they cost.
 #[derive(Clone, Copy)]
@@ -215,10 +217,9 @@ pub struct Route {
     pub any_time: bool,
     /// Whether the route reports the health of the node. Its handler must work while the disk hangs.
     pub reports_health: bool,
-    /// Whether the route supports `Idempotency-Key`.
+    /// Whether the route supports `Idempotency-Key` without `X-Write-Epoch`.
     pub keyed: bool,
-    /// The body field that identifies retries. If set, the `Idempotency-Key` header is rejected.
-    pub repeated_by: Option<&'static str>,
+    pub repeat: Repeat,
     /// Whether the route supports `If-Match` and `If-None-Match`.
     pub conditional: bool,
     /// The description of the `Prefer` header, if the route supports it.
@@ -264,7 +265,11 @@ impl Route {
             any_time: false,
             reports_health: false,
             keyed: false,
-            repeated_by: None,
+            repeat: if may_change {
+                Repeat::WRITE
+            } else {
+                Repeat::READ
+            },
             conditional: false,
             prefer: None,
             body: None,
@@ -289,6 +294,7 @@ impl Route {
         self.access = ServedBy::Read;
         self.needs = self.needs.or(Some(Permission::Read));
         self.params.retain(|param| *param != DRY_RUN);
+        self.repeat.with = RepeatWith::Nothing;
         self.params = [READ_PARAMS, &self.params].concat();
         self
     }
@@ -360,6 +366,7 @@ impl Route {
     #[must_use]
     pub fn previews(mut self) -> Self {
         self.params.retain(|param| *param != DRY_RUN);
+        self.repeat.with = RepeatWith::Nothing;
         self
     }
 
@@ -378,13 +385,6 @@ impl Route {
     #[must_use]
     pub fn waits(mut self) -> Self {
         self.waits = LongPoll::Always;
-        self
-    }
-
-    /// Declares that this body field identifies retries, instead of an `Idempotency-Key`.
-    #[must_use]
-    pub fn repeated_by(mut self, field: &'static str) -> Self {
-        self.repeated_by = Some(field);
         self
     }
 

@@ -162,3 +162,6 @@ pub const REPLACED_WORKERS: Feature = Feature(5);
 pub const CHAINED_DST_GAPS: Feature = Feature(5);
 /// After a failover, a finished job can be reported for a short time past its timeout.
 pub const REPORT_GRACE: Feature = Feature(5);
+
+/// The write epochs of clients are stored, so that a new leader also rejects abandoned writes.
+pub const WRITE_EPOCHS: Feature = Feature(6);

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::repeat::mentions;
 use super::request::RequestOutcome;
 use super::{Call, Client, Response, TransportError};
 use punctual_wire::{Json, Problem};
@@ -138,7 +139,10 @@ impl RequestPermit {
             .await;
         match sent {
             Ok(response) if response.status == 200 => distribute(batch, &response, at, &server),
-            Ok(response) if !matches!(response.status, 429 | 502..=504) => {
+            Ok(response)
+                if !matches!(response.status, 429 | 502..=504)
+                    && !mentions(&response, "\"stale_epoch\"") =>
+            {
                 if lacks_item_keys(&response) {
                     self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
                 }

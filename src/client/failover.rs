@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::repeat::{Kind, Repeat, is_rejection, mentions};
 use super::transport::{self, root_cause};
 use super::{Body, Call, Error, Method, Request, Response, Transport, TransportError};
 
@@ -37,39 +38,9 @@ const HEDGE_BYTES_MAX: usize = 256 << 10;
 const SLOW_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of routes to leaders that are not among the servers.
 const UNLISTED_MAX: usize = 64;
-
-/// The ways in which a request may be repeated early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// A copy is harmless, even if both arrive.
-    Hedged,
-    /// A claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
-    Poll,
-    /// It may be slow or concern one node, so it is abandoned only if that node is silent.
-    Other,
-    /// It issues a secret, which a repeat cannot fetch again. It is never abandoned.
-    Secret,
-}
-
-impl Kind {
-    fn of(method: Method, target: &str) -> Self {
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        match (method, path.rsplit('/').next().unwrap_or_default()) {
-            (Method::Get, "backup") => Self::Other,
-            (Method::Get, _) if query.contains("wait_ms=") => Self::Poll,
-            (Method::Get, _) => Self::Hedged,
-            (Method::Post, last) if last == "sso:redeem" || path.starts_with("/v1/tokens") => {
-                Self::Secret
-            }
-            (Method::Post, "leases:claim") => Self::Poll,
-            (
-                Method::Post,
-                "executions" | "executions:batch" | "leases:renew" | "leases:report",
-            ) => Self::Hedged,
-            _ => Self::Other,
-        }
-    }
-}
+/// The retry after this error starts a new write epoch, which settles the outcome.
+const UNSETTLED: &str =
+    "one of two copies of the request was rejected, and the other may still arrive";
 
 /// The connections to one address of a server. A failure replaces the route, and its connections close with its last
 /// request.
@@ -129,8 +100,7 @@ async fn read_whole(response: reqwest::Response) -> reqwest::Result<Received> {
 /// Whether the response to a copy shows a slow cluster, which may still be working on the original. A batch says so for
 /// each item, with status 200.
 fn is_busy(response: &Response) -> bool {
-    response.status == 429
-        || String::from_utf8_lossy(&response.body).contains("idempotency_in_progress")
+    response.status == 429 || mentions(response, "idempotency_in_progress")
 }
 
 /// Splits a URL into the server and the rest.
@@ -201,7 +171,8 @@ impl Failover {
         read: fn(reqwest::Response) -> F,
     ) -> Result<Received, TransportError> {
         let (server, target) = split(&request.url);
-        let kind = Kind::of(request.method, target);
+        let Repeat { has_key, kind } = Repeat::of(request.method, target);
+        let is_copied = AtomicBool::new(false);
         let began = Instant::now();
         let mut tried = 0;
         loop {
@@ -213,10 +184,14 @@ impl Failover {
             };
             let failure = tokio::select! {
                 biased;
-                result = self.hedged(&route, request, kind, read) => match result {
+                result = self.hedged(&route, request, kind, read, &is_copied) => match result {
                     Ok(value) => {
                         guard.late_at = None;
                         self.observe(&route, &value.0, kind);
+                        if has_key && is_copied.load(Ordering::Relaxed) && is_rejection(&value.0) {
+                            self.state.lock().hedge_from = Instant::now() + SLOW_FOR;
+                            return Err(TransportError::Broken(UNSETTLED.into()));
+                        }
                         return Ok(value);
                     }
                     Err(error) => Failure::Http(error),
@@ -279,6 +254,7 @@ impl Failover {
         request: &Request,
         kind: Kind,
         read: fn(reqwest::Response) -> F,
+        is_copied: &AtomicBool,
     ) -> reqwest::Result<Received> {
         let mut original = std::pin::pin!(transport::prepared(&route.http, request).send());
         if kind != Kind::Hedged || request.body.as_ref().map_or(0, Vec::len) > HEDGE_BYTES_MAX {
@@ -291,10 +267,12 @@ impl Failover {
         }
         let is_allowed = Instant::now() >= self.state.lock().hedge_from;
         let copy = Box::pin(async {
+            is_copied.store(true, Ordering::Relaxed);
             let http = self.connections(&route.addresses).ok()?;
             let response = transport::prepared(&http, request).send().await.ok()?;
             let received = read(response).await.ok()?;
             if is_busy(&received.0) {
+                is_copied.store(false, Ordering::Relaxed);
                 self.state.lock().hedge_from = Instant::now() + SLOW_FOR;
                 return None;
             }
@@ -352,7 +330,7 @@ impl FailoverTransport {
 impl Transport for FailoverTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         Box::pin(async move {
-            if Kind::of(request.method, split(&request.url).1) == Kind::Secret {
+            if Repeat::of(request.method, split(&request.url).1).kind == Kind::Secret {
                 self.0.precede(&request).await?;
             }
             Ok(self.0.exchange(&request, read_whole).await?.0)
@@ -361,26 +339,5 @@ impl Transport for FailoverTransport {
 
     fn open(&self, request: Request) -> BoxFuture<'_, Result<(Response, Body), TransportError>> {
         Box::pin(async move { self.0.exchange(&request, transport::start_stream).await })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_requests_that_may_arrive_twice_are_hedged() {
-        for (method, target, kind) in [
-            (Method::Get, "/v1/tokens", Kind::Hedged),
-            (Method::Post, "/v1/tenants/a/executions?x=/", Kind::Hedged),
-            (Method::Post, "/v1/leases:report", Kind::Hedged),
-            (Method::Post, "/v1/queues/q/leases:claim", Kind::Poll),
-            (Method::Get, "/v1/events?wait_ms=9", Kind::Poll),
-            (Method::Get, "/v1/cluster/backup", Kind::Other),
-            (Method::Delete, "/v1/queues/executions", Kind::Other),
-            (Method::Post, "/v1/tokens/t:rotate", Kind::Secret),
-        ] {
-            assert_eq!(Kind::of(method, target), kind, "{target}");
-        }
     }
 }

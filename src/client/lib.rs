@@ -2,9 +2,8 @@
 //! where that is safe, across a list of servers, until a deadline. Of Punctual's crates, it depends only on `wire`.
 //!
 //! Invariants:
-//! 1. A request is retried only if the retry can have no additional effect. GET, PUT, PATCH and DELETE are idempotent.
-//!    A POST that creates or changes something has an idempotency key, generated once per request. The protocol makes
-//!    workers' requests safe to retry.
+//! 1. A request is retried only if the retry can have no additional effect. A write has an idempotency key, and an
+//!    epoch that makes the server reject its abandoned attempts. The protocol makes workers' requests safe to retry.
 //! 2. No request outlasts its deadline: [`Options::deadline`], plus any time that it asks the server to wait.
 //! 3. When a server is silent or has no leader, its next address or the next server is tried. Any node accepts any request.
 //! 4. Job requests go straight to the leader when it is reachable; see [`Client::without_leader_discovery`].
@@ -72,6 +71,7 @@ mod pauses;
 mod plans;
 mod provider_reports;
 mod queues;
+mod repeat;
 mod request;
 mod retry;
 mod scan_request;
@@ -164,6 +164,7 @@ pub struct Client {
     batcher: Option<Arc<batching::Batcher>>,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::LeaderTracker>>,
+    epoch: Arc<repeat::WriteEpoch>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
     /// Whether the token comes from a file that is read again after a 401.
     rereads_token: bool,
@@ -223,6 +224,7 @@ impl Client {
             forces: false,
             batcher: Some(Arc::default()),
             leader: None,
+            epoch: Arc::new(repeat::WriteEpoch::new()),
             unknown: Arc::default(),
         }
     }
@@ -305,6 +307,7 @@ impl Client {
     /// or every response was 429 or 503; [`Error::Unreadable`] when the response has an unexpected format.
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, Error> {
         let is_edit = matches!(call.method, Method::Put | Method::Patch | Method::Delete);
+        let call = call.with_key();
         let call = Arc::new(call.query("force", (self.forces && is_edit).then_some(true)));
         let started = Instant::now();
         let deadline = started + self.options.deadline + call.wait;
@@ -421,11 +424,18 @@ impl Client {
         let left = deadline.saturating_duration_since(Instant::now());
         let limit = call.limit.unwrap_or(self.options.try_timeout);
         let timeout = (self.options.try_timeout.min(limit) + call.wait).min(left);
-        let request = self.request(call, &server, timeout);
+        let mut request = self.request(call, &server, timeout);
+        let epoch = call.has_key.then(|| self.epoch.header());
+        request
+            .headers
+            .extend(epoch.clone().map(|it| ("x-write-epoch", it)));
         let answer = match tokio::time::timeout(timeout, self.transport.send(request)).await {
             Ok(answer) => answer,
             Err(_) => Err(TransportError::TimedOut(timeout)),
         };
+        if let Some(sent) = epoch {
+            self.epoch.observe(&sent, &answer);
+        }
         if let Some(leader) = leader {
             leader.observe(&server, &answer);
         }

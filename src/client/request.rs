@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::Error;
 use super::lenient_json::{self, UnknownValue};
+use super::repeat::Repeat;
 use super::retry::random_id;
 use super::segment;
 use super::transport::{Request, Response, TransportError};
@@ -46,11 +47,13 @@ impl Method {
     }
 }
 
-/// An API request. A POST gets its idempotency key when it is created, so every retry uses the same key.
+/// An API request. Every retry of a write uses the same idempotency key.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) method: Method,
     path: String,
+    /// Whether the route needs an idempotency key and a write epoch.
+    pub(super) has_key: bool,
     query: Vec<(&'static str, String)>,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Option<Vec<u8>>,
@@ -65,16 +68,20 @@ pub struct Call {
 }
 
 impl Call {
-    /// Creates a request. A POST gets a random idempotency key.
+    /// Creates a request. A POST gets its random idempotency key now, and another write each time that it is passed to
+    /// [`Client::call`](super::Client::call).
     #[must_use]
     pub fn new(method: Method, path: impl Into<String>) -> Self {
+        let path = path.into();
+        let has_key = Repeat::of(method, &path).has_key;
         let mut headers = Vec::new();
-        if method == Method::Post {
+        if has_key && method == Method::Post {
             headers.push(("idempotency-key", random_id()));
         }
         Self {
             method,
-            path: path.into(),
+            path,
+            has_key,
             query: Vec::new(),
             headers,
             body: None,
@@ -92,6 +99,15 @@ impl Call {
         let mut call = Self::new(Method::Post, path);
         call.headers.clear();
         call
+    }
+
+    /// Adds the key of a PUT, PATCH or DELETE. Programs reuse such calls, and expect each use to write again.
+    pub(super) fn with_key(mut self) -> Self {
+        let is_given = |(name, _): &(&str, _)| name.eq_ignore_ascii_case("idempotency-key");
+        if self.has_key && self.method != Method::Post && !self.headers.iter().any(is_given) {
+            self.headers.push(("idempotency-key", random_id()));
+        }
+        self
     }
 
     /// Adds a JSON body.
@@ -200,7 +216,7 @@ impl Call {
         let busy = matches!(response.status, 429 | 502 | 503 | 504);
         // An earlier request with the same idempotency key is still in progress. Its result will be ready shortly.
         let under_way = response.status == 409 && problem.code.starts_with("idempotency");
-        if !busy && !under_way {
+        if !busy && !under_way && problem.code != "stale_epoch" {
             return RequestOutcome::Rejected(Error::Problem(Box::new(problem)));
         }
         // Ignore `Retry-After` during a leader change, which takes much less than the header's minimum of one second.

@@ -97,10 +97,10 @@ impl V1<'_> {
     /// Creates a token. The response contains its secret, which cannot be read again later.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 409 `already_exists`. This also happens if the response to an earlier attempt was lost;
-    /// revoke that token in this case.
+    /// [`Error::Problem`]: 409 `already_exists`. A server before 0.5 also says so if the response to an earlier
+    /// attempt was lost; revoke that token in this case.
     pub async fn create_token(self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
-        let call = Call::repeatable_post("/v1/tokens").json(body)?;
+        let call = Call::new(Method::Post, "/v1/tokens").json(body)?;
         self.client.call(call).await
     }
 
@@ -110,7 +110,7 @@ impl V1<'_> {
     /// # Errors
     /// [`Error::Problem`]: 403 `forbidden` when it asks for more than the client's token has.
     pub async fn mint_token(self, body: &CreateToken) -> Result<Answer<NewToken>, Error> {
-        let call = Call::repeatable_post("/v1/tokens:mint").json(body)?;
+        let call = Call::new(Method::Post, "/v1/tokens:mint").json(body)?;
         self.client.call(call).await
     }
 
@@ -123,7 +123,7 @@ impl V1<'_> {
         token: &str,
         body: &RotateToken,
     ) -> Result<Answer<NewToken>, Error> {
-        let call = Call::repeatable_post(path_of(token, ":rotate")).json(body)?;
+        let call = Call::new(Method::Post, path_of(token, ":rotate")).json(body)?;
         self.client.call(call).await
     }
 

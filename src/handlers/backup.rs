@@ -17,7 +17,7 @@ use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::reply::{Reply, StreamedBody};
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::rt::blocking;
 use punctual_base::time::Millis;
@@ -50,6 +50,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .reads()
             .needs(Permission::Administer)
+            .repeated_early(EarlyRepeat::Other)
             .raw_response(200, "The backup.", TAR)
             .errors(&[Code::TooManyRequests]),
         Route::new("GET", "/v1/cluster/log", "getLog", handler!(log, Small))

@@ -10,10 +10,10 @@ use punctual_api::members::change_members;
 use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{Handler, RepeatWith, Route, handler};
 use punctual_base::width;
 use punctual_leader::clock::has_begun;
-use punctual_model::command::admin::PauseScope;
+use punctual_model::command::admin::{AdvanceWatermarks, PauseScope};
 use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
 use punctual_validate::convert::paused;
 use punctual_validate::defaults;
@@ -25,6 +25,8 @@ use punctual_wire::{self as wire, limits};
 const CATCH_UP: Duration = Duration::from_secs(60);
 /// How long to wait for the leader to adopt its wall clock after an operator runs `accept-clock`.
 const ACCEPT_CLOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a transfer of leadership waits for its request to be recorded.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[must_use]
@@ -99,6 +101,7 @@ fn members_and_log() -> Vec<Route> {
             "cluster",
             "Takes a snapshot on the responding node and purges its log.",
         )
+        .repeated_with(RepeatWith::Nothing)
         .raw_response(204, "Taken.", ""),
     ]
 }
@@ -393,12 +396,37 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         issues.add_at("/to".into(), "invalid", format!("node {to} is not a voter"));
         issues.finish()?;
     }
-    let transferred = call.dry_run.is_none() && api.consensus.transfer_leader(body.to).await;
+    let transferred = call.dry_run.is_none() && transfer_once(&api, &call, body.to).await?;
     let answer = wire::Transferred {
         transferred,
         leader: api.consensus.latest_leader(),
     };
     Reply::json(200, &answer)
+}
+
+/// Each leader records that it got the request, so that its successor does not pass leadership on when it gets a repeat.
+async fn transfer_once(api: &Arc<Api>, call: &Call, to: Option<u64>) -> Result<bool, Error> {
+    let (purpose, status) = (api.epoch_context(call, None)?, api.consensus.status());
+    let seen_by = |node: u64| purpose.item(usize::try_from(node).unwrap_or(usize::MAX));
+    for node in status
+        .members
+        .voters
+        .keys()
+        .filter(|node| **node != status.id)
+    {
+        if to.is_none_or(|to| to == status.id)
+            && api.stored_outcome(seen_by(*node).key, "")?.is_some()
+        {
+            return Ok(true);
+        }
+    }
+    if purpose.key.is_some() {
+        let (own, no_op) = (seen_by(status.id), AdvanceWatermarks { levels: Vec::new() });
+        // A leader that can hardly commit must still be able to hand over.
+        let _best_effort =
+            tokio::time::timeout(RECORD_TIMEOUT, api.submit(call, &own, no_op.into())).await;
+    }
+    Ok(api.consensus.transfer_leader(to).await)
 }
 
 async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

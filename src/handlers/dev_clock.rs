@@ -16,8 +16,8 @@ use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::QueueId;
 use punctual_base::time::Timestamp;
-use punctual_model::command::Envelope;
 use punctual_model::command::admin::AdvanceWatermarks;
+use punctual_model::command::{Envelope, Idempotency};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
@@ -29,6 +29,8 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a request that advances the clock step by step (`until_idle`) waits for a worker to claim a ready job.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
+/// How many requests are remembered, to recognise their repeats.
+const TARGETS_MAX: usize = 1_024;
 
 #[must_use]
 pub(super) fn route() -> Route {
@@ -56,7 +58,8 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             "start the node with `serve --dev --clock manual` to move its clock",
         ));
     }
-    let until = clock.wall().plus(by);
+    let purpose = api.epoch_context(&call, None)?;
+    let until = first_target(&api, purpose.key, clock.wall().plus(by)).max(clock.wall());
     if call.dry_run.is_some() {
         let now = wire::Instant(until);
         return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
@@ -82,6 +85,18 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         left_ms: until.since(now).0,
     };
     Reply::json(200, &answer)
+}
+
+/// Returns the time that the first attempt of a request aimed at, so that a repeat does not move the clock further.
+fn first_target(api: &Api, key: Option<Idempotency>, target: Timestamp) -> Timestamp {
+    let Some(key) = key else { return target };
+    let mut recent = api.clock_targets.lock();
+    if let Some((_, first)) = recent.iter().find(|(hash, _)| *hash == key.hash) {
+        return *first;
+    }
+    recent.push_front((key.hash, target));
+    recent.truncate(TARGETS_MAX);
+    target
 }
 
 /// Steps the clock from one due time to the next, up to `until`. It stops while workers are busy.

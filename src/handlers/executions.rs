@@ -16,7 +16,7 @@ use punctual_api::http_jobs::{HttpJobRequests, warnings_about};
 use punctual_api::reads::{ExecutionDetail, read_execution, show_execution, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -74,6 +74,7 @@ fn writes() -> Vec<Route> {
         .param("batch", "string", BATCH)
         .param("added_by", "string", ADDED_BY)
         .prefer("`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.")
+        .repeated_early(EarlyRepeat::Hedged)
         .request::<wire::SubmitExecution>()
         .response::<v1::Execution>(
             201,

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_api::access::Permission;
-use punctual_api::actions::{self, WriteContext};
+use punctual_api::actions;
 use punctual_api::logs::write::{self, JobOutput, last_logs};
 use punctual_api::memory;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::{Call, PYTHON_AGENT};
-use punctual_api::routes::{Handler, Route, handler};
+use punctual_api::routes::{EarlyRepeat, Handler, RepeatWith, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
@@ -47,6 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
 fn row(pattern: &'static str, id: &'static str, handler: Handler, summary: &'static str) -> Route {
     Route::new("POST", pattern, id, handler)
         .summary("leases", summary)
+        .repeated_with(RepeatWith::Nothing)
         .asks_leader()
         .scoped()
 }
@@ -60,7 +61,8 @@ fn claims() -> Vec<Route> {
             "Claims work from one queue, waiting for it if necessary.",
         )
         .waits()
-        .repeated_by("request_id")
+        .repeated_with(RepeatWith::RequestId)
+        .repeated_early(EarlyRepeat::Poll)
         .request::<v1::Claim>()
         .response::<v1::ClaimResult>(200, "Leases; the list may be empty."),
         row(
@@ -70,7 +72,8 @@ fn claims() -> Vec<Route> {
             "Claims work from several queues, in order of preference.",
         )
         .waits()
-        .repeated_by("request_id")
+        .repeated_with(RepeatWith::RequestId)
+        .repeated_early(EarlyRepeat::Poll)
         .request::<v1::Claim>()
         .response::<v1::ClaimResult>(200, "Leases; the list may be empty."),
     ]
@@ -86,6 +89,7 @@ fn reports() -> Vec<Route> {
             handler!(renew, Vital),
             "Renews leases.",
         )
+        .repeated_early(EarlyRepeat::Hedged)
         .request::<wire::RenewLeases>()
         .response::<wire::ReportResults>(200, results),
         row(
@@ -119,6 +123,7 @@ fn reports() -> Vec<Route> {
             handler!(report, Vital),
             "Reports completions, failures and releases together.",
         )
+        .repeated_early(EarlyRepeat::Hedged)
         .request::<v1::ReportLeases>()
         .response::<wire::ReportResults>(200, results)
         .errors(&[Code::PayloadTooLarge]),
@@ -130,6 +135,7 @@ fn reports() -> Vec<Route> {
         )
         .needs(Permission::Operate)
         .param("reason", "string", "A reason for the audit log.")
+        .repeated_with(RepeatWith::Key)
         .request::<wire::RevokeLeases>()
         .response::<wire::RevokeResult>(200, "The number of leases revoked.")
         .errors(&[Code::TenantNotFound]),
@@ -410,7 +416,7 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         wanted.push((owner.zip(id), item.fencing_token));
     }
     issues.finish()?;
-    let purpose = WriteContext::unkeyed(call.reason(body.reason)?);
+    let purpose = api.epoch_context(&call, body.reason)?;
     let leases = {
         let memory = api.replica.memory();
         let mut leases = Vec::with_capacity(wanted.len());

@@ -14,7 +14,7 @@ use punctual_api::logs::write::{self, append_logs};
 use punctual_api::offload::Caller;
 use punctual_api::reply::{Reply, StreamedBody};
 use punctual_api::request::Call;
-use punctual_api::routes::{LongPoll, Route, handler};
+use punctual_api::routes::{LongPoll, RepeatWith, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_model::command::admin::AdminCommand;
 use punctual_model::command::outcome::{Outcome, Refusal};
@@ -44,6 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
             .asks_leader()
             .scoped()
             .needs(Permission::Work)
+            .repeated_with(RepeatWith::Nothing)
             .request::<wire::AppendLogs>()
             .response::<wire::AppendLogsResult>(200, "A result for each item, in order."),
         Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit, Small))

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use utoipa::ToSchema as _;
+use utoipa::openapi::extensions::Extensions;
 use utoipa::openapi::path::{
     HttpMethod, OperationBuilder, Parameter, ParameterBuilder, ParameterIn, PathItem, PathsBuilder,
 };
@@ -191,7 +192,11 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
         .operation_id(Some(route.id))
         .tag(route.tag)
         .summary(Some(route.summary))
-        .description(Some(description(route)));
+        .description(Some(description(route)))
+        .extensions(Some(Extensions::from_iter([(
+            "x-repeat",
+            serde_json::json!(route.repeat),
+        )])));
     if route.right() == Permission::Open {
         builder = builder.security(SecurityRequirement::default());
     }

@@ -12,7 +12,7 @@ use punctual_api::access::recorder::note_denial;
 use punctual_api::actions::WriteContext;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, RepeatWith, Route, handler};
 use punctual_base::{feature, limits};
 use punctual_model::access::{Token, TokenGrant, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
@@ -38,6 +38,8 @@ pub(super) fn routes() -> Vec<Route> {
     };
     let mut redeem_code = signs_in(Route::new("POST", "/v1/sso:redeem", "redeemCode", handler!(redeem, Small)))
         .summary("tokens", "Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a code works only once.")
+        .repeated_early(EarlyRepeat::Secret)
+        .repeated_with(RepeatWith::Nothing)
         .request::<wire::RedeemCode>();
     redeem_code.params.clear();
     vec![
@@ -49,6 +51,7 @@ pub(super) fn routes() -> Vec<Route> {
         redeem_code,
         signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange, Small)))
             .summary("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
+            .repeated_with(RepeatWith::Nothing)
             .request::<wire::ExchangeJwt>()
             .response::<v1::NewToken>(200, "A dry run: the secret is empty."),
     ]

@@ -13,7 +13,7 @@ use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::quorum::leader_problem;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::feature;
 use punctual_model::policy::RetryPolicy;
 use punctual_validate::convert::policy;
@@ -44,6 +44,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .summary("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
             .needs(Permission::Open)
             .reports_health()
+            .repeated_early(EarlyRepeat::Other)
             .response::<wire::Health>(200, "It can.")
             .response::<wire::Health>(503, "It cannot."),
         page("/metrics", "metrics", handler!(metrics, Small), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read).reports_health(),

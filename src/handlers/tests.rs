@@ -65,3 +65,4 @@ mod time_previews;
 mod two_nodes;
 mod upcoming;
 mod waiting_requests;
+mod write_epochs;

@@ -6,24 +6,26 @@ use punctual_api::Api;
 use punctual_api::access::{
     CallerPermissions, Credential, Permission, hash, is_subset, new_secret, unauthenticated,
 };
-use punctual_api::actions::{self, WriteContext};
+use punctual_api::actions::{self, WriteContext, WriteResult};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::locks::ObjectLockGuard;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenGrant, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
+use punctual_model::command::outcome::Outcome;
 use punctual_model::command::{Command, Expect};
 use punctual_validate::defaults;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// None of these routes supports `Idempotency-Key`, because a secret cannot be shown twice. A retried creation finds
-/// its name taken.
+/// How many secrets one request and its repeats can give to a token.
+const ISSUES_MAX: usize = 8;
+
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     const ITEM: &str = "/v1/tokens/{token}";
@@ -33,6 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let makes = |route: Route| {
         route
             .asks_leader()
+            .repeated_early(EarlyRepeat::Secret)
             .param("reason", "string", "A reason for the audit log.")
             .response::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
             .response::<v1::NewToken>(200, "A dry run: the secret is empty.")
@@ -357,14 +360,46 @@ async fn end_children(
     api.submit_all(call, commands).await.map(drop)
 }
 
+/// Counts the earlier attempts of a request that issued a secret, and returns the token that they wrote.
+fn earlier_issues(
+    api: &Api,
+    call: &Call,
+    purpose: &WriteContext,
+    parent: Option<&TokenId>,
+) -> Result<(usize, Option<Token>), Error> {
+    let (mut count, mut last) = (0, None);
+    while let Some(stored) = api.stored_outcome(purpose.item(count).key, "")? {
+        (count, last) = (count + 1, Some(WriteResult::of(stored)?.outcome));
+    }
+    let Some(Outcome::Written { revision, .. }) = last else {
+        return Ok((0, None));
+    };
+    let state = api.state(call);
+    // Comparing the parents keeps a caller from obtaining a token that somebody else derived.
+    let mut rows = state.tokens.values();
+    match rows.find(|row| row.revision == revision && row.spec.parent.as_ref() == parent) {
+        Some(row) if count < ISSUES_MAX => Ok((count, Some(Token::clone(row)))),
+        _ => Err(Error::new(
+            Code::AlreadyExists,
+            "an earlier attempt of this request issued a secret that cannot be shown again; rotate the token, or create another",
+        )),
+    }
+}
+
 /// Generates a secret, stores the token with its hash, and returns the secret in the response.
 pub(super) async fn write(
     api: &Arc<Api>,
     call: &Call,
-    token: TokenId,
+    mut token: TokenId,
     mut spec: TokenSpec,
-    expect: Expect,
+    mut expect: Expect,
 ) -> Result<Reply, Error> {
+    let purpose = api.epoch_context(call, None)?;
+    let (issues, issued) = earlier_issues(api, call, &purpose, spec.parent.as_ref())?;
+    // Only a secret's hash is stored, so a repeat adds another secret to the token that the lost response described.
+    if let Some(row) = issued {
+        (token, spec, expect) = (row.id, row.spec, Expect::Revision(row.revision));
+    }
     let no_source = || {
         Error::new(
             Code::Internal,
@@ -377,7 +412,7 @@ pub(super) async fn write(
         until: None,
     };
     spec.secrets.insert(0, fresh);
-    let purpose = WriteContext::unkeyed(call.reason(None)?);
+    let purpose = purpose.item(issues);
     let object = format!("token {token}");
     let command = AdminCommand::PutToken(PutToken {
         token: token.clone(),
@@ -440,11 +475,14 @@ fn may_revoke(rights: &CallerPermissions, row: &Token) -> bool {
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let purpose = api.epoch_context(&call, None)?;
+    if let Some(stored) = api.stored_outcome(purpose.key, "")? {
+        return Ok(Reply::empty().at_index(stored.index).replayed(true));
+    }
     let row = find(&api, &call, call.part("token"))?;
     if !may_revoke(&call.rights, &row) {
         return Err(not_found());
     }
-    let purpose = WriteContext::unkeyed(call.reason(None)?);
     let object = format!("token {}", row.id);
     let command = AdminCommand::RevokeToken(RevokeToken { token: row.id });
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;

@@ -25,7 +25,7 @@ pub struct TokenSecret {
 /// The user-defined settings of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpec {
-    /// The current secret, followed by the previous one during a rotation.
+    /// The current secret, followed by any whose response was lost, and by the previous one during a rotation.
     pub secrets: Vec<TokenSecret>,
     pub roles: Vec<Role>,
     /// Tenants that the token may access, by name or by a prefix ending in `*`; `None`: all.

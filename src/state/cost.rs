@@ -128,7 +128,10 @@ impl<'a> Cost<'a> {
             Admin::AdvanceWatermarks(_) | Admin::AdvanceRetention(_) => self,
             Admin::RecordMembers(_) | Admin::RecordBackup(_) | Admin::RetireHost(_) => self,
             Admin::PutSettings(_) | Admin::PutFeed(_) | Admin::PutIndexedLabels(_) => self,
-            Admin::PutDeadLetterLimit(_) | Admin::PutLogLimit(_) | Admin::PutStateLimits(_) => self,
+            Admin::PutDeadLetterLimit(_)
+            | Admin::PutLogLimit(_)
+            | Admin::PutStateLimits(_)
+            | Admin::StartWriteEpoch(_) => self,
             Admin::PutThrottle(_) | Admin::PromoteParked(_) => self,
             Admin::SetMute(_) | Admin::AcknowledgeProblem(_) => self,
         }

@@ -16,6 +16,8 @@ use punctual_store::{Family, WriteBatch, keys};
 pub struct PublishedState {
     /// The cluster's feature level.
     pub level: u16,
+    /// The Raft term of the latest leader.
+    pub office_term: u64,
     /// The current clock correction, in milliseconds.
     pub clock_offset: i64,
     pub tokens: BTreeMap<TokenId, Arc<Token>>,
@@ -39,6 +41,7 @@ impl PublishedState {
     /// Copies what an entry has changed. `writes` is the entry's batch, which is sorted by column family.
     pub(crate) fn update(&mut self, memory: &MemoryState, writes: &WriteBatch) {
         self.level = memory.cluster.level();
+        self.office_term = memory.cluster.office_term;
         self.clock_offset = memory.cluster.corrections.offset();
         let changed = |tag: u8| {
             let rows = writes

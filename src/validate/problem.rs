@@ -121,6 +121,7 @@ codes! {
     Contended: "contended", 409, true, "Concurrent changes prevented the update; nothing was changed.";
     IdempotencyInProgress: "idempotency_in_progress", 409, true,
         "A request with the same idempotency key is in progress.";
+    StaleEpoch: "stale_epoch", 409, true, "The client has since sent a write with a higher X-Write-Epoch.";
     MembershipInProgress: "membership_in_progress", 409, true, "Another membership change is in progress.";
     MemberBehind: "member_behind", 409, true, "The node has not caught up with the log.";
     MembershipRefused: "membership_refused", 409, false, "The membership change is not possible in this cluster.";

@@ -7,6 +7,7 @@ import { DEFAULT_TIMEOUT_MS, type Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
 import { isObject } from "./json.js";
 import { RESPONSE_FIELDS } from "./response-fields.js";
+import { repeatOf } from "./repeat.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
 import { reportUnknown } from "./warnings.js";
@@ -114,8 +115,7 @@ export class Client extends Calls {
         query.set(name, value instanceof Date ? value.toISOString() : String(value));
     }
     const headers: Record<string, string> = {};
-    // A claim is repeated under its `request_id`, and the server rejects a key there.
-    if (method === "POST" && !path.includes("/leases:")) headers["idempotency-key"] = randomBytes(16).toString("hex");
+    if (repeatOf({ method, target: path }).hasKey) headers["idempotency-key"] = randomBytes(16).toString("hex");
     for (const [name, value] of Object.entries(parts.headers ?? {})) if (value) headers[name.toLowerCase()] = value;
     if ((headers["if-match"] ?? "*") !== "*") headers["if-match"] = `"${headers["if-match"]}"`;
     const body = parts.body === undefined ? undefined : this.#connection.encode(parts.body);

@@ -1,7 +1,7 @@
 /**
  * Sends requests to a cluster: chooses the node, retries, and turns responses into values or errors.
  *
- * Retrying is safe because every POST carries an idempotency key or a request id, and other methods are idempotent.
+ * repeat.ts makes retries safe.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -10,6 +10,7 @@ import type { Problem } from "./calls.js";
 import { Backoff, errorOf, isForeign, notPunctual, Refused, Unavailable } from "./errors.js";
 import { failoverFor, type Failover } from "./failover.js";
 import { decode, encode, isObject } from "./json.js";
+import { repeatOf, WriteEpoch } from "./repeat.js";
 import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
 import type { HttpRequest, HttpResponse } from "./transport.js";
 
@@ -56,6 +57,7 @@ export class Connection {
   readonly #options: ClientOptions;
   readonly #authorities: string | undefined;
   readonly #followsLeader: boolean;
+  readonly #epoch = new WriteEpoch();
   readonly #avoidedUntil = new Map<string, number>();
   /** Where requests go: one of `servers`, or the leader. */
   #current: string;
@@ -98,6 +100,7 @@ export class Connection {
   /** Returns the decoded body of the response. */
   async send(request: HttpRequest, { deadline, wait = 0, once = false }: Timing): Promise<unknown> {
     const { method, target, body, signal } = request;
+    const { hasKey } = repeatOf(request);
     let rejected: (string | undefined)[] | undefined;
     let backoff: Backoff | undefined;
     // The first attempt is short, because its connection may be dead. The timer that ends it can be slightly early.
@@ -107,7 +110,8 @@ export class Connection {
       request.signal?.throwIfAborted();
       for (let left = this.servers.length; left > 0 && isSilent(this.#current); left--) this.#leave(this.#current);
       const [origin, secret] = [this.#current, this.#secret];
-      const complete = { method, target, headers: this.#headersOf(request), body, signal };
+      const epoch = hasKey ? this.#epoch.header : undefined;
+      const complete = { method, target, headers: this.#headersOf(request, epoch), body, signal };
       const now = performance.now();
       const share = now >= longRetriesAt ? Math.min(0.9 * (deadline - now), LONG_RETRY_MS_MAX) : 0;
       const timeout = Math.max(Math.min(deadline - now, wait + ATTEMPT_MS), share, 10);
@@ -126,6 +130,7 @@ export class Connection {
         return value;
       } catch (error) {
         request.signal?.throwIfAborted();
+        if (epoch) this.#epoch.observe(epoch, response);
         if (error instanceof Refused && error.status === 401) {
           rejected = [...(rejected ?? []), secret];
           if (this.#renewToken(rejected)) continue;
@@ -166,9 +171,11 @@ export class Connection {
   }
 
   /** Batches pass the same object each time and get the same one back, so the transport can reuse its encoding. */
-  #headersOf({ headers: own, body }: HttpRequest): Record<string, string> {
-    if (own === this.#latest?.own && body !== undefined) return this.#latest.all;
+  #headersOf({ headers: own, body }: HttpRequest, epoch: string | undefined): Record<string, string> {
+    if (own === this.#latest?.own && body !== undefined && epoch === this.#latest.all["x-write-epoch"])
+      return this.#latest.all;
     const all = { ...this.#headers, ...own };
+    if (epoch) all["x-write-epoch"] = epoch;
     if (this.#secret) all["authorization"] = `Bearer ${this.#secret}`;
     if (body === undefined) return all;
     all["content-type"] = "application/json";

@@ -61,12 +61,13 @@ export function refusal(status: number, code: string, detail: string, title = de
 }
 
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504, 507];
+const TRANSIENT_CODES = ["idempotency_in_progress", "stale_epoch"];
 /** A leader change is over long before one second, the shortest delay that `Retry-After` can express. */
 const BRIEF_CODES = ["stopping", "no_leader", "no_quorum", "outcome_unknown"];
 
 /** `Unavailable` if repeating the request may help, otherwise `Refused`. */
 export function errorOf(source: string, status: number, problem: Problem, retryAfter?: string): Unavailable | Refused {
-  if (!TRANSIENT_STATUSES.includes(status) && problem.code !== "idempotency_in_progress")
+  if (!TRANSIENT_STATUSES.includes(status) && !TRANSIENT_CODES.includes(problem.code))
     return new Refused(status, problem);
   const delay = retryAfter === undefined || BRIEF_CODES.includes(problem.code) ? NaN : delayOf(retryAfter);
   // 429 and 409 come from the leader, so another node would only forward them.

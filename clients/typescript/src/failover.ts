@@ -2,6 +2,7 @@
 import { setImmediate as afterReads, setTimeout as sleep } from "node:timers/promises";
 
 import { Addresses, endpointOf, setSilent } from "./addresses.js";
+import { isRejection, repeatOf } from "./repeat.js";
 import { NotSent, Pool } from "./sockets.js";
 import { fetchSender, unreachable, usesSockets } from "./transport.js";
 import type { HttpRequest, HttpResponse, Pending, Sender, Watcher } from "./transport.js";
@@ -27,25 +28,6 @@ const UNLISTED_MAX = 64;
 const Verdict = { usable: 0, stale: 1, impaired: 2, silent: 3 };
 const ABANDONED_AT = { poll: Verdict.stale, hedged: Verdict.impaired, other: Verdict.silent, secret: Infinity };
 const Health = { silent: 0, unready: 1, ready: 2 };
-
-/**
- * The ways in which a request may be repeated early.
- *
- * - `hedged`: a copy is harmless, even if both arrive.
- * - `poll`: a claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
- * - `other`: it may be slow or concern one node, so it is abandoned only if that node is silent.
- * - `secret`: it issues a secret, which a repeat cannot fetch again. It is never abandoned.
- */
-type Kind = "hedged" | "poll" | "other" | "secret";
-
-function kindOf({ method, target }: HttpRequest): Kind {
-  if (method === "GET" && !/\/(backup|readyz)(\?|$)/.test(target))
-    return target.includes("wait_ms=") ? "poll" : "hedged";
-  if (method !== "POST") return "other";
-  if (target.startsWith("/v1/tokens") || target.startsWith("/v1/sso:redeem")) return "secret";
-  if (/\/(executions(:batch)?|leases:(renew|report))(\?|$)/.test(target)) return "hedged";
-  return target.endsWith("/leases:claim") ? "poll" : "other";
-}
 
 /** The connections to one address of a server. A failure replaces the route. */
 interface Route extends Watcher {
@@ -74,6 +56,7 @@ export class Failover {
   readonly #open: (addresses: Addresses) => Sender;
   /** `fetch` chooses addresses and connections itself. */
   readonly #ownsConnections: boolean;
+  readonly #copied = new WeakSet<HttpRequest>();
   readonly #routes = new Map<string, Route>();
   /** The caller sets this after a forwarded response, which shows that a single address has several nodes behind it. */
   hasSeveralNodes: boolean;
@@ -95,7 +78,7 @@ export class Failover {
 
   /** Follows no redirect. Throws `Unavailable` if no complete response arrives within `timeout` milliseconds. */
   async send(origin: string, request: HttpRequest, timeout: number): Promise<HttpResponse> {
-    const [kind, until] = [kindOf(request), performance.now() + timeout];
+    const [{ hasKey, kind }, until] = [repeatOf(request), performance.now() + timeout];
     if (kind === "secret" && this.#mayHaveSeveralNodes(origin)) {
       await this.send(origin, get("/healthz", request.signal), timeout);
       timeout = until - performance.now();
@@ -105,6 +88,11 @@ export class Failover {
       const sending = route.sender.send(request, timeout, kind === "secret" ? undefined : route);
       try {
         const response = await sending;
+        if (hasKey && this.#copied.has(request) && isRejection(response)) {
+          // The retry starts a new write epoch, which settles the outcome.
+          this.#hedgeFrom = performance.now() + SLOW_MS;
+          throw new Error("one of two copies of the request was rejected, and the other may still arrive");
+        }
         if (response.status >= 502 && response.status <= 504) this.#replace(route, 1);
         // A probe can reveal that the next poll's connection was forgotten only if its own was open by then.
         else if (kind === "poll" && this.#isCurrent(route)) this.#checkIfDue(route);
@@ -179,7 +167,7 @@ export class Failover {
   }
 
   async #watch(route: Route, pending: Pending): Promise<void> {
-    const kind = kindOf(pending.request);
+    const { kind } = repeatOf(pending.request);
     let mayHedge =
       kind === "hedged" && this.#ownsConnections && (pending.request.body ?? "").length <= HEDGE_LENGTH_MAX;
     let isDone = false;
@@ -209,10 +197,14 @@ export class Failover {
       .catch(() => undefined)
       .finally(() => over.abort());
     if (performance.now() < this.#hedgeFrom) return;
+    this.#copied.add(pending.request);
     copy = await this.#sendAlone(route.addresses, { ...pending.request, signal: over.signal }, Infinity);
     if (!copy || over.signal.aborted) return;
     // The cluster may still be working on the original. A batch says so for each item, with status 200.
-    if (copy.status === 429 || copy.text.includes("idempotency_in_progress")) return void noteSlow();
+    if (copy.status === 429 || copy.text.includes("idempotency_in_progress")) {
+      this.#copied.delete(pending.request);
+      return void noteSlow();
+    }
     pending.end(copy);
     this.#reconnect();
     route.verdict = Math.max(route.verdict, Verdict.stale);

@@ -21,7 +21,7 @@ use crate::http::Api;
 /// The response fields that are recorded. Keeping all fields would make a history ten times as large.
 const KEPT: &str = "action after applied_index at at_least attempt attempts cause clock_ahead_ms concurrency_key count \
     created_at detail due_at ended_at event_id events execution_id fencing_token finished_at generation id in_office items joint kind \
-    leader lease_expires_at lease_ms leased_at leases log_index log_time max_attempts members more next next_cursor node \
+    leader lease_expires_at lease_ms leased_at leases log_index log_time max_attempts max_pending members more next next_cursor node \
     nominal_at open_executions outcome payload plan_hash reason replay_of replayed results retry revision schedule_id state status \
     blocked last_error operation provider purpose step sync tenant term to transferred voter worker_id";
 

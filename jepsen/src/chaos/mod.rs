@@ -21,6 +21,7 @@ mod history;
 pub mod nemesis;
 pub mod network;
 mod nodes;
+mod reorder;
 mod report;
 pub mod run;
 pub mod seeded_rng;

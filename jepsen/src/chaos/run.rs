@@ -22,7 +22,8 @@ use super::nemesis::{self, Nemesis, name};
 use super::nodes::{CLOCK_LEAP_MS, Nodes};
 use super::workloads::{Workload, WorkloadRunner};
 use super::{
-    ChaosResult, JsonFields, edn_export, execute, report, require, sleep_ms, soak, wait_for,
+    ChaosResult, JsonFields, edn_export, execute, reorder, report, require, sleep_ms, soak,
+    wait_for,
 };
 use crate::cluster::{TOKEN, binary};
 
@@ -41,13 +42,23 @@ pub fn seconds(text: &str) -> Result<i64, &'static str> {
 #[derive(Debug, Args)]
 pub struct Options {
     /// The client workloads to run in parallel, separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "targets,lease,register")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "targets,lease,register",
+        default_value_if("reorder", "true", "register")
+    )]
     pub workload: Vec<Workload>,
     /// The faults to inject, separated by commas
-    #[arg(long, value_delimiter = ',', default_value = "all")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "all",
+        default_value_if("reorder", "true", "none")
+    )]
     pub nemesis: Vec<Nemesis>,
     /// How long to inject faults
-    #[arg(long, default_value = "60s", value_parser = seconds)]
+    #[arg(long, default_value = "60s", default_value_if("reorder", "true", "20s"), value_parser = seconds)]
     pub time: i64,
     /// Decides the faults and the clients' choices
     #[arg(long, default_value_t = 1)]
@@ -73,6 +84,9 @@ pub struct Options {
     /// Put the nodes behind a proxy even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
+    /// Edit schedules and queues with the shipped clients, over links that deliver requests after later ones
+    #[arg(long, conflicts_with_all = ["servers", "lasting", "workload"])]
+    pub reorder: bool,
     /// Run the shipped clients against a cluster with host names, TLS and load balancers, while this one fault lasts
     #[arg(long, value_name = "FAULT", conflicts_with_all = ["workload", "nemesis", "time", "seed", "servers", "break", "speed", "proxy"])]
     pub lasting: Option<LastingFault>,
@@ -166,6 +180,7 @@ impl Options {
             ),
             (self.timing, " --timing".to_owned()),
             (self.proxy, " --proxy".to_owned()),
+            (self.reorder, " --reorder".to_owned()),
             (self.plain, " --plain".to_owned()),
         ] {
             line.extend(is_given.then_some(words));
@@ -347,7 +362,12 @@ impl ChaosRun {
             return Box::pin(deployed::perform(self, case, stages)).await;
         }
         let direct = async {
-            self.record_error(self.faults().await);
+            let edits = async {
+                if self.options.reorder {
+                    self.record_error(Box::pin(reorder::perform(self)).await);
+                }
+            };
+            self.record_error(tokio::join!(self.faults(), edits).0);
             self.finish(stages).await;
         };
         tokio::join!(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{WriteContext, unexpected};
+use crate::actions::{WriteContext, WriteResult, unexpected};
 use crate::request::Call;
 use punctual_base::ids::WorkerId;
 use punctual_model::command::leases::{
@@ -50,19 +50,24 @@ pub async fn revoke_leases(
     items: &[ExpireItem],
     purpose: &WriteContext,
 ) -> Result<RevokeResult, Error> {
-    let revoke = |items: &[ExpireItem]| -> Envelope {
+    let revoke = |(index, items): (usize, &[ExpireItem])| -> Envelope {
         let command = LeaseCommand::Revoke(RevokeLeases {
             cause: RevokeCause::Operator,
             items: items.to_vec(),
         });
-        api.envelope(call, purpose, Command::Lease(command))
+        api.envelope(call, &purpose.item(index), Command::Lease(command))
     };
-    let mut revoked = RevokeResult::default();
-    let commands: Vec<_> = items.chunks(ITEMS_MAX).map(revoke).collect();
-    if commands.is_empty() {
-        return Ok(revoked);
+    // A repeat must not revoke the leases that the jobs have got since.
+    let mut answers = Vec::new();
+    while let Some(stored) = api.stored_outcome(purpose.item(answers.len()).key, "")? {
+        answers.push(WriteResult::of(stored));
     }
-    for answer in api.submit_all(call, commands).await? {
+    if answers.is_empty() && !items.is_empty() {
+        let commands = items.chunks(ITEMS_MAX).enumerate().map(revoke).collect();
+        answers = api.submit_all(call, commands).await?;
+    }
+    let mut revoked = RevokeResult::default();
+    for answer in answers {
         let done = answer?;
         let Outcome::Processed { done: count } = done.outcome else {
             return Err(unexpected(&done.outcome));

@@ -180,7 +180,7 @@ impl Api {
                 self.admit_copy(call, &commands).await?;
                 let _paced = self.shares.writes.pace(call, items).await?;
                 self.admit_definitions(call, &commands)?;
-                self.leader.submit(commands).await?
+                self.submit_in_epoch(call, commands).await?
             }
             Some(copy) => Box::pin(self.apply_to_copy(call, copy, commands)).await?,
         };

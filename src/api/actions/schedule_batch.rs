@@ -12,12 +12,13 @@ use crate::actions::schedules::{self, PutRequest, ScheduleBody, plan_over, put_s
 use crate::actions::{WriteContext, WriteResult, unexpected};
 use crate::reply::outcome_name;
 use crate::request::Call;
+use crate::write_epochs::WriteEpoch;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
-use punctual_validate::problem::Error;
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
 /// Maximum number of schedules replaced concurrently. Each may have to wait for its due occurrences to fire.
@@ -65,6 +66,14 @@ pub async fn put_schedules(
         for result in &mut results {
             result.get_or_insert_with(|| Err(error.clone()));
         }
+    }
+    // A client with an epoch repeats the whole request, and then gets the real outcome of each item.
+    let mut errors = results.iter().flatten().filter_map(|it| it.as_ref().err());
+    if WriteEpoch::of(batch.call)?.is_some()
+        && let Some(error) =
+            errors.find(|it| matches!(it.code, Code::StaleEpoch | Code::OutcomeUnknown))
+    {
+        return Err(error.clone());
     }
     let shown = ids.into_iter().zip(results);
     Ok(shown.map(|(id, result)| shown_result(id, result)).collect())

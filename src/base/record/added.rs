@@ -582,6 +582,8 @@ pub const ADDED: &[Added] = &[
     row("OutcomeHours", "", 0, 5),
     row("ScheduleSpec", "", 9, 5),
     row("TriggerSchedule", "", 5, 5),
+    // Added in feature level 6.
+    row("StartWriteEpoch", "", 0, 6),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

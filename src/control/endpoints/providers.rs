@@ -15,7 +15,7 @@ use punctual_api::access::{Permission, principal_name};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{RepeatWith, Route, handler};
 use punctual_base::time::Millis;
 use punctual_model::command::provider::SteerResource;
 use punctual_state::control::ResourceRegistry;
@@ -38,6 +38,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(step, Cpu),
             "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
         )
+        .repeated_with(RepeatWith::Nothing)
         .request::<v1::StepReport>()
         .response::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
         report(
@@ -46,6 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(scan, Cpu),
             "Used by a provider's worker to report all of the provider's jobs.",
         )
+        .repeated_with(RepeatWith::Nothing)
         .request::<v1::ScanReport>()
         .response::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
         report(
@@ -54,6 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(request_scan, Cpu),
             "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
         )
+        .repeated_with(RepeatWith::Nothing)
         .raw_response(204, "A scan is queued, and starts when a worker claims it.", "")
         .errors(&[Code::ResourceNotFound]),
         Route::new(

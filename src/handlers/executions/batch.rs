@@ -17,7 +17,7 @@ use punctual_api::memory::PAGE_MEMORY;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::{Reply, outcome_name};
 use punctual_api::request::{Call, trace_context};
-use punctual_api::routes::{Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::ids::TenantId;
 use punctual_budget::{Part, Permit};
 use punctual_model::command::outcome::{Refusal, Written};
@@ -57,6 +57,7 @@ pub(super) fn route() -> Route {
         "`return=representation`: each accepted item's result also contains the execution. With \
          `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision has no result of its own, and is listed in `next_ids`.",
     )
+    .repeated_early(EarlyRepeat::Hedged)
     .request::<v1::SubmitBatch>()
     .response::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
     .errors(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])

@@ -99,6 +99,8 @@ pub enum AdminCommand {
     RecordBackup(RecordBackup),
     /// Sets the limits on the in-memory state.
     PutStateLimits(PutStateLimits),
+    /// Records that a client has abandoned its earlier writes.
+    StartWriteEpoch(StartWriteEpoch),
 }
 
 /// Records that a node leads the Raft term in which this command was proposed. Every lease then lasts at least its full
@@ -340,6 +342,14 @@ pub struct NoteAccess {
     pub denied: Vec<String>,
     /// Workers that the sender of the command drained, for the audit log.
     pub drained: Vec<WorkerId>,
+}
+
+/// Stores a client's write epoch. Leaders reject that client's requests with a lower one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartWriteEpoch {
+    /// A hash of the client's id.
+    pub client: [u8; 16],
+    pub epoch: u64,
 }
 
 /// Records the cluster's members as the leader sees them. The state machine writes audit records for the differences

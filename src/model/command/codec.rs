@@ -244,6 +244,7 @@ macro_rules! commands {
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
             193, 1: Admin(AdminCommand::PurgeRecord(PurgeRecord));
+            194, 1: Admin(AdminCommand::StartWriteEpoch(StartWriteEpoch));
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
             180, 1: Admin(AdminCommand::PutChannel(PutChannel));
             181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));

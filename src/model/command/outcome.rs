@@ -88,7 +88,7 @@ pub enum Outcome {
 /// The stored outcome of a command with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
-    /// Hash of the request body.
+    /// Hash of the request body, or the epoch in a record of `StartWriteEpoch`.
     pub fingerprint: u64,
     pub outcome: Outcome,
     /// Index of the Raft log entry that produced the outcome, plus the offset that restoring a backup adds.

@@ -1,12 +1,34 @@
-//! Records events that happen outside the state machine: membership changes, scheduled backups and memory limits.
+//! Records events that happen outside the state machine: membership changes, scheduled backups, memory limits and
+//! clients' write epochs.
 
-use crate::apply::{Apply, ApplyResult, NO_TENANT};
+use crate::apply::{Apply, ApplyResult, NO_TENANT, store_outcome};
 use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::ids::TenantNo;
-use punctual_model::command::admin::{PutStateLimits, RecordBackup, RecordMembers};
+use punctual_model::command::Idempotency;
+use punctual_model::command::admin::{
+    PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
+};
 use punctual_model::command::outcome::Outcome;
+
+/// An epoch is needed for as long as the outcomes of its writes, so it is stored as an idempotency record and expires with them.
+impl Apply for StartWriteEpoch {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let key = Idempotency {
+            hash: self.client,
+            fingerprint: self.epoch,
+        };
+        store_outcome(context, NO_TENANT, key, &Outcome::Done)?;
+        Ok(Outcome::Done)
+    }
+}
 
 /// Writes audit records for the differences from the last recorded list of cluster members. So each change is audited
 /// once, even if the leader changes meanwhile.
@@ -77,7 +99,8 @@ impl Apply for PutStateLimits {
 #[cfg(test)]
 mod tests {
     use crate::testkit::StateFixture;
-    use punctual_model::command::admin::{AdminCommand, RecordMembers};
+    use punctual_model::command::Idempotency;
+    use punctual_model::command::admin::{AdminCommand, RecordMembers, StartWriteEpoch};
 
     #[test]
     fn each_membership_change_is_audited_once() {

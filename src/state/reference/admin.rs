@@ -9,8 +9,9 @@ use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::Actor;
 use punctual_model::command::admin::{
     AdminCommand, AdvanceRetention, PauseScope, PutKey, PutQueue, PutSettings, PutTenant, SetPause,
+    StartWriteEpoch,
 };
-use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
+use punctual_model::command::outcome::{IdempotencyRecord, Outcome, Quota, Refusal, Written};
 use punctual_model::due::Level;
 use punctual_model::policy::PauseInfo;
 use punctual_model::queue::DeletedQueue;
@@ -21,6 +22,17 @@ pub(super) fn wrote(written: Written, revision: Revision) -> CommandResult {
 }
 
 impl Model {
+    fn start_write_epoch(&mut self, command: &StartWriteEpoch) -> Outcome {
+        let record = IdempotencyRecord {
+            fingerprint: command.epoch,
+            outcome: Outcome::Done,
+            index: self.log_index,
+        };
+        let key = (half_days(self.now), 0, command.client);
+        self.stored_outcomes.insert(key, record);
+        Outcome::Done
+    }
+
     pub(super) fn become_leader(&mut self, term: u64, node: u64) -> Outcome {
         if term < self.cluster.office_term {
             return Outcome::Refused(Refusal::NotInOffice);
@@ -75,6 +87,7 @@ impl Model {
             AdminCommand::AcknowledgeProblem(c) => self.acknowledge(c),
             // The model keeps no evidence of problems, so the generator only ends problems that were never announced.
             AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),
+            AdminCommand::StartWriteEpoch(c) => Ok(self.start_write_epoch(c)),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
             AdminCommand::PutStateLimits(c) => {
                 self.cluster.state_limits = c.limits;

@@ -10,13 +10,14 @@ import contextlib
 import ssl
 import threading
 import time
-from enum import Enum, IntEnum
-from functools import lru_cache, partial
+from enum import IntEnum
+from functools import partial
 from time import monotonic
 from typing import Callable
 
 from ._addresses import Addresses, set_silent
 from ._http import AsyncPool, NotSent, Pool, Response, Wait
+from ._repeat import READ, Kind, Repeat, WriteEpoch, is_rejection
 
 _QUIET_SECONDS = 0.5
 _CHECK_INTERVAL_SECONDS = 1.0
@@ -32,34 +33,6 @@ _ALARMS_MAX = 5
 _ADDRESSES_MAX = 16
 _UNLISTED_MAX = 64
 _HEALTHZ = b"GET /healthz HTTP/1.1\r\n"
-
-
-class Kind(Enum):
-    """The ways in which a request may be repeated early."""
-
-    #: A copy is harmless, even if both arrive.
-    HEDGED = 1
-    #: A claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
-    POLL = 2
-    #: It may be slow or concern one node, so it is abandoned only if that node is silent.
-    OTHER = 3
-    #: It issues a secret, which a repeat cannot fetch again. It is never abandoned.
-    SECRET = 4
-
-
-@lru_cache(64)
-def kind_of(method: str, target: str) -> Kind:
-    path, _, query = target.partition("?")
-    last = path.rpartition("/")[2]
-    if method == "GET" and last not in ("backup", "readyz"):
-        return Kind.POLL if "wait_ms=" in query else Kind.HEDGED
-    if method != "POST":
-        return Kind.OTHER
-    if last == "sso:redeem" or path.startswith("/v1/tokens"):
-        return Kind.SECRET
-    if last in ("executions", "executions:batch", "leases:renew", "leases:report"):
-        return Kind.HEDGED
-    return Kind.POLL if last == "leases:claim" else Kind.OTHER
 
 
 class _Verdict(IntEnum):
@@ -103,26 +76,28 @@ class Failover:
         #: A forwarded response shows that a single address has several nodes behind it.
         self._has_several = len(servers) > 1
         self._routes: dict[str, _Route] = {}
+        self.epoch = WriteEpoch()
 
-    def exchange(self, server: str, kind: Kind, line: bytes, rest: bytes, timeout: float) -> Response:
-        watch = _Watch(self, kind, line, rest, timeout)
-        if kind is Kind.SECRET and self._may_have_several_nodes(server):
-            self.exchange(server, Kind.HEDGED, _HEALTHZ, b"\r\n", timeout)
+    def exchange(self, server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float) -> Response:
+        watch = _Watch(self, repeat, line, rest, timeout)
+        if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
+            self.exchange(server, READ, _HEALTHZ, b"\r\n", timeout)
         while True:
             route = watch.route = self._route(server)
             try:
-                return self._observe(watch, route.pool.exchange(line, rest, watch))
+                response: Response | None = self._observe(watch, route.pool.exchange(watch.line, rest, watch))
             except OSError as error:
-                if response := self._recover(watch, error):
-                    return response
+                response = self._recover(watch, error)
+            if response:
+                return self._settle(watch, response)
 
     async def exchange_async(
-        self, pools: dict[str, AsyncPool], server: str, kind: Kind, line: bytes, rest: bytes, timeout: float
+        self, pools: dict[str, AsyncPool], server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float
     ) -> Response:
         """`pools` has the connections of the running event loop."""
-        watch = _Watch(self, kind, line, rest, timeout)
-        if kind is Kind.SECRET and self._may_have_several_nodes(server):
-            await self.exchange_async(pools, server, Kind.HEDGED, _HEALTHZ, b"\r\n", timeout)
+        watch = _Watch(self, repeat, line, rest, timeout)
+        if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
+            await self.exchange_async(pools, server, READ, _HEALTHZ, b"\r\n", timeout)
         while True:
             route = watch.route = self._route(server)
             pool = pools.get(server)
@@ -131,10 +106,11 @@ class Failover:
                     pool.retire()
                 pool = pools[server] = AsyncPool(route.addresses, self.tls)
             try:
-                return self._observe(watch, await pool.exchange(line, rest, watch))
+                response: Response | None = self._observe(watch, await pool.exchange(watch.line, rest, watch))
             except OSError as error:
-                if response := self._recover(watch, error):
-                    return response
+                response = self._recover(watch, error)
+            if response:
+                return self._settle(watch, response)
 
     def close(self) -> None:
         for route in list(self._routes.values()):
@@ -201,7 +177,17 @@ class Failover:
         watch.tries += 1
         if isinstance(error, NotSent) and watch.tries < len(watch.route.addresses.order) and monotonic() < watch.until:
             return None
+        self.epoch.observe(watch.epoch, None)
         raise error
+
+    def _settle(self, watch: _Watch, response: Response) -> Response:
+        """Returns the response, unless only a retry in a new epoch can show the write's outcome."""
+        if watch.is_copied and watch.epoch and is_rejection(response):
+            self.hedge_from = monotonic() + _SLOW_SECONDS
+            self.epoch.observe(watch.epoch, None)
+            raise OSError("one of two copies of the request was rejected, and the other may still arrive")
+        self.epoch.observe(watch.epoch, response)
+        return response
 
 
 class _Watch(Wait):
@@ -209,12 +195,13 @@ class _Watch(Wait):
 
     route: _Route
     tries = 0
-    is_overdue = False
+    is_overdue = is_copied = False
     #: The response to the hedged copy.
     copy: Response | None = None
 
-    def __init__(self, failover: Failover, kind: Kind, line: bytes, rest: bytes, timeout: float) -> None:
-        self._failover, self.kind, self._line, self._rest = failover, kind, line, rest
+    def __init__(self, failover: Failover, repeat: Repeat, line: bytes, rest: bytes, timeout: float) -> None:
+        self.epoch = failover.epoch.header if repeat.has_key else b""
+        self._failover, self.kind, self.line, self._rest = failover, repeat.kind, line + self.epoch, rest
         self._began = monotonic()
         self.until = self._began + timeout
         self.interval = min(_QUIET_SECONDS, timeout / 4)
@@ -231,6 +218,7 @@ class _Watch(Wait):
         if is_hedged and not self.is_overdue and now >= self._began + _HEDGE_SECONDS:
             self.is_overdue = True
             if now >= self._failover.hedge_from:
+                self.is_copied = True
                 _in_background(self._send_copy)
         due_in = self.route.check_at - now
         if is_hedged or due_in > _CHECK_INTERVAL_SECONDS:
@@ -239,9 +227,10 @@ class _Watch(Wait):
 
     def _send_copy(self) -> None:
         with contextlib.closing(Pool(self.route.addresses, self._failover.tls)) as pool:
-            response = pool.exchange(self._line, self._rest, Wait(self.until - monotonic()))
+            response = pool.exchange(self.line, self._rest, Wait(self.until - monotonic()))
         # The cluster may still be working on the original. A batch says so for each item, with status 200.
         if response.status == 429 or b"idempotency_in_progress" in response.body:
+            self.is_copied = False
             self._failover.hedge_from = monotonic() + _SLOW_SECONDS
         else:
             self.copy = response

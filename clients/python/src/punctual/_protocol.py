@@ -1,6 +1,6 @@
 """What the blocking and the asyncio client share: encoding requests, judging responses, choosing nodes and retrying.
 
-Nothing here waits for I/O. Retries are safe because a POST carries an idempotency key and other methods are idempotent.
+Nothing here waits for I/O. `_repeat` makes retries safe.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from urllib.parse import urlencode
 
 from . import _leader, _payloads, _settings
 from ._addresses import is_silent, silent_until
-from ._failover import Failover, kind_of
+from ._failover import Failover
 from ._http import Response
+from ._repeat import repeat_of
 from ._response_fields import RESPONSE_FIELDS
 from .calls import Problem
 from .errors import Refused, Unavailable
@@ -159,7 +160,7 @@ class Request:
     def __init__(self, client: Settings, method: str, target: str, content: bytes | None, headers: Mapping[str, str]):
         self._nodes, self._method = client._nodes, method
         self.line, self._path, self._field = _endpoint(method, target)
-        self.kind = kind_of(method, target)
+        self.repeat = repeat_of(method, target)
         head = "" if "Accept" in headers else "Accept: application/json\r\n"
         if "User-Agent" not in headers:
             head += "User-Agent: punctual-python\r\n"
@@ -216,7 +217,7 @@ class Request:
         elif self._nodes.has_responded and status not in _RETRIED:
             self._nodes.failed(server)
         # `idempotency_in_progress`: an earlier try with this key is still running, and its result will be there soon.
-        if status not in _RETRIED and problem["code"] != "idempotency_in_progress":
+        if status not in _RETRIED and problem["code"] not in ("idempotency_in_progress", "stale_epoch"):
             raise refused
         # A leader election ends long before one second, the shortest time that Retry-After can express.
         is_brief = problem["code"] in ("stopping", "no_leader", "no_quorum", "outcome_unknown")
@@ -300,10 +301,9 @@ class Settings:
         sent = {name: value for name, value in (headers or {}).items() if value is not None}
         if (revision := sent.get("If-Match", "*")) != "*":
             sent["If-Match"] = f'"{revision}"'
-        # A claim is repeated under its `request_id`, and the server rejects a key there.
-        if method == "POST" and not path.startswith("/v1/leases:") and not path.endswith("/leases:claim"):
-            sent.setdefault("Idempotency-Key", secrets.token_hex(16))
         target = f"{path}?{urlencode(asked)}" if asked else path
+        if repeat_of(method, target).has_key and "idempotency-key" not in map(str.lower, sent):
+            sent["Idempotency-Key"] = secrets.token_hex(16)
         request = Request(self, method, target, None if body is None else json_text(body), sent)
         wait_ms = body.get("wait_ms") if isinstance(body, dict) else asked.get("wait_ms")
         request.wait = float(wait_ms or 0) / 1000

@@ -83,7 +83,7 @@ class JwtLogin:
         request = Request(self._client, "POST", "/v1/sso:exchange", json_text({"jwt": jwt}), {})
         server, sent = self._client._nodes.responsive(), monotonic()
         try:
-            response = self._client._failover.exchange(server, request.kind, request.line, request.rest, timeout)
+            response = self._client._failover.exchange(server, request.repeat, request.line, request.rest, timeout)
         except OSError as error:
             raise request.unreachable(server, error) from error
         new = request.result(server, response)

@@ -139,7 +139,7 @@ class AsyncClient(Settings, AsyncCalls):
         server = self._nodes.responsive()
         try:
             response = await self._failover.exchange_async(
-                state.pools, server, request.kind, request.line + header, request.rest, request.timeout()
+                state.pools, server, request.repeat, request.line + header, request.rest, request.timeout()
             )
         except OSError as error:
             raise request.unreachable(server, error) from error

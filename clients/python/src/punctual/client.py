@@ -158,7 +158,9 @@ class Client(Settings, Calls):
         header = login.header(request.timeout()) if login else self._token.header()
         server = self._nodes.responsive()
         try:
-            response = self._failover.exchange(server, request.kind, request.line + header, request.rest, request.timeout())
+            response = self._failover.exchange(
+                server, request.repeat, request.line + header, request.rest, request.timeout()
+            )
         except OSError as error:
             raise request.unreachable(server, error) from error
         if response.status == 401 and (login or self._token).replace(header) and not is_repeat:

@@ -18,6 +18,8 @@ mod register;
 mod tests;
 mod whole_run;
 
+pub(super) use register::PRESENT;
+
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -84,7 +86,11 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "A repeated command has one effect",
         durability::one_effect,
     ),
-    ("K1", "Schedules are linearizable", register::linearizable),
+    (
+        "K1",
+        "Schedules and queues are linearizable",
+        register::linearizable,
+    ),
     (
         "K2",
         "Generations follow real time and min_index",

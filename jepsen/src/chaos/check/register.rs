@@ -12,6 +12,8 @@ use crate::chaos::history::{HistoryOp, Outcome};
 
 /// Maximum number of states that the search visits for one register.
 const BUDGET: usize = 200_000;
+/// Stands for any value but 0, in an operation that shows only that its object existed.
+pub(in crate::chaos) const PRESENT: i64 = -1;
 
 /// A read, write or compare-and-set on a register. Written values are unique and positive; 0 means no value.
 struct RegisterOp {
@@ -64,9 +66,8 @@ fn search(steps: &[RegisterOp], budget: usize) -> (Verdict, i64) {
         } else if visited.len() > budget {
             return (Verdict::Unknown, furthest);
         }
-        for (i, step) in
-            open().filter(|(_, s)| s.start <= first_end && s.reads.is_none_or(|v| v == value))
-        {
+        let fits = |read| read == value || (read == PRESENT && value != 0);
+        for (i, step) in open().filter(|(_, s)| s.start <= first_end && s.reads.is_none_or(fits)) {
             let mut next = (done.clone(), step.writes.unwrap_or(value));
             next.0[i] = true;
             if visited.insert(next.clone()) {
@@ -77,9 +78,36 @@ fn search(steps: &[RegisterOp], budget: usize) -> (Verdict, i64) {
     (Verdict::Invalid, furthest)
 }
 
+/// An operation of a run with `--reorder`. A rejected edit counts as a read of the state that explains the rejection.
+fn reordered_step(call: &HistoryOp) -> RegisterOp {
+    let found = call.response["found"].as_i64();
+    RegisterOp {
+        start: call.start,
+        end: if call.outcome == Outcome::Info {
+            i64::MAX
+        } else {
+            call.end
+        },
+        reads: found.or(call.value["old"].as_i64()),
+        writes: call.value["new"].as_i64().filter(|_| found.is_none()),
+    }
+}
+
 pub(super) fn linearizable(facts: &HistoryView, row: &mut CheckResult) {
-    for (key, calls) in registers(facts) {
-        let (verdict, stuck) = search(&steps(&calls), BUDGET);
+    let plain = registers(facts).into_iter();
+    let plain = plain.map(|(key, calls)| (key.to_string(), steps(&calls), calls));
+    let edits = facts.calls.iter().copied();
+    let edits = edits.filter(|call| call.value["object"].is_string());
+    let reordered = grouped(edits, |call| call.value.text("object").to_owned());
+    let reordered = reordered.into_iter().map(|(key, calls)| {
+        (
+            key,
+            calls.iter().copied().map(reordered_step).collect(),
+            calls,
+        )
+    });
+    for (key, steps, calls) in plain.chain(reordered) {
+        let (verdict, stuck) = search(&steps, BUDGET);
         row.cases += calls.len() - 1;
         row.record_case(verdict == Verdict::Valid, verdict, || {
             let index = calls

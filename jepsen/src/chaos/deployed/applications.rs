@@ -25,7 +25,7 @@ use crate::chaos::history::{HistoryOp, MS, Outcome};
 use crate::chaos::nemesis::name;
 use crate::chaos::{ChaosResult, WAIT_TIMEOUT, sleep_ms};
 
-const CLIENTS: [&str; 5] = ["cli", "python", "typescript", "go", "rust"];
+pub(in crate::chaos) const CLIENTS: [&str; 5] = ["cli", "python", "typescript", "go", "rust"];
 const WORKLOAD: &str = "applications";
 
 struct Job {

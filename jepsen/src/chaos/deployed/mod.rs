@@ -22,6 +22,7 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use self::applications::Application;
+pub(super) use self::applications::CLIENTS;
 pub use self::faults::{Case, LastingFault, Role};
 use self::site::Site;
 use super::check::{HistoryView, misreports};

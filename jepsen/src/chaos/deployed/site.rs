@@ -228,6 +228,6 @@ impl<'a> Site<'a> {
 pub(in crate::chaos) fn programs() -> ChaosResult<PathBuf> {
     let named = std::env::var_os("CHAOS_CLIENTS").map(PathBuf::from);
     let found = named.filter(|dir| dir.join("cli").exists());
-    let fix = "lasting faults need the clients: use scripts/chaos in a checkout, which builds them and sets CHAOS_CLIENTS";
+    let fix = "this run needs the clients: use scripts/chaos in a checkout, which builds them and sets CHAOS_CLIENTS";
     Ok(std::path::absolute(found.ok_or(fix)?)?)
 }

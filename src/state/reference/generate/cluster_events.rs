@@ -1,10 +1,12 @@
-//! Generates random commands that record membership changes, scheduled backups and memory limits.
+//! Generates random commands that record membership changes, scheduled backups, memory limits and write epochs.
 
 use super::{Model, TestRng};
 use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
-use punctual_model::command::admin::{PutStateLimits, RecordBackup, RecordMembers};
+use punctual_model::command::admin::{
+    PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
+};
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if dice.once_in(2) {
@@ -19,6 +21,10 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
             channel_bytes: 1 << 30,
         });
         return PutStateLimits { limits }.into();
+    }
+    if model.cluster.has(feature::WRITE_EPOCHS) && dice.once_in(2) {
+        let (client, epoch) = ([0xee; 16], *dice.pick(&[1, 2, 500]));
+        return StartWriteEpoch { client, epoch }.into();
     }
     let attempt = BackupAttempt {
         started_at: model.now,

@@ -1,0 +1,56 @@
+/** Makes requests safe to repeat, as the server's route table prescribes. docs/reference/http-api.md has the protocol. */
+import { randomBytes } from "node:crypto";
+
+import { REPEATS } from "./repeat-table.js";
+import type { HttpResponse } from "./transport.js";
+
+/**
+ * The ways in which a request may be repeated early.
+ *
+ * - `hedged`: a copy is harmless, even if both arrive.
+ * - `poll`: a claim or a long poll. It is cheap to repeat, but a copy would compete with the original.
+ * - `other`: it may be slow or concern one node, so it is abandoned only if that node is silent.
+ * - `secret`: it issues a secret, which a repeat cannot always fetch again. It is never abandoned.
+ */
+type Kind = "hedged" | "poll" | "other" | "secret";
+
+export interface Repeat {
+  /** Whether the request needs an idempotency key and a write epoch. */
+  hasKey: boolean;
+  kind: Kind;
+}
+
+const ROUTES = REPEATS.map(([method, path, hasKey, kind]) => {
+  return { method, pattern: new RegExp(`^${path.replaceAll("*", "[^/?]+")}(\\?|$)`), hasKey, kind };
+});
+
+export function repeatOf({ method, target }: { method: string; target: string }): Repeat {
+  const found = ROUTES.find((route) => route.method === method && route.pattern.test(target));
+  // A route of a newer server gets the defaults of the route table.
+  const repeat: Repeat = found ?? { hasKey: method !== "GET", kind: method === "GET" ? "hedged" : "other" };
+  return repeat.kind === "hedged" && target.includes("wait_ms=") ? { ...repeat, kind: "poll" } : repeat;
+}
+
+/** Once a write of a later epoch has arrived, the server rejects those of earlier ones. */
+export class WriteEpoch {
+  #header: string | undefined;
+
+  /** Drawn at its first use, because some serverless runtimes allow no random numbers while a module loads. */
+  get header(): string {
+    return (this.#header ??= `${randomBytes(16).toString("hex")}.0`);
+  }
+
+  /** Ends the epoch `sent` if its write may still be on its way. */
+  observe(sent: string, response: HttpResponse | undefined): void {
+    if (sent !== this.#header) return;
+    if (!response || response.status >= 500 || response.status === 408)
+      this.#header = sent.replace(/\d+$/, (number) => String(Number(number) + 1));
+    // A copy of this process, restored from the same snapshot, uses the id too.
+    else if (response.status === 409 && response.text.includes('"stale_epoch"')) this.#header = undefined;
+  }
+}
+
+/** Whether a write, or an item of it, was rejected. The server stores no error, so a copy of it could still succeed. */
+export function isRejection(response: HttpResponse): boolean {
+  return response.status >= 300 || response.text.includes('"problem":{');
+}
