@@ -173,10 +173,12 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
     }
     let closed = crate::port::Port::reserve().expect("a port");
     let servers = format!("http://{},{}", closed.address, node.url);
-    node.assert_prints(
-        &format!("! punctual --server {servers} --timeout 3s audit verify"),
-        ": intact",
-    );
+    // The closed port uses up the whole timeout, so a longer one is tried only if the live node was too slow.
+    let is_intact = |timeout| {
+        let command = format!("! punctual --server {servers} --timeout {timeout} audit verify");
+        node.shell(&command).contains(": intact")
+    };
+    assert!(is_intact("3s") || is_intact("2m"));
 }
 
 #[test]

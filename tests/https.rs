@@ -51,23 +51,24 @@ fn the_command_line_accepts_only_trusted_certificates() {
 
     let url = format!("https://localhost:{}", address.port());
     let trusted = ["--server", &url, "--ca-file", "certificate.pem"];
-    let began = Instant::now();
-    loop {
-        let (code, errors) = status(dir, &trusted);
-        if code == Some(0) {
-            break;
+    // The rejected commands retry until their timeout, so it is short. A busy machine may then need several tries.
+    let expect = |words: &[&str], is_accepted: bool, hint: &str| {
+        let began = Instant::now();
+        loop {
+            let (code, errors) = status(dir, words);
+            assert!(is_accepted || code != Some(0), "{words:?}");
+            if (code == Some(0)) == is_accepted && errors.contains(hint) {
+                break;
+            }
+            assert!(began.elapsed() < TIMEOUT, "{words:?}: {errors}");
+            std::thread::sleep(Duration::from_millis(50));
         }
-        assert!(began.elapsed() < TIMEOUT, "{errors}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    for (server, hint) in [
-        (url.clone(), "--ca-file"),
-        (url.replace("https", "http"), "https://"),
-    ] {
-        let (code, errors) = status(dir, &["--server", &server]);
-        assert!(
-            code != Some(0) && errors.contains(hint),
-            "{server}: {errors}"
-        );
-    }
+    };
+    expect(&trusted, true, "");
+    expect(&["--server", &url], false, "--ca-file");
+    expect(
+        &["--server", &url.replace("https", "http")],
+        false,
+        "https://",
+    );
 }

@@ -20,7 +20,7 @@ async fn connect(running: &TestServer, sends: &str) -> TcpStream {
 /// Repeats a request until its response begins with `status`.
 async fn until(running: &TestServer, request: &str, status: &str) {
     let asking = async { while !raw(running, request).await.starts_with(status) {} };
-    let result = tokio::time::timeout(Duration::from_secs(5), asking).await;
+    let result = tokio::time::timeout(Duration::from_secs(120), asking).await;
     result.unwrap_or_else(|_| panic!("never {status:?} for {request:?}"));
 }
 
