@@ -80,7 +80,7 @@ impl Links {
                     }
                 }
             };
-        try_join_all(self.ends.iter().enumerate().map(|end| accept(end)))
+        try_join_all(self.ends.iter().enumerate().map(accept))
             .await
             .map(drop)
     }

@@ -165,7 +165,5 @@ pub(super) async fn perform(run: &ChaosRun) -> ChaosResult {
             done = play(run, client, &links) => done,
         }
     };
-    try_join_all(CLIENTS.map(|client| one(client)))
-        .await
-        .map(drop)
+    try_join_all(CLIENTS.map(one)).await.map(drop)
 }
