@@ -165,3 +165,5 @@ pub const REPORT_GRACE: Feature = Feature(5);
 
 /// The write epochs of clients are stored, so that a new leader also rejects abandoned writes.
 pub const WRITE_EPOCHS: Feature = Feature(6);
+/// A job with the label `punctual.transient` leaves no history.
+pub const TRANSIENT_JOBS: Feature = Feature(6);

@@ -22,7 +22,7 @@ use punctual_base::time::Millis;
 use punctual_budget::thresholds::SMALL_PAYLOADS;
 use punctual_leader::{Claim, ClaimOutcome};
 use punctual_model::cluster_errors::Unavailable;
-use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
+use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportAction, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_model::host::{PYTHON_TYPES, PYTHON_UNTYPED};
 use punctual_validate::convert::{execution_name, tenant};
@@ -200,6 +200,10 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     }
     let chunks = put_logs_first(&api, &call, &claim.worker, logs, &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
+    let completing = call
+        .request
+        .prefers("auto-complete")
+        .then(|| claim.worker.clone());
     let mut claiming = std::pin::pin!(api.leader.claim(claim));
     // Hold the tenant's write permit only briefly, while the claim's reports are written. The wait for new jobs that
     // follows must not count as a write.
@@ -215,7 +219,38 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     };
     claimed.reports.drain(..chunks.min(claimed.reports.len()));
     claimed.reports = fill_denied(&heard, claimed.reports);
-    respond_to_claim(&api, &call, claimed, items).await
+    let is_completed = completing.is_some();
+    if let Some(worker) = completing {
+        Box::pin(complete_claimed(&api, &call, worker, &claimed)).await?;
+    }
+    respond_to_claim(&api, &call, claimed, items, is_completed).await
+}
+
+/// Completes a claim's jobs before the worker receives them, so that a slow worker holds no lease.
+async fn complete_claimed(
+    api: &Api,
+    call: &Call,
+    worker: WorkerId,
+    claimed: &ClaimOutcome,
+) -> Result<(), Error> {
+    for chunk in claimed.leases.chunks(ITEMS_MAX) {
+        let items = chunk.iter().map(|granted| ReportItem {
+            lease: LeaseRef {
+                execution: granted.lease.execution.clone(),
+                attempt: granted.lease.attempt,
+                fencing_token: granted.lease.fencing_token,
+            },
+            action: ReportAction::Complete {
+                result: Vec::new(),
+                truncated: false,
+            },
+        });
+        let items: Vec<ReportItem> = items.collect();
+        api.leader
+            .report_as((worker.clone(), call.rights.owner()), items)
+            .await?;
+    }
+    Ok(())
 }
 
 async fn respond_to_claim(
@@ -223,6 +258,7 @@ async fn respond_to_claim(
     call: &Call,
     claimed: ClaimOutcome,
     items: Vec<LeaseRef>,
+    is_completed: bool,
 ) -> Result<Reply, Error> {
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
     let parents = claim_response::parent_count(&claimed.leases);
@@ -236,6 +272,11 @@ async fn respond_to_claim(
     }
     let reply = move |api: &Api| {
         let mut answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
+        if is_completed {
+            for lease in &mut answer.leases {
+                lease.expires_in_ms = 0;
+            }
+        }
         lease::add_final_states(api, &items, &mut answer.reports)?;
         let mut reply = claim_response::reply(api, answer, &claimed.leases)?;
         if let Some(permit) = claimed.memory {

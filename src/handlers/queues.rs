@@ -16,6 +16,7 @@ use punctual_base::ids::{QueueId, Revision};
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
 use punctual_model::command::outcome::Refusal;
+use punctual_model::execution::Labels;
 use punctual_model::queue::QueueSpec;
 use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
@@ -24,6 +25,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 const ITEM: &str = "/v1/queues/{queue}";
+/// The parameter `requires` examines this many ready executions.
+const READY_EXAMINED_MAX: u64 = 1_000_000;
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
@@ -111,6 +114,13 @@ fn definitions() -> Vec<Route> {
         )
         .reads()
         .scoped()
+        .param("tenant", "string", "List only this tenant in `tenants`.")
+        .param(
+            "requires",
+            "string",
+            "With `tenant`: its `ready` counts only executions that require just this worker label, written as `NAME=VALUE`. \
+             Executions after the first million always count.",
+        )
         .response::<v1::QueueStats>(200, "The figures.")
         .errors(NONE),
     ]
@@ -268,8 +278,24 @@ async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, 
     pauses::set_pause(&api, &call, scope, is_paused, shown).await
 }
 
+/// Parses the parameter `requires`.
+fn required_labels(call: &Call) -> Result<Option<Labels>, Error> {
+    let Some(text) = call.param("requires")? else {
+        return Ok(None);
+    };
+    match (text.split_once('='), call.param("tenant")?) {
+        (Some((name, value)), Some(_)) => Ok(Some([(name.to_owned(), value.to_owned())].into())),
+        _ => Err(Error::parameter(
+            "query:requires",
+            "must have the form NAME=VALUE, and needs the parameter tenant",
+        )),
+    }
+}
+
 async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let queue = call.queue()?;
+    let only = call.param("tenant")?.map(str::to_owned);
+    let requires = required_labels(&call)?;
     // Measure waiting times against the leader's clock. The state's own time advances only with Raft entries, so it
     // stands still in an idle cluster.
     let now = api.leader.now();
@@ -280,9 +306,15 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let no = queue_no(&reader, &queue)?;
         let is_visible = |tenant| sees_jobs(&reader, &rights, no, tenant);
         let oldest = reader.oldest_ready_among(no, is_visible)?;
-        let tenants = reader
+        let is_wanted = |tenant| {
+            let name = reader.tenants.get(&tenant).map(|row| row.id.as_str());
+            is_visible(tenant) && (only.is_none() || only.as_deref() == name)
+        };
+        let mut tenants = reader
             .tenant_counts(no)
-            .filter(|(tenant, c)| c.open() > 0 && is_visible(*tenant));
+            .filter(|(tenant, c)| c.open() > 0 && is_wanted(*tenant))
+            .peekable();
+        let first = tenants.peek().map(|(tenant, _)| *tenant);
         let tenants =
             tenants
                 .take(limits::STATS_TENANTS.longest())
@@ -302,7 +334,7 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             (shown.max, shown.expired, shown.dropped) = (state.max, state.expired, state.dropped);
             shown.last_removed_at = state.last_removed_at.map(Into::into);
         }
-        let stats = wire::Fields::<v1::QueueStats> {
+        let mut stats = wire::Fields::<v1::QueueStats> {
             queue: queue.to_string(),
             backlog: backlog_for(&reader, &rights, no),
             oldest_due_at: oldest.map(Into::into),
@@ -310,6 +342,19 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             tenants: tenants.collect(),
             dead_letters: shown,
         };
+        // The scan uses a snapshot, because this reader blocks writes.
+        drop(reader);
+        if let (Some(labels), Some(tenant), Some(own)) =
+            (requires, first, stats.tenants.first_mut())
+        {
+            let matching = ListReader::of(&api.replica).count_ready(
+                no,
+                tenant,
+                &labels,
+                READY_EXAMINED_MAX,
+            )?;
+            own.backlog.ready = matching + own.backlog.ready.saturating_sub(READY_EXAMINED_MAX);
+        }
         Ok(v1::QueueStats::from(stats))
     });
     Reply::json(200, &metrics.await?)

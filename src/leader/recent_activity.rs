@@ -94,7 +94,11 @@ impl RecentActivity {
         let minute = self.at(now);
         for effect in effects {
             match effect {
-                Effect::AnnounceFinal { state, .. } => match state {
+                Effect::AnnounceFinal {
+                    state,
+                    is_transient: false,
+                    ..
+                } => match state {
                     ExecutionState::Succeeded => minute.succeeded += 1,
                     ExecutionState::Cancelled => {}
                     _ => minute.failed += 1,

@@ -23,6 +23,8 @@ pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, Final
 
 /// The label of housekeeping jobs. Lists leave them out by default, and their waiting is no problem.
 pub const UNLISTED_LABEL: &str = "punctual.unlisted";
+/// A job with this label is a short-lived message. It is deleted when it ends, unless it becomes a dead letter.
+const TRANSIENT_LABEL: &str = "punctual.transient";
 /// Maximum number of attempts stored with an execution. The first attempt and the latest ones are kept.
 pub const ATTEMPTS_KEPT_MAX: usize = punctual_base::limits::ATTEMPTS_KEPT.longest();
 /// Number of times that workers can give an execution back without a delay before it has to back off. Giving it back
@@ -195,6 +197,16 @@ impl Execution {
         let retry = &self.template.retry;
         self.attempts_started.saturating_add(1) >= retry.max_attempts
             || self.lease_losses_in_row.saturating_add(1) >= retry.max_lease_losses
+    }
+
+    /// Whether the execution has the label `punctual.transient`, and no schedule, batch or other job needs its outcome.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        self.template.labels.contains_key(TRANSIENT_LABEL)
+            && self.occurrence.is_none()
+            && self.links.is_none()
+            && self.dependents.is_empty()
+            && self.state != ExecutionState::DeadLettered
     }
 
     /// Whether the execution is a notification, or has [`UNLISTED_LABEL`].

@@ -84,9 +84,12 @@ pub(super) fn finish(
     end: FinalOutcome,
 ) -> Result<(), Fault> {
     let ended = move_to_history(context, execution, end)?;
-    // A single host's job does not update the schedule. A run on every host has one outcome and one notification, after
-    // all its hosts have ended.
-    if ended.done.execution.host().is_none() {
+    if ended.done.execution.is_transient() && context.has(feature::TRANSIENT_JOBS) {
+        let HistoryLocation { class, bucket } = ended.place;
+        crate::executions::erase_final(context, &ended.done, (class, bucket))?;
+    } else if ended.done.execution.host().is_none() {
+        // A single host's job does not update the schedule. A run on every host has one outcome and one notification,
+        // after all its hosts have ended.
         update_schedule(context, &ended)?;
     }
     announce(context, &ended)
@@ -286,6 +289,7 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &ArchivedExecution) -> 
         state: execution.state,
         reason: done.reason,
         schedule: execution.occurrence.as_ref().map(|o| o.schedule.clone()),
+        is_transient: execution.is_transient(),
     });
     match &execution.template.concurrency_key {
         Some(name) if ended.was_offered => {

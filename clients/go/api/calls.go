@@ -6510,6 +6510,10 @@ type QueueStatsOptions struct {
 	Consistency string `query:"consistency"`
 
 	MinIndex int64 `query:"min_index"`
+
+	Tenant string `query:"tenant"`
+
+	Requires string `query:"requires"`
 }
 
 // QueueStats sends GET /v1/queues/{queue}/stats. Shows a queue's depth by state and tenant, and its oldest due

@@ -5210,6 +5210,8 @@ export abstract class Calls {
     options: {
       consistency?: "linearizable" | "stale" | null;
       min_index?: number | null;
+      tenant?: string | null;
+      requires?: string | null;
     } = {},
   ): Promise<QueueStats> {
     return this.call("GET", `/v1/queues/${part(queue)}/stats`, { query: options });

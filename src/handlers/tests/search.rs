@@ -121,3 +121,24 @@ async fn unlisted_executions_appear_only_when_a_filter_asks_for_them() {
         "{problems}"
     );
 }
+
+#[tokio::test]
+async fn a_transient_job_leaves_no_history_unless_another_job_waits_for_it() {
+    let node = TestNode::leading();
+    let labels = json!({"punctual.transient": ""});
+    for body in [
+        json!({"execution_id": "message", "kind": "a", "labels": labels}),
+        json!({"execution_id": "parent", "kind": "a", "labels": labels}),
+        json!({"execution_id": "child", "kind": "b", "after": ["parent"]}),
+    ] {
+        node.ask("POST", EXECUTIONS, &body.to_string())
+            .await
+            .must(201);
+    }
+    for id in ["message", "parent"] {
+        node.ask("POST", &format!("{EXECUTIONS}/{id}:cancel"), "")
+            .await
+            .must(200);
+    }
+    assert_eq!(found(&node, "kind=a").await, "parent");
+}

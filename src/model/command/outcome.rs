@@ -447,6 +447,8 @@ pub enum Effect {
         reason: FinalReason,
         /// The execution's schedule, whose next run may now change because of an `after_end` rule or an overlap policy.
         schedule: Option<ScheduleId>,
+        /// Whether the totals of recent activity leave the execution out.
+        is_transient: bool,
     },
     /// Occurrences were skipped. The leader counts them in the metrics.
     NoteSkipped {

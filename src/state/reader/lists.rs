@@ -14,6 +14,7 @@ mod dead_letters;
 mod labels;
 mod page;
 mod prefix_scan;
+mod ready_counts;
 mod schedule_names;
 mod search;
 mod selector;

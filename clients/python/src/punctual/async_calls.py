@@ -1177,12 +1177,14 @@ class AsyncCalls:
         *,
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
+        tenant: str | None = None,
+        requires: str | None = None,
     ) -> QueueStats:
         """Shows a queue's depth by state and tenant, and its oldest due time. They cover only the token's tenants."""
         return await self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/stats",
-            query={"consistency": consistency, "min_index": min_index},
+            query={"consistency": consistency, "min_index": min_index, "tenant": tenant, "requires": requires},
         )
 
     async def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:

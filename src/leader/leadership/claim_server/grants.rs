@@ -304,7 +304,7 @@ fn note_lateness(term: &TermContext, granted: &[Granted]) {
     for one in granted {
         let (lease, execution) = (&one.lease, &one.execution);
         let is_first = lease.attempt == 1 && execution.attempts.is_empty();
-        if is_first {
+        if is_first && !execution.is_transient() {
             let late = lease.granted_at.since(execution.due_at);
             term.shared
                 .metrics
