@@ -48,16 +48,17 @@ def test_flower_shows_and_revokes_tasks_and_then_hangs(celery_site, spawn, tmp_p
     assert any("w0@test" in row and "Online" in row for row in page("workers").split("<tr"))
 
     flower.send_signal(signal.SIGSTOP)
-    site.client.put_tenant(site.tenant, {"open_executions_max": 5})
+    site.client.put_tenant(site.tenant, {"open_executions_max": 5, "max_leased": 1})
     end = time.monotonic() + 60
     while time.monotonic() < end:
         assert site.outcomes(site.send("echo", retry=False)) == ["succeeded"]
         assert len(batches("ready,leased,backing_off")) <= 1
+        assert site.client.call("GET", "/v1/overview")["hour"]["failed"] == 1
         time.sleep(2)
-    ended = batches("succeeded,expired")
+    assert batches() == []
     site.run("echo")
     time.sleep(10)
-    assert batches() == ended
+    assert batches() == []
     assert "celery.control" not in str([site.client.call("GET", "/v1/problems"), {job["queue"] for job in site.jobs()}])
 
     flower.send_signal(signal.SIGCONT)

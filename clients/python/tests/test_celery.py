@@ -191,15 +191,18 @@ def test_a_declaration_counts_the_tenants_ready_tasks(celery_site, caplog):
     for passive in (False, True):
         assert [length(site, queue, passive=passive) for queue in ("celery", "Mail:High", "unused")] == [2, 1, 0]
     assert "cannot count" not in caplog.text
+    site.client.submit_execution(site.tenant, {"kind": "other", "queue": "celery", "requires": {"gpu": "yes"}})
+    [own] = site.client.queue_stats("celery", tenant=site.tenant, requires=f"celery.tenant={site.tenant}")["tenants"]
+    assert length(site, passive=True) == own["backlog"]["ready"] == 2
 
 
 def test_a_count_is_one_request_and_its_failure_fails_no_declaration(celery_site, mock, caplog):
     stats = 200, {"backlog": {}, "tenants": [{"tenant": "default", "backlog": {"ready": 10**6}}]}
     page = 200, {"items": [{"requires": {"celery.tenant": "default"}}], "next_cursor": None}
-    server = mock(lambda request: stats if request.path.endswith("/stats") else page)
+    server = mock(lambda request: stats if "/stats" in request.path else page)
     celery_site.configure(broker_url=server.url.replace("http", "punctual"))
     assert length(celery_site, passive=True) == 10**6
-    assert [one.path for one in server.requests if "/schedules" not in one.path] == ["/v1/queues/celery/stats"]
+    assert [one.path.split("?")[0] for one in server.requests if "/schedules" not in one.path] == ["/v1/queues/celery/stats"]
     for status in (403, 503):
         stats = status, problem(status, "failed")
         assert (length(celery_site), length(celery_site, passive=True)) == (0, 1)

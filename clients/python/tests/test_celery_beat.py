@@ -11,7 +11,8 @@ from celery import Celery, beat, schedules
 from celery.beat import ScheduleEntry
 from conftest import PATIENCE, until
 
-from punctual.celery import FailoverScheduler, Scheduler, Unsupported, _beat_lease, _schedules
+import punctual
+from punctual.celery import FailoverScheduler, Scheduler, Unsupported, _beat_failover, _beat_lease, _messages, _schedules
 
 pytestmark = pytest.mark.celery
 ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Sydney"]
@@ -201,6 +202,30 @@ def test_only_the_holder_of_the_lease_runs_its_scheduler(site, monkeypatch):
         tick_until(lambda: len(created) == 3, first)
     until(lambda: not lease_jobs("ready,leased"))
     assert site.jobs() == []
+
+
+@pytest.mark.parametrize("is_outage", [True, False])
+def test_a_run_waits_for_the_broker_but_not_for_a_quota(site, monkeypatch, is_outage):
+    class Own(beat.Scheduler):
+        def sync(self):
+            steps.append("saved")
+
+    def lose_responses(*arguments):
+        submit(*arguments)
+        steps.append("sent")
+        if steps.count("sent") < 8:
+            raise punctual.Unavailable("no response", elsewhere=is_outage)
+
+    steps, submit = [], _messages.submit
+    monkeypatch.setattr(_messages, "submit", lose_responses)
+    monkeypatch.setattr(_beat_failover, "_TICK_SECONDS", 0)
+    site.configure(punctual_beat_scheduler=Own, broker_url=site.url, broker_transport="punctual.celery:Transport")
+    with contextlib.closing(FailoverScheduler(site.app)) as replica:
+        active = until(lambda: (replica.tick(), replica._active)[1])
+        steps.clear()
+        active.apply_entry(ScheduleEntry("entry", "echo", schedule=1, app=site.app), active.producer)
+        assert steps == ["sent", "saved"] * (8 if is_outage else 1)
+    assert len(site.jobs(kind="echo")) == 1
 
 
 @pytest.mark.parametrize("name", [None, "", "missing", "celery.beat:Missing", "punctual.celery:FailoverScheduler"])

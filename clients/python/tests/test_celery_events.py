@@ -7,7 +7,7 @@ import socket
 import pytest
 from conftest import until
 
-from punctual.celery import _config, _events
+from punctual.celery import _config, _events, _messages
 
 pytestmark = pytest.mark.celery
 
@@ -52,14 +52,17 @@ def test_a_listener_sees_workers_and_tasks(site):
 
 
 @pytest.mark.parametrize("serializer", ["json", "msgpack"])
-def test_events_arrive_in_order_and_in_batches(site, serializer, caplog):
+def test_events_arrive_in_order_and_in_batches(site, serializer, caplog, monkeypatch):
+    unpacked, decompress = [], _messages.decompress
+    monkeypatch.setattr(_messages, "decompress", lambda text: unpacked.append(text) or decompress(text))
     site.configure(event_serializer=serializer)
     with listening(site) as received, site.app.events.default_dispatcher() as dispatcher:
         for number in range(300):
             dispatcher.send("task-custom", number=number, text=secrets.token_hex(300_000 if number == 0 else 700))
         until(lambda: len(received()) >= 299)
         assert [one["number"] for one in received()] == list(range(1, 300))
-    assert 1 < len(batches(site)) < 100
+    assert 1 < len(unpacked) < 100
+    assert batches(site) == []
     assert "the limit is 256 KiB" in caplog.text
 
 
@@ -83,12 +86,14 @@ def test_a_dead_listener_gets_a_few_batches_that_expire(site, monkeypatch):
     assert batches(site) == []
     monkeypatch.setattr(_events, "_EXPIRY", "2s")
     monkeypatch.setattr(_events.Listener, "_run", lambda _: None)
-    listener = _events.Listener(cluster, "celeryev", lambda _: None)
-    # It dies with a batch in its hands.
-    until(lambda: send_from_new_processes() or (listener._receive(0), listener._reports)[1])
-    until(lambda: {job["state"] for job in batches(site)} == {"expired"})
-    count = len(batches(site))
+    received = []
+    listener = _events.Listener(cluster, "celeryev", received.append)
+    # It freezes just after a claim.
+    until(lambda: send_from_new_processes() or (listener._receive(0), received)[1])
+    assert batches(site, "leased") == []
+    send_from_new_processes()
+    until(lambda: batches(site) == [])
     monkeypatch.setattr(_events, "_SILENCE_SECONDS_MAX", 0)
     send_from_new_processes()
-    assert (len(batches(site)), site.jobs()) == (count, [])
+    assert batches(site) == site.jobs() == []
     assert site.tenant not in str(site.client.call("GET", "/v1/problems"))

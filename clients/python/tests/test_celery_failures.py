@@ -154,8 +154,6 @@ def test_a_ping_to_a_dead_worker_raises_no_problem(celery_site):
     until(lambda: len(site.app.control.ping(limit=2)) == 2)
     # The surplus reply to one ping must not count for the next.
     assert [len(site.app.control.ping(limit=1, timeout=PATIENCE)) for _ in range(5)] == [1] * 5
-    # A worker cancels its own surplus replies, which it cannot do once it is dead.
-    until(lambda: not site.jobs(queue="celery.control", state="ready,leased"))
     site.kill(dead)
     assert site.app.control.ping(limit=1, timeout=PATIENCE) == [{"w1@test": {"ok": "pong"}}]
     until(lambda: not site.jobs(queue="celery.control", state="ready"))

@@ -23,9 +23,17 @@ _STATS_TENANTS_MAX = 1_000
 
 
 def length(cluster: Cluster, queue: str, is_required: bool) -> int:
-    """The number of ready jobs. Unless it `is_required`, a failure counts as 0."""
+    """The number of ready tasks. Unless it `is_required`, a failure counts as 0, and other jobs in the queue count too.
+
+    Every new connection declares its queues, and must not make the server read a large backlog.
+    """
+    [label] = cluster.labels.items()
+    path, query = (
+        f"/v1/queues/{queue}/stats",
+        {"tenant": cluster.tenant, "requires": "=".join(label)} if is_required else None,
+    )
     try:
-        tenants = cluster.client.call("GET", f"/v1/queues/{queue}/stats", once_within=cluster.try_seconds)["tenants"]
+        tenants = cluster.client.call("GET", path, query=query, once_within=cluster.try_seconds)["tenants"]
         own = [one["backlog"]["ready"] for one in tenants if one["tenant"] == cluster.tenant]
         if not own and len(tenants) >= _STATS_TENANTS_MAX:
             raise Error(f"its statistics cover only {_STATS_TENANTS_MAX} tenants; declare it with passive=True")
@@ -33,7 +41,7 @@ def length(cluster: Cluster, queue: str, is_required: bool) -> int:
     except (Error, KeyError) as error:
         if isinstance(error, Refused) and error.code == "queue_not_found":
             return 0
-        if is_required:
+        if is_required:  # servers up to 0.4.0 reject the query
             return sum(job["requires"] == cluster.labels for job in _jobs(cluster, queue, "ready"))
         log.warning("cannot count the tasks in the queue %s, so its message_count is 0: %s", queue, error)
         return 0

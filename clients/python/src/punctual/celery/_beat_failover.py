@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import logging
+import time
 from functools import partial
-from time import monotonic
 from typing import Any, Callable
 
 from celery import beat
 
+from ..errors import Unavailable
 from . import _check, _config
 from ._beat_lease import Lease
 
@@ -50,11 +51,11 @@ class FailoverScheduler(beat.Scheduler):
         if term != self._term:
             self._start(term)
             return 0.0
-        if self._tick_at <= monotonic():
-            self._tick_at = (self._active.tick() or 0) + monotonic()
+        if self._tick_at <= time.monotonic():
+            self._tick_at = (self._active.tick() or 0) + time.monotonic()
             if self._active.should_sync():
                 self._active._do_sync()
-        return min(max(self._tick_at - monotonic(), 0), _TICK_SECONDS)
+        return min(max(self._tick_at - time.monotonic(), 0), _TICK_SECONDS)
 
     def close(self) -> None:
         try:
@@ -71,6 +72,9 @@ class FailoverScheduler(beat.Scheduler):
         # By default, Celery saves the last runs every three minutes, and the next holder would repeat them.
         self._active.sync_every_tasks = 1
         self._active.apply_async = partial(self._send, self._active.apply_async)
+        # This connects. Otherwise Celery would wait for the broker only after it has counted the first run.
+        producer = self._active.producer
+        producer.publish = partial(self._publish, producer.publish)
 
     def _stop(self) -> None:
         active, self._active, self._term = self._active, None, None
@@ -82,3 +86,23 @@ class FailoverScheduler(beat.Scheduler):
         if not self._lease or self._lease.term() != self._term:
             raise beat.SchedulingError("the task is not sent, because this replica has lost beat's lease")
         return apply_async(*arguments, **options)
+
+    def _publish(self, publish: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        """Waits for the broker, because Celery has already counted the run. kombu's retries keep the idempotency key."""
+        policy = {
+            "max_retries": None,
+            "interval_start": 0,
+            "interval_step": 0,
+            "interval_max": 0,
+            "errback": self._on_outage,
+        }
+        return publish(*arguments, **{**options, "retry": True, "retry_policy": policy})
+
+    def _on_outage(self, error: Exception, _interval: float) -> None:
+        # One full queue must not stop the other entries.
+        if isinstance(error, Unavailable) and not error.elsewhere:
+            raise error
+        log.warning("beat cannot reach the broker; trying again: %s", error)
+        # A standby that takes over meanwhile must not send this run too.
+        self._active._do_sync()
+        time.sleep(_TICK_SECONDS)

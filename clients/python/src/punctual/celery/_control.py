@@ -32,7 +32,12 @@ REVOKED = "celery.revoked"
 TERMINATE = "revoked and terminated with "
 EXCHANGE, _NODE, MAILBOX = "celery.exchange", "celery.node", "celery.mailbox"
 UNLISTED = {"punctual.unlisted": "true"}
+#: The server deletes a job with these labels when it ends or expires.
+TRANSIENT = {**UNLISTED, "punctual.transient": "true"}
 _DELIVERY_SECONDS = 3.0
+# The timeouts apply only if the sender dies before it can cancel the job.
+_COMMAND = {"queue": QUEUE, "kind": QUEUE, "labels": UNLISTED, "timeouts": {"start": "1m"}}
+_REPLY = {**_COMMAND, "labels": TRANSIENT, "timeouts": {"start": "5s"}}
 # The server lists dead workers too. A live one claims several times within this time.
 _SILENCE_MAX = timedelta(seconds=10)
 # The ticket of the thread's last command. It is the mailbox for the replies, so late ones cannot reach the next command.
@@ -76,12 +81,14 @@ def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
     nodes = set(map(_config.label, command.get("destination") or ()))
     mailboxes = [labels[MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
     # A task that is sent after a command must not overtake it. A caller that collects replies waits anyway.
-    send(cluster, mailboxes, message, waits="reply_to" not in command)
+    _send(cluster, mailboxes, message, _COMMAND, waits="reply_to" not in command)
 
 
-def send(cluster: Cluster, mailboxes: Sequence[str], message: Message, waits: bool = False) -> None:
-    # The timeout applies only if the sender dies too.
-    fields = {"queue": QUEUE, "kind": QUEUE, "labels": UNLISTED, "timeouts": {"start": "1m"}}
+def reply(cluster: Cluster, message: Message) -> None:
+    _send(cluster, [message["headers"]["ticket"]], message, _REPLY)
+
+
+def _send(cluster: Cluster, mailboxes: Sequence[str], message: Message, fields: dict[str, Any], waits: bool = False) -> None:
     sent: list[str] = []
     try:
         for mailbox in mailboxes:

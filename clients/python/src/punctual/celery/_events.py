@@ -28,7 +28,7 @@ from ..worker import _new_worker_id
 from . import _config, _control, _messages
 from ._config import Cluster
 from ._messages import Message
-from ._receiver import COMPLETE, reference
+from ._receiver import AUTO_COMPLETE, COMPLETE, reference
 
 log = logging.getLogger("punctual")
 
@@ -123,7 +123,7 @@ class _Sender:
     def _submit(self, mailbox: str, key: int, batch: Any) -> bool:
         cluster = self._cluster
         job = {
-            "queue": _control.QUEUE, "kind": KIND, "labels": _control.UNLISTED, "timeouts": {"start": _EXPIRY},
+            "queue": _control.QUEUE, "kind": KIND, "labels": _control.TRANSIENT, "timeouts": {"start": _EXPIRY},
             "requires": {**cluster.labels, _control.MAILBOX: mailbox}, "unique": {"key": f"{KIND}/{mailbox}/{key}"},
             "payload": batch,
         }  # fmt: skip
@@ -169,8 +169,8 @@ def _labels(cluster: Cluster, exchange: str) -> dict[str, str]:
 class Listener:
     """Calls `deliver` with each batch, in a thread of its own.
 
-    Unlike a `Receiver`, it never renews or releases a lease, and never signs off. Each would mark the job as started, and
-    a started job does not expire.
+    Only servers up to 0.4.0 give it leases. Unlike a `Receiver`, it never renews or releases them, and never signs off.
+    Each would mark the job as started, and a started job does not expire.
     """
 
     def __init__(self, cluster: Cluster, exchange: str, deliver: Callable[[list[Message]], None]) -> None:
@@ -204,8 +204,8 @@ class Listener:
     def _receive(self, wait_ms: int) -> float:
         """Returns the seconds until the next claim."""
         claim = {**self._claim, "request_id": secrets.token_hex(16), "wait_ms": wait_ms, "reports": self._reports}
-        response = self._client.call("POST", "/v1/leases:claim", claim)
-        self._reports = [{**COMPLETE, **reference(lease)} for lease in response["leases"]]
+        response = self._client.call("POST", "/v1/leases:claim", claim, None, AUTO_COMPLETE)
+        self._reports = [{**COMPLETE, **reference(lease)} for lease in response["leases"] if lease["expires_in_ms"]]
         for lease in response["leases"]:
             try:
                 if (batch := lease["payload"])["id"] not in self._seen:
@@ -213,4 +213,4 @@ class Listener:
                     self._deliver(kombu_json.loads(_messages.decompress(batch["events"])))
             except Exception as error:
                 log.error("job %s is not a batch of Celery's events: %r", lease["execution_id"], error)
-        return 0.0 if self._reports else float(response["poll_after_ms"]) / 1000
+        return 0.0 if response["leases"] else float(response["poll_after_ms"]) / 1000

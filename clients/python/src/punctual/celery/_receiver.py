@@ -29,6 +29,8 @@ from ._config import Cluster, Options
 log = logging.getLogger("punctual")
 
 COMPLETE = {"action": "complete"}
+#: The server completes a claim's jobs before it responds, and sets `expires_in_ms` to 0. Servers up to 0.4.0 ignore this.
+AUTO_COMPLETE = {"Prefer": "auto-complete"}
 UNSTARTED = _reports.release("the worker stopped consuming before the task started")
 #: The progress of a task that must not start again.
 STARTED = {"started": True}
@@ -81,10 +83,16 @@ class Receiver:
     """`deliver` is called after each claim, in the claiming thread."""
 
     def __init__(
-        self, cluster: Cluster, options: Options, labels: Mapping[str, str], deliver: Callable[[list[Delivery]], None]
+        self,
+        cluster: Cluster,
+        options: Options,
+        labels: Mapping[str, str],
+        deliver: Callable[[list[Delivery]], None],
+        claim_headers: Mapping[str, str] | None = None,
     ) -> None:
         self._cluster, self._options, self._deliver = cluster, options, deliver
         self._labels = {**cluster.labels, **labels}
+        self._claim_headers = claim_headers
         self._id = _new_worker_id()
         self._lock = threading.RLock()
         self._can_claim, self._can_report = threading.Condition(self._lock), threading.Condition(self._lock)
@@ -182,7 +190,9 @@ class Receiver:
         # A failed claim is repeated as it was: if it arrived, the server returns the same leases.
         while not self._is_closed and (claim := claim or self._next_claim(turn)):
             try:
-                response = self._cluster.client.call("POST", "/v1/leases:claim", claim, once_within=5.0)
+                response = self._cluster.client.call(
+                    "POST", "/v1/leases:claim", claim, None, self._claim_headers, once_within=5.0
+                )
             except Error as error:
                 self._pause("claim messages", error, backoff)
                 continue
@@ -198,6 +208,10 @@ class Receiver:
 
     def _hold(self, leases: Sequence[Lease]) -> list[Delivery]:
         granted = [Delivery(self, lease) for lease in leases]
+        if self._claim_headers == AUTO_COMPLETE and not any(lease["expires_in_ms"] for lease in leases):
+            for delivery in granted:
+                delivery.report = COMPLETE
+            return granted
         with self._lock:
             if self._is_closed:
                 return []

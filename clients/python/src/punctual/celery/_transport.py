@@ -22,7 +22,7 @@ from ..errors import Unavailable
 from . import _backlog, _check, _config, _control, _events, _messages
 from ._config import Unsupported
 from ._messages import Message
-from ._receiver import COMPLETE, UNSTARTED, Delivery, Receiver, failure
+from ._receiver import AUTO_COMPLETE, COMPLETE, UNSTARTED, Delivery, Receiver, failure
 
 log = logging.getLogger("punctual")
 
@@ -117,7 +117,7 @@ class Channel(virtual.Channel):
     def _publish_control(self, message: Message, exchange: str, routing_key: str) -> None:
         try:
             if routing_key:
-                return _control.send(self._cluster, [message["headers"]["ticket"]], message)
+                return _control.reply(self._cluster, message)
             _control.broadcast(self._cluster, exchange, message)
         except (_messages.MessageTooLarge, _control.OverLimit) as error:
             # A worker must start even if its greeting, with all revoked ids, is too large or the tenant's quota is full.
@@ -202,7 +202,9 @@ class Channel(virtual.Channel):
 
         exchange, routing_key, _ = next(self.state.queue_bindings(queue))
         labels = _control.listener_labels(queue, exchange, routing_key)
-        mailbox = self._mailboxes[consumer_tag] = Receiver(self._cluster, _config.Options(), labels, on_claim)
+        # A surplus reply that was leased and released would never expire.
+        headers = AUTO_COMPLETE if routing_key else None
+        mailbox = self._mailboxes[consumer_tag] = Receiver(self._cluster, _config.Options(), labels, on_claim, headers)
         self._transport.consumers.add(consumer_tag)
         mailbox.consume([_control.QUEUE])
         if not routing_key:
