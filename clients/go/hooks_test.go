@@ -57,6 +57,8 @@ func TestRetryRulesMatchWrappedErrorsAndOnFailedSaysWhatIsFinal(t *testing.T) {
 		handle := must(task.Enqueue(ctx, client, i))
 		contains(t, fmt.Sprint(handle.Result(ctx)), "dead_lettered")
 		equal(t, *must(handle.Execution(ctx)).Retry.InitialBackoff, "0s")
+		stored := string(must(encode(must(handle.Execution(ctx)).Attempts)))
+		equal(t, strings.Contains(stored, `"non_retryable":"punctual.ValueError"`), i == 4)
 	}
 	stop()
 	equal(t, heard, "[[false true] [false true] [false true] [true <nil>] [true <nil>]]")

@@ -35,15 +35,15 @@ type Handler func(ctx context.Context, job *Job) (any, error)
 type Job struct {
 	api.Lease
 
-	stopReason     atomic.Pointer[string]
-	progress       atomic.Pointer[json.RawMessage]
-	output         output
-	checksResult   atomic.Bool
-	isNotRetryable atomic.Bool // by the options of its task
-	result         any         // what the handler returned, for the hooks
-	err            error
-	timeUp         time.Time // the deadline of the handler's context; zero if there is none
-	seat           *seat     // its place in a call of a bulk handler
+	stopReason   atomic.Pointer[string]
+	progress     atomic.Pointer[json.RawMessage]
+	output       output
+	checksResult atomic.Bool
+	notRetryable atomic.Pointer[string] // set by the options of its task: the entry of NonRetryable, or "" for RetryOn
+	result       any                    // what the handler returned, for the hooks
+	err          error
+	timeUp       time.Time // the deadline of the handler's context; zero if there is none
+	seat         *seat     // its place in a call of a bulk handler
 }
 
 // StopReason says why the job's context ended. It is empty before that.
@@ -203,7 +203,15 @@ func failure(job *Job, err error, log Logger) api.ReportItem {
 	}
 	log.Printf("punctual: %s %s failed, attempt %d: %s", job.Kind, job.ExecutionID, job.Attempt, cut(message, messageBytesMax))
 	report := failed(errorType(cause), message, stack)
-	report.Retryable, report.RetryInMS = api.Ptr(!how.isFinal && (how.delayMS != nil || !job.isNotRetryable.Load())), how.delayMS
+	report.Retryable, report.RetryInMS = api.Ptr(!how.isFinal && (how.delayMS != nil || job.notRetryable.Load() == nil)), how.delayMS
+	if entry := deref(job.notRetryable.Load()); entry != "" && entry != errorType(cause) && !how.isFinal && !*report.Retryable {
+		log.Printf("punctual: %s %s is not retried, because its error wraps %s, which NonRetryable lists", job.Kind, job.ExecutionID, entry)
+		details := map[string]string{"non_retryable": cut(entry, 128)}
+		if stack != "" {
+			details["stack"] = cut(stack, stackBytesMax)
+		}
+		report.Error.Details, _ = encode(details)
+	}
 	return report
 }
 

@@ -7,10 +7,8 @@ import (
 
 // retries applies RetryOn and Retry.NonRetryable to a handler's error and the errors that it wraps.
 func (o Options) retries(err error) bool {
-	for _, name := range deref(o.Retry).NonRetryable {
-		if name != "Error" && wrapsType(err, name, 100) {
-			return false
-		}
+	if o.nonRetryableEntry(err) != "" {
+		return false
 	}
 	for _, wanted := range o.RetryOn {
 		if target := reflect.ValueOf(wanted); target.IsValid() && target.IsZero() && target.Kind() == reflect.Pointer {
@@ -22,6 +20,16 @@ func (o Options) retries(err error) bool {
 		}
 	}
 	return o.RetryOn == nil
+}
+
+// nonRetryableEntry returns the entry of Retry.NonRetryable that matches the error, or "".
+func (o Options) nonRetryableEntry(err error) string {
+	for _, name := range deref(o.Retry).NonRetryable {
+		if name != "Error" && wrapsType(err, name, 100) {
+			return name
+		}
+	}
+	return ""
 }
 
 func wrapsType(err error, name string, depth int) bool {

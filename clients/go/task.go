@@ -229,7 +229,10 @@ func (t Task[Args, Result]) Register(worker *Worker, work func(ctx context.Conte
 			return nil, err
 		}
 		result, err := work(ctx, job, args)
-		job.isNotRetryable.Store(err != nil && job.StopReason() == "" && !t.defaults.retries(err))
+		job.notRetryable.Store(nil)
+		if err != nil && job.StopReason() == "" && !t.defaults.retries(err) {
+			job.notRetryable.Store(api.Ptr(t.defaults.nonRetryableEntry(err)))
+		}
 		return result, err
 	})
 }

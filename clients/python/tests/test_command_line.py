@@ -185,8 +185,15 @@ worker.run()
 """
 
 
-def test_sigterm_drains_under_gevent(spawn, enqueue, noted, node, queue, tmp_path):
-    worker = spawn(sys.executable, "-c", GEVENT, PUNCTUAL_SERVER=node, QUEUE=queue, NOTES=str(tmp_path))
+def test_a_worker_from_before_gevents_patches_refuses_to_start(spawn, node, queue, tmp_path, capfd):
+    program = "import process_app, gevent.monkey; w = process_app.app.worker(); gevent.monkey.patch_all(); w.run()"
+    assert spawn(sys.executable, "-c", program, PUNCTUAL_SERVER=node, QUEUE=queue, NOTES=str(tmp_path)).wait(PATIENCE) == 1
+    assert "apply the patches at the start" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("first", ["", "import process_app"])
+def test_sigterm_drains_under_gevent(spawn, enqueue, noted, node, queue, tmp_path, first):
+    worker = spawn(sys.executable, "-c", first + GEVENT, PUNCTUAL_SERVER=node, QUEUE=queue, NOTES=str(tmp_path))
     handle = enqueue("outlast")
     until(lambda: noted("outlast"))
     worker.terminate()

@@ -82,6 +82,19 @@ def test_on_failed_says_whether_the_job_runs_again(client, queue, options, error
     assert sorted(seen) == [(type(error), final) for final in finals]
 
 
+@pytest.mark.parametrize(("error", "entry"), [(KeyError, "LookupError"), (LookupError, None), (OSError, None)])
+def test_the_base_class_that_prevents_a_retry_is_named(app, caplog, error, entry):
+    @app.task(max_attempts=1, retry={"non_retryable": ["LookupError"]})
+    def work():
+        raise error
+
+    handle = work.enqueue()
+    with serving(app.worker()), pytest.raises(punctual.TaskFailed):
+        handle.result(PATIENCE)
+    assert handle.execution()["attempts"][0]["error"]["details"].get("non_retryable") == entry
+    assert caplog.text.count("is a subclass of LookupError") == bool(entry)
+
+
 def test_the_fake_calls_hooks_for_each_job_of_a_bulk_task():
     app = punctual.App()
     seen, error = recorded(app), KeyError()

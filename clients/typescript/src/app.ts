@@ -9,7 +9,7 @@ import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
 import { isObject } from "./json.js";
 import { Keys } from "./keys.js";
 import { sendWithTypes, TYPES_LABEL, WORKER_LABELS } from "./older-formats.js";
-import { DEFAULT_OPTIONS, isRetried, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
+import { DEFAULT_OPTIONS, isRetried, nonRetryableEntry, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
 import type { PeriodicOptions, TaskOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
 import { InvalidArguments, validate, validateTyped, type StandardSchema } from "./schema.js";
@@ -456,7 +456,10 @@ function withRetryRules(handler: Definition["handler"], options: TaskOptions): D
     try {
       return await handler(args, job);
     } catch (error) {
-      if (job[SOURCE]) job[SOURCE].isRetryable = isRetried(error, options);
+      if (job[SOURCE]) {
+        job[SOURCE].isRetryable = isRetried(error, options);
+        job[SOURCE].nonRetryableEntry = nonRetryableEntry(error, options);
+      }
       throw error;
     }
   };

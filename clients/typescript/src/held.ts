@@ -31,6 +31,7 @@ export class Held {
   hasFailed = false;
   /** False if the task's options rule out a retry after the handler's error. */
   isRetryable = true;
+  nonRetryableEntry: string | undefined = undefined;
   /** Progress that the server does not have yet. */
   progress: unknown = undefined;
   hasDroppedProgress = false;

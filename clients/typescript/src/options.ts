@@ -146,12 +146,17 @@ export function withDefaults<Options extends JobOptions>(defaults: JobOptions, o
 }
 
 /** Applies `retryOn` and `retry.non_retryable` to a handler's error. The server knows only the name of its own class. */
-export function isRetried(error: unknown, { retryOn, retry }: TaskOptions): boolean {
+export function isRetried(error: unknown, options: TaskOptions): boolean {
+  return !nonRetryableEntry(error, options) && (options.retryOn?.some((type) => error instanceof type) ?? true);
+}
+
+/** The entry of `retry.non_retryable` that names the error's class or its nearest base class. */
+export function nonRetryableEntry(error: unknown, { retry }: TaskOptions): string | undefined {
   // `Error` in the list stands for errors without a class of their own.
   const names = retry?.non_retryable?.filter((name) => name !== "Error") ?? [];
   for (let base = Object(error) as object | null; base; base = Object.getPrototypeOf(base) as object | null)
-    if (names.includes(base.constructor?.name)) return false;
-  return retryOn?.some((type) => error instanceof type) ?? true;
+    if (names.includes(base.constructor?.name)) return base.constructor.name;
+  return undefined;
 }
 
 function retryOf({ retry, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {

@@ -95,6 +95,7 @@ export interface SignalSource {
   readonly timeLimit: number;
   job?: unknown;
   isRetryable?: boolean;
+  nonRetryableEntry?: string | undefined;
 }
 
 /** How an app runs its tasks on a worker. */
@@ -618,6 +619,13 @@ export class Worker {
       } catch {
         // A logger that encodes its arguments can fail on one job's error.
         this.#log.warn(heading, error.message);
+      }
+      const entry = held.nonRetryableEntry;
+      if (entry && entry !== error.type && !isAllowed && !(thrown instanceof NotRetryable)) {
+        error.details = { ...(error.details as object | undefined), non_retryable: cut(entry, 128) };
+        this.#log.warn(
+          `${held.lease.kind} ${reference.execution_id} is not retried, because ${error.type} is an instance of ${entry}, which non_retryable lists`,
+        );
       }
     }
     this.#report(held, report, 16_384);

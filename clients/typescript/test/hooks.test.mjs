@@ -123,6 +123,9 @@ test("against a real node", async (t) => {
     await done;
     assert.deepEqual(heard, [[false, true], [true], [true], [false, true]]);
     assert.match(logged[0], /a broken hook/);
+    const { items } = await client.listExecutions("default", { queue: "retry", view: "full" });
+    const entries = items.flatMap((job) => job.attempts.flatMap((one) => one.error?.details?.non_retryable ?? []));
+    assert.deepEqual(entries, ["Declined"]);
   });
 
   await t.test("a queue with its own slots leaves the others free, and jobs keep their tracestate", async (t) => {

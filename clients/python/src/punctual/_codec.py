@@ -6,6 +6,7 @@ import contextlib
 import json
 from typing import Any, NamedTuple
 
+from . import _changes
 from ._models import validators_hash
 from ._reader import NO_NOTE, Reader
 from ._type_notes import Note, Scope, is_encoded, is_plain_scalar, is_same, records_in, warn_of_lost_state, write
@@ -28,8 +29,11 @@ class Stored(NamedTuple):
     needs_note: bool = False
 
 
-def encode(value: Any, hint: Any, scope: Scope, depth: int, may_exclude: bool = False) -> Stored:
-    """Raises `TypeError` or `ValueError` if the value would lose its content, or could not be read."""
+def encode(value: Any, hint: Any, scope: Scope, depth: int, may_exclude: bool = False, subject: str = "") -> Stored:
+    """Raises `TypeError` or `ValueError` if the value would lose its content, or could not be read.
+
+    `subject` names the value in a warning about a conversion. Plain JSON gets none, because it may stand for any type.
+    """
     plain = _plain_copy(value, depth)
     is_plain = plain is not _MISSING
     if is_plain and (hint is Any or type(value) is hint):
@@ -37,21 +41,34 @@ def encode(value: Any, hint: Any, scope: Scope, depth: int, may_exclude: bool = 
     stored, received = _tried(value, plain, hint, scope, depth, may_exclude)
     if not is_plain:
         warn_of_lost_state(value, received)
+        if subject:
+            _changes.warn_of_conversion(subject, _changes.first_conversion(value, received))
     return stored
 
 
-def decode(plain: Any, hint: Any, note: Note, scope: Scope) -> Any:
+def decode(plain: Any, hint: Any, note: Note, scope: Scope, subject: str = "a value") -> Any:
+    reader, value = _read(plain, hint, note, scope)
+    if reader.misfit:  # the sender may have another annotation
+        _changes.warn_of_conversion(subject, reader.conversion)
+    if reader.has_records:
+        _changes.warn_of_changed_fields(subject, plain, value)
+    return value
+
+
+def _read(plain: Any, hint: Any, note: Note, scope: Scope) -> tuple[Reader, Any]:
+    reader = Reader(scope)
     if unmarked(note) is note:
-        return Reader(scope).read(plain, hint, note)
+        return reader, reader.read(plain, hint, note)
     _, note, *passed = note
     if passed:
         try:
-            return Reader(scope).read(plain, hint, note)
+            return reader, reader.read(plain, hint, note)
         except Exception:
             # If the value has passed these validators before, only the time or a database has changed.
             if passed[0] != _validators_of(note, scope):
                 raise
-    return Reader(scope, is_validated=True).read(plain, hint, note)
+    reader = Reader(scope, is_validated=True)
+    return reader, reader.read(plain, hint, note)
 
 
 def as_validated(note: Note) -> Note:

@@ -84,7 +84,7 @@ class Definition:
                 payload[name] = value
                 continue
             try:
-                payload[name], note, needs_note = self._encode(name, value)
+                payload[name], note, needs_note = self._encode(name, value, self._subject(name))
             except (TypeError, ValueError) as error:
                 raise self._cannot_enqueue(name, error) from None
             if note is not NO_NOTE:
@@ -103,7 +103,9 @@ class Definition:
         for name, value in payload.items():
             try:
                 if name != NOTES:
-                    arguments[name] = decode(value, self._type_of(name), notes.get(name, NO_NOTE), self.scope)
+                    arguments[name] = decode(
+                        value, self._type_of(name), notes.get(name, NO_NOTE), self.scope, self._subject(name)
+                    )
             except (TypeError, ValueError, ArithmeticError) as error:
                 raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
         return arguments
@@ -116,23 +118,33 @@ class Definition:
         return call_async if inspect.iscoroutinefunction(self.function) else self._call
 
     def encode_result(self, value: Any) -> Any:
-        return to_json(value) if self.is_json else _results.encode(value, *self.result)
+        return to_json(value) if self.is_json else _results.encode(value, *self.result, f"the result of {self.name}")
 
     def may_retry(self, error: BaseException) -> bool:
-        names, retry_on = (self.options.get("retry") or {}).get("non_retryable") or (), self.options.get("retry_on")
+        retry_on = self.options.get("retry_on")
         if isinstance(error, (RetryIn, Stopped)):
             return True
         is_listed = retry_on is None or isinstance(error, retry_on if isinstance(retry_on, type) else tuple(retry_on))
-        return is_listed and not any(kind.__name__ in names for kind in type(error).__mro__)
+        return is_listed and not self.non_retryable_entry(error)
+
+    def non_retryable_entry(self, error: BaseException) -> str | None:
+        names = (self.options.get("retry") or {}).get("non_retryable") or ()
+        return next((kind.__name__ for kind in type(error).__mro__ if kind.__name__ in names), None)
 
     def _call(self, job: Job) -> Any:
         # First, so that a job whose arguments only a newer worker can read is retried.
         arguments = self.arguments(job)
         job._encode_result, job._may_retry = self.encode_result, self.may_retry
+        job._non_retryable_entry = self.non_retryable_entry
         return self.function(**arguments)
 
-    def _encode(self, name: str, value: Any) -> Stored:
-        return Stored(to_json(value, 1)) if self.is_json else encode(value, self._type_of(name), self.scope, 1)
+    def _subject(self, name: str) -> str:
+        return f"argument {name!r} of {self.name}"
+
+    def _encode(self, name: str, value: Any, subject: str = "") -> Stored:
+        return (
+            Stored(to_json(value, 1)) if self.is_json else encode(value, self._type_of(name), self.scope, 1, subject=subject)
+        )
 
     def _result_type(self) -> Any:
         return self.types.get("return", Any)
@@ -193,7 +205,7 @@ class BulkDefinition(Definition):
         try:
             if self.is_json:
                 return to_json(args[0]), {}, False
-            plain, note, needs_note = encode(args[0], self._item_type, self.scope, 0)
+            plain, note, needs_note = encode(args[0], self._item_type, self.scope, 0, subject=self._subject(self._parameter))
             if split_item(plain)[1]:  # it only looks like an item with a note
                 (plain, note), needs_note = write(args[0], self.scope, 1), True
             return plain, {} if note is NO_NOTE else {ITEM: note}, needs_note
@@ -207,8 +219,8 @@ class BulkDefinition(Definition):
             member._encode_result = self.encode_result
             try:
                 plain, notes = split(member.payload, member.lease, is_item=True)
-                items.append(decode(plain, item_type, notes.get(ITEM, NO_NOTE), self.scope))
-                member._may_retry = self.may_retry
+                items.append(decode(plain, item_type, notes.get(ITEM, NO_NOTE), self.scope, self._subject(self._parameter)))
+                member._may_retry, member._non_retryable_entry = self.may_retry, self.non_retryable_entry
             except Exception as error:
                 job.rejected[member] = TypeError(f"an item of {self.name} does not match its annotation: {error}")
         return self.function(**{self._parameter: items}) if items else None

@@ -14,7 +14,7 @@ from queue import SimpleQueue
 from time import monotonic
 from typing import Any, Callable, TypeVar
 
-from . import _django_hooks, _results
+from . import _django_hooks, _green, _results
 from ._reports import Report
 from ._runner import Handlers
 from .errors import Error
@@ -32,7 +32,7 @@ _STUCK_SECONDS = 60.0
 class HookQueue:
     def __init__(self, handlers: Handlers) -> None:
         self._handlers = handlers
-        self._waiting: SimpleQueue[tuple[Job, Report, Mapping[str, Any]] | None] = SimpleQueue()
+        self._waiting: SimpleQueue[tuple[Job, Report, Mapping[str, Any]] | None] = _green.new_queue()
         self._called_at = math.inf
 
     def add(self, job: Job, report: Report, response: Mapping[str, Any]) -> None:

@@ -22,6 +22,7 @@ ITEM = "$item"
 LABEL = "punctual.python-types"
 #: The server gives this label, with the value "yes", to Python workers without `LABEL`.
 UNTYPED = "punctual.python-untyped"
+_LABELS_MAX = 32
 _FOLLOW_UPS = ("on_success", "on_failure", "on_end")
 
 
@@ -31,6 +32,11 @@ def requirements(needs_notes: bool) -> dict[str, str]:
     A value with "?" binds only workers that have the label, so other programs can run the job.
     """
     return {LABEL: "2?", UNTYPED: "no?"} if needs_notes else {LABEL: "2?"}
+
+
+def worker_labels(given: Mapping[str, str]) -> dict[str, str]:
+    """A plain `Worker` passes JSON on, as workers in other languages do. Without `LABEL`, it would count as 0.2.0."""
+    return {LABEL: "2", **given} if len(given) < _LABELS_MAX else dict(given)
 
 
 def split(payload: Any, lease: Mapping[str, Any], is_item: bool = False) -> tuple[Any, dict[str, Any]]:

@@ -25,7 +25,7 @@ from queue import SimpleQueue
 from time import monotonic
 from typing import Any, Callable, NamedTuple
 
-from . import _hooks, _reports, _signals
+from . import _green, _hooks, _reports, _signals
 from ._bulk import Group, members_of
 from ._leases import Leases
 from ._reports import Report
@@ -102,7 +102,7 @@ class ProcessRunner:
     def __init__(self, options: ProcessOptions, leases: Leases, on_crash: Callable[[BaseException], None]) -> None:
         self._options, self._leases, self._on_crash = options, leases, on_crash
         self._threads = Threads(self._work, on_crash)
-        self._idle: SimpleQueue[_Child] = SimpleQueue()
+        self._idle: SimpleQueue[_Child] = _green.new_queue()
         # Guards the next two.
         self._changed = threading.Condition()
         self._children: set[_Child] = set()
@@ -247,7 +247,7 @@ def _serve(options: ProcessOptions, pipe: Any) -> None:
     handlers = options.load()
     runner = LocalRunner(handlers, lambda error: os._exit(1), options.sharing)
     runner.open()
-    jobs: SimpleQueue[Job | None] = SimpleQueue()
+    jobs: SimpleQueue[Job | None] = _green.new_queue()
     sending = threading.Lock()
 
     def send(what: str, value: Any) -> None:

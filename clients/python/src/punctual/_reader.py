@@ -54,6 +54,10 @@ class Reader:
     differs_from_0_2 = False
     #: Grows with each part that does not match its annotation. A union takes the member that adds the least.
     misfit = 0
+    #: The class that a note named and the class that it became, for the last part that was converted.
+    conversion: tuple[type, type] | None = None
+    #: Whether a model's validators or a constructor ran.
+    has_records = False
 
     def __init__(self, scope: Scope, is_trial: bool = False, is_validated: bool = False) -> None:
         """`is_validated`: the models and dataclasses that the note names keep their stored fields, if those still fit."""
@@ -66,7 +70,8 @@ class Reader:
         if note is NO_NOTE or self._is_outdated(plain, note):
             return self._union(plain, hint)[1] if typing.get_origin(hint) in _UNIONS else self._build(plain, hint)
         if note and note[0] == "json":  # a key that is not text
-            self.misfit += hint is str
+            if hint is str:
+                self.misfit, self.conversion = self.misfit + 1, (type(json.loads(plain)), str)
             return plain if hint is str else self.read(json.loads(plain), hint, note[1])
         sent, members = self._sent_class(plain, hint, note), _members(hint)
         matching = [one for one in members if _admits(one, sent)] or members
@@ -90,6 +95,8 @@ class Reader:
                 value = self._build(plain, hint, NO_NOTE if is_flattened else _item_notes(note))
                 is_garbled = isinstance(plain, str) and is_encoded(note)
                 if _admits(hint, type(value)) and not is_garbled and not _admits(hint, object):
+                    if note and sent:
+                        self.conversion = sent, type(value)
                     return value
             except _MISFITS as error:
                 if type(error).__name__ == "ValidationError":
@@ -227,7 +234,7 @@ class Reader:
         arguments = {name: one for name, one in fields.items() if not is_whole or name in names or name in validated}
         rekeyed = _models.rekeyed(kind, arguments)
         self.differs_from_0_2 |= rekeyed.keys() != arguments.keys()
-        value = kind(**rekeyed)
+        value, self.has_records = kind(**rekeyed), True
         constructed = validated.keys() - names if self._is_validated else arguments
         for name in (name for name in fields if is_whole and name not in constructed and not name.startswith("__")):
             if not hasattr(value, name) and (not names <= fields.keys() or not hasattr(value, "__dict__")):
@@ -286,6 +293,7 @@ class Reader:
     def _validate(self, kind: Any, data: Any, is_json: bool) -> Any:
         model, was_repaired = _models.validate(kind, data, is_json, not self._is_trial)
         self.differs_from_0_2 |= was_repaired
+        self.has_records = True
         return model
 
     def _model_input(self, plain: Any, kind: Any, notes: Note, given: list[str] | None, is_json: bool) -> Any:

@@ -53,13 +53,19 @@ def failure(job: Job, error: BaseException) -> Report:
         job._outcome = Stopped(job.stop_reason).with_traceback(error.__traceback__) if is_cancelled else error
     stack = _stack(error)
     log.warning("%s %s failed, attempt %d", job.lease["kind"], job.execution_id, job.attempt, exc_info=error)
-    described = {
+    described: dict[str, Any] = {
         "type": _cut(type(error).__name__, 128),
         "message": _cut(_message(error) or job.stop_reason or "", _MESSAGE_BYTES_MAX),
         "details": {"stack": stack, "class": _cut(f"{type(error).__module__}.{type(error).__qualname__}", 256)},
     }
+    retryable = is_retryable(job, error)
+    entry = job._non_retryable_entry and job._non_retryable_entry(error)
+    if entry and entry != described["type"] and not retryable and not isinstance(error, NotRetryable):
+        described["details"]["non_retryable"] = _cut(entry, 128)
+        message = "%s %s is not retried, because %s is a subclass of %s, which non_retryable lists"
+        log.warning(message, job.lease["kind"], job.execution_id, described["type"], entry)
     retry_in_ms = _millis(error, 2_592_000) if isinstance(error, RetryIn) else None
-    return {"action": "fail", "error": described, "retryable": is_retryable(job, error), "retry_in_ms": retry_in_ms}
+    return {"action": "fail", "error": described, "retryable": retryable, "retry_in_ms": retry_in_ms}
 
 
 def is_retryable(job: Job, error: BaseException) -> bool:

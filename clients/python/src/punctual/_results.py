@@ -21,10 +21,10 @@ _TYPES = "$punctual.types"
 _NO_CLASSES = Scope([], {})
 
 
-def encode(value: Any, hint: Any, scope: Scope) -> Any:
+def encode(value: Any, hint: Any, scope: Scope, subject: str = "") -> Any:
     """Raises `TypeError` or `ValueError` if no reader could use the result."""
     try:
-        noted, note, needs_note = _stored(value, hint, scope)
+        noted, note, needs_note = _stored(value, hint, scope, subject)
     except _codec.AnnotationMismatch:
         # Its JSON is still of use to readers of the HTTP API. `Handle.result` raises.
         return to_json(value)
@@ -53,13 +53,13 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
     return plain
 
 
-def _stored(value: Any, hint: Any, scope: Scope) -> _codec.Stored:
+def _stored(value: Any, hint: Any, scope: Scope, subject: str) -> _codec.Stored:
     try:
-        return _codec.encode(value, hint, scope, 0)
+        return _codec.encode(value, hint, scope, 0, subject=subject)
     except ExcludedField:
         # The work is done, and the model itself asks to leave the field out.
         try:
-            return _codec.encode(value, hint, scope, 0, may_exclude=True)
+            return _codec.encode(value, hint, scope, 0, may_exclude=True, subject=subject)
         except _codec.AnnotationMismatch:
             raise ValueError("its model cannot be read without a field that has exclude=True; give it a default") from None
 
@@ -88,7 +88,7 @@ def decode(holder: Mapping[str, Any], hint: Any, scope: Scope) -> Any:
     note, passed = own.get("note", NO_NOTE), own.get("validate")
     if passed != "":
         note = [_codec.VALIDATED, note, passed] if passed else _codec.as_validated(note)
-    return _codec.decode(own.get("json", result), hint, note, scope)
+    return _codec.decode(own.get("json", result), hint, note, scope, "a result")
 
 
 def decode_foreign(holder: Mapping[str, Any]) -> Any:

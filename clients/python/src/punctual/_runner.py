@@ -12,7 +12,7 @@ from contextvars import Context
 from queue import SimpleQueue
 from typing import Any, Callable, NamedTuple, Protocol
 
-from . import _django_hooks, _reports
+from . import _django_hooks, _green, _reports
 from ._bulk import BulkLimits
 from ._reports import Report
 from .job import Job, _current
@@ -109,7 +109,7 @@ class Threads:
 
     def __init__(self, work: Callable[[Job, Finish], None], on_crash: Callable[[BaseException], None]) -> None:
         self._work, self._on_crash = work, on_crash
-        self._queue: SimpleQueue[tuple[Job, Finish] | None] = SimpleQueue()
+        self._queue: SimpleQueue[tuple[Job, Finish] | None] = _green.new_queue()
         self._count = 0
 
     def start(self, job: Job, running: int, finish: Finish) -> None:

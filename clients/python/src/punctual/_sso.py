@@ -9,7 +9,7 @@ import threading
 from time import monotonic
 from typing import NamedTuple, cast
 
-from . import _settings
+from . import _green, _settings
 from ._protocol import Request, Settings, json_text
 from .calls import Problem
 from .errors import Error, Refused, Unavailable
@@ -32,7 +32,8 @@ class JwtLogin:
     def __init__(self, client: Settings, path: str) -> None:
         self._client, self._path = client, path
         self._token: _Token | None = None
-        self._exchanging = threading.Lock()
+        # By whether threads are greenlets, which can change after the client was created.
+        self._exchanging: dict[bool, threading.Lock] = {}
 
     def _valid_header(self) -> bytes | None:
         """The Authorization header, if the token is valid. Renewal runs in the background, so leases never wait for it."""
@@ -49,12 +50,13 @@ class JwtLogin:
         """The Authorization header. Without a valid token, concurrent callers wait for one exchange."""
         if header := self._valid_header():
             return header
-        if not self._exchanging.acquire(timeout=timeout):
+        lock = self._exchanging.setdefault(_green.is_patched(), threading.Lock())
+        if not lock.acquire(timeout=timeout):
             raise Unavailable("timed out while exchanging PUNCTUAL_JWT_FILE for a token", elsewhere=False)
         try:
             return self._valid_header() or self._exchange(timeout)
         finally:
-            self._exchanging.release()
+            lock.release()
 
     async def header_async(self, timeout: float) -> bytes:
         if header := self._valid_header():

@@ -71,6 +71,7 @@ class Job:
     _encode_result: Callable[[Any], Any] | None = None
     # Applies the task's `retry_on` and `non_retryable`.
     _may_retry: Callable[[BaseException], bool] | None = None
+    _non_retryable_entry: Callable[[BaseException], str | None] | None = None
     # What the handler returned or raised, for hooks, and the status that a framework's own signal has announced.
     _outcome: Any = None
     _announced: str | None = None

@@ -24,7 +24,7 @@ from time import monotonic
 from typing import Any, Callable, Literal, Optional, TypeVar, Union
 from urllib.parse import quote
 
-from . import _bulk, _health, _reports, _signals, logs
+from . import _bulk, _green, _health, _payloads, _reports, _signals, logs
 from ._hooks import FailedHook, HookQueue, SucceededHook
 from ._leases import REPORT_SECONDS_AFTER_LEASE, Finished, Leases
 from ._protocol import BAD_CONTENT, is_foreign
@@ -115,7 +115,8 @@ class Worker:
         self._queues = [queues] if isinstance(queues, str) else list(queues)
         self._rotates_queues = False
         self._lease, self._grace = lease, stop_grace
-        self._labels = dict(labels or {})
+        self._labels = _payloads.worker_labels(labels or {})
+        self._was_patched = _green.is_patched()
         self._handlers = Handlers()
         self._health_listen = _health.address(health_listen)
         self._sharing = Sharing(reuse_threads, share_event_loop)
@@ -278,6 +279,11 @@ class Worker:
         with _health.serving(self._health_listen, self._health_problem):
             self._runner.open()
             try:
+                if _green.is_patched() and not self._was_patched:
+                    raise RuntimeError(
+                        "gevent or eventlet patched threads after this worker was created, so it would freeze; "
+                        "apply the patches at the start of the program"
+                    )
                 with signals:
                     log.info("worker %s started; its queues are %s", self.worker_id, ", ".join(self._queues))
                     pools = [self._start_pool(pool) for pool in self._pools]
