@@ -252,6 +252,7 @@ async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> R
         fields.insert("set".to_owned(), set);
     }
     let answer = client.v1().create_operation(&body, care.dry_run).await?;
+    super::http_job::show_warnings(&answer, output);
     follow(answer, care.wait, client, output).await
 }
 

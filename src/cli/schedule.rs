@@ -277,6 +277,12 @@ async fn delete(
     output: &Output,
 ) -> Result<(), Failure> {
     let revision = revision.as_deref();
+    let warning = match client.v1().get_schedule(schedule).await {
+        Ok(found) => punctual_validate::declared::deletion_warning(&found.value),
+        Err(error) if error.is_transient() => return Err(error.into()),
+        // The deletion reports its own error.
+        Err(_) => None,
+    };
     let answer = match cancel_open {
         Some(mode) => {
             client
@@ -286,6 +292,9 @@ async fn delete(
         None => client.delete_schedule(schedule, revision).await?,
     };
     output.response(&answer, |_| output.line(&format!("deleted {schedule}")));
+    if let Some(warning) = warning {
+        output.note(&format!("warning: {warning}"));
+    }
     Ok(())
 }
 

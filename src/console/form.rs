@@ -23,6 +23,7 @@ use crate::pages::{redirect_to, render};
 use crate::session;
 use crate::visitor::{ActionEndpoint, PageError, RequestContext, read};
 use punctual_api::reply::Reply;
+use punctual_validate::declared;
 use punctual_validate::query::parse_query;
 use punctual_wire::v1::{Operation, Schedule};
 use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
@@ -166,8 +167,10 @@ struct DryRunPreview {
 impl DryRunPreview {
     fn read(reply: &Reply) -> Result<Self, PageError> {
         if let Ok(operation) = read::<Operation>(reply) {
+            let warnings = at(&read::<Json>(reply)?, "/warnings").and_then(|it| it.parse().ok());
             return Ok(Self {
                 operation: Some(operation),
+                warnings: warnings.unwrap_or_default(),
                 ..Self::default()
             });
         }
@@ -197,6 +200,7 @@ struct FormPage<'a> {
     given: Vec<(&'a str, &'a str)>,
     /// The number of runs that are cancelled before the action.
     outdated_runs: usize,
+    deletion_warning: Option<String>,
     inputs: Vec<FormInput>,
     /// The chosen type of job, if the form offers that choice.
     job_type: Option<&'a str>,
@@ -462,6 +466,11 @@ impl<'a> ActionContext<'a> {
         }
         let chosen = sent.and_then(|sent| sent.get(job_type::JOB_TYPE));
         let has_choice = inputs.iter().any(|it| it.field.kind == FieldKind::Host);
+        let deleted = match self.action.call {
+            "deleteSchedule" => self.visitor.try_get(&self.target.path, &[]).await,
+            _ => None,
+        };
+        let deletion_warning = deleted.as_ref().and_then(declared::deletion_warning);
         render(&FormPage {
             f,
             action: self.action,
@@ -476,6 +485,7 @@ impl<'a> ActionContext<'a> {
             ),
             inputs,
             outdated_runs: self.outdated_runs().len(),
+            deletion_warning,
             job_type: has_choice.then(|| chosen.unwrap_or_else(|| job_type::of(&self.begin))),
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),

@@ -177,7 +177,7 @@ async fn by_filter(
         mode: None,
         set: None,
     };
-    let (done, found) = operations::begin(api, call, wanted).await?;
+    let (done, found, _) = operations::begin(api, call, wanted).await?;
     let mut operation = read_operation(api, call, operations::written_operation(&done)?.1)?;
     if call.dry_run.is_some() {
         operation.sample = found.sample;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::schedules::declared::MatchedOwners;
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::actions::{self, WriteResult, unexpected};
@@ -85,8 +86,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (done, found) = begin(&api, &call, call.body()?).await?;
-    started_reply(&api, &call, &done, found)
+    let (done, found, warnings) = begin(&api, &call, call.body()?).await?;
+    Ok(started_reply(&api, &call, &done, found)?.with_warnings(&warnings))
 }
 
 /// Validates the request, counts the matching items, and starts the operation.
@@ -94,7 +95,7 @@ pub(super) async fn begin(
     api: &Arc<Api>,
     call: &Call,
     body: wire::CreateOperation,
-) -> Result<(WriteResult, MatchCount), Error> {
+) -> Result<(WriteResult, MatchCount, Vec<wire::Warning>), Error> {
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
     let tenant = match body.tenant.as_deref() {
@@ -145,11 +146,15 @@ pub(super) async fn begin(
     let purpose = api.write_context(call, body.reason)?;
     let no = tenant_no(&api.replica.memory(), &tenant)?;
     let looked_for = wanted.clone();
-    let found = api.long_read(move |api| Ok(count(&api.replica, no, &looked_for)?));
-    let found = found.await?;
+    let found = api.long_read(move |api| {
+        let mut owners = MatchedOwners::default();
+        let found = count(&api.replica, no, &looked_for, |row| owners.add(row))?;
+        Ok((found, owners.warnings(api, &looked_for)))
+    });
+    let (found, warnings) = found.await?;
     let done =
         actions::operations::begin_operation(api, call, &tenant, wanted, &found, &purpose).await?;
-    Ok((done, found))
+    Ok((done, found, warnings))
 }
 
 /// Builds the response to a request that started an operation. It has no ETag, because an operation changes as it runs.

@@ -2,6 +2,7 @@
 
 mod backfill;
 mod chain;
+pub(crate) mod declared;
 mod lifecycle;
 mod read;
 mod write;

@@ -89,7 +89,7 @@ impl MatchedObject {
     }
 }
 
-/// Counts what an operation would find now. Blocks on the disk.
+/// Counts what an operation would find now, and shows each matching schedule to `visit`. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -97,13 +97,17 @@ pub fn count(
     replica: &Replica,
     tenant: TenantNo,
     spec: &OperationSpec,
+    mut visit: impl FnMut(&Schedule),
 ) -> Result<MatchCount, Fault> {
     let search = BulkTargetSearch::new(replica, tenant, spec, None);
     let mut count = MatchCount::default();
     let mut cursor = Vec::new();
     for _ in 0..PAGES_COUNTED {
         let matched = &mut count.matched;
-        let page = search.page(&cursor, PageLimits::of(ITEMS_MAX), || {
+        let page = search.page(&cursor, PageLimits::of(ITEMS_MAX), |schedule| {
+            if let Some(row) = schedule {
+                visit(row);
+            }
             *matched += 1;
             *matched <= SAMPLE
         })?;
@@ -182,10 +186,10 @@ impl<'a> BulkTargetSearch<'a> {
         &self,
         cursor: &[u8],
         size: PageLimits,
-        mut keep: impl FnMut() -> bool,
+        mut keep: impl FnMut(Option<&Schedule>) -> bool,
     ) -> Result<ListPage<MatchedObject>, Fault> {
         let place = Some(cursor).filter(|cursor| !cursor.is_empty());
-        let keep_execution = |found: &StoredExecution| self.matches(found) && keep();
+        let keep_execution = |found: &StoredExecution| self.matches(found) && keep(None);
         let executions = match self.spec.action {
             OperationAction::Replay | OperationAction::Discard => {
                 let buckets = lists::ExecutionSearch {
@@ -201,7 +205,7 @@ impl<'a> BulkTargetSearch<'a> {
             }
             _ => {
                 let keep = |row: &Schedule, status: &ScheduleStatus| {
-                    self.matches_schedule(row, status) && keep()
+                    self.matches_schedule(row, status) && keep(Some(row))
                 };
                 let page = self.listing.schedules(self.tenant, "", place, size, keep)?;
                 return Ok(as_matches(page, |found| {
@@ -288,7 +292,7 @@ pub fn next_step(
         payloads: true,
         ..PageLimits::of(making.batch_size())
     };
-    let page = search.page(&row.cursor, size, || true)?;
+    let page = search.page(&row.cursor, size, |_| true)?;
     let count = page.items.len();
     let mut items = Vec::with_capacity(count);
     let mut rows = 0;

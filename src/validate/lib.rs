@@ -18,6 +18,7 @@
 pub mod body;
 pub mod convert;
 pub mod deadline;
+pub mod declared;
 pub mod defaults;
 pub mod field_errors;
 pub mod problem;

@@ -226,7 +226,11 @@ fn check_references(
     definition: &ValidatedSchedule,
     former: Option<&Schedule>,
 ) -> Result<(), Error> {
-    check_queues(call, definition)?;
+    // A token that is limited to some queues may keep the notifications that an operator has added.
+    match former.is_some_and(|row| row.spec.template.notify == definition.spec.template.notify) {
+        true => call.check_queue(&definition.queue)?,
+        false => check_queues(call, definition)?,
+    }
     if definition.spec.rule.parents().is_none() {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! Prepares the definition with which the form for a copy of a schedule starts.
 
 use punctual_validate::convert::command_job::worker_labels;
+use punctual_validate::declared::OWNER_LABELS;
 use punctual_wire::Json;
 use punctual_wire::v1::Schedule;
 
@@ -25,6 +26,9 @@ pub(super) fn of(original: &Json) -> Option<Json> {
         && labels.contains_key("origin")
     {
         labels.retain(|name, _| !IMPORT_LABELS.contains(&name.as_str()));
+    }
+    if let Some(labels) = &mut copy.labels {
+        labels.retain(|name, _| !OWNER_LABELS.contains(&name.as_str()));
     }
     // These follow from the command, and would contradict a changed host or user.
     if let Some(command) = &copy.command {

@@ -167,6 +167,7 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
         "Batch",
         "Brake",
         "Execution",
+        "Operation",
         "Plan",
         "ReportResults",
         "ScheduleBatchResult",

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::declared::deletion_warning;
 use super::write::shown_after;
 use crate::{deleted_reply, written_reply};
 use punctual_api::Api;
@@ -17,8 +18,12 @@ use punctual_wire::{self as wire, limits, v1};
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.schedule()?);
     let purpose = api.write_context(&call, None)?;
+    let warning = deletion_warning(&api, &call, &target);
     let done = actions::schedule_control::delete_schedule(&api, &call, target, &purpose).await?;
-    Ok(deleted_reply(&done))
+    Ok(match warning {
+        Some(text) => deleted_reply(&done).with("x-warning", text),
+        None => deleted_reply(&done),
+    })
 }
 
 pub(super) async fn pause(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

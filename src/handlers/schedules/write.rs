@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::declared::{BodyForm, edit_warning};
 use crate::{precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::schedule_batch::BatchContext;
@@ -14,7 +15,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
-use punctual_model::command::outcome::Outcome;
+use punctual_model::command::outcome::{Outcome, Written};
 use punctual_validate::convert::rule_warnings;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
@@ -79,9 +80,25 @@ pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Error> {
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
+    let form = match &put.body {
+        ScheduleBody::Whole(body) if body.schedule_id.is_none() => BodyForm::Unnamed,
+        ScheduleBody::Whole(_) => BodyForm::Named,
+        ScheduleBody::Patched(_) => BodyForm::Patch,
+    };
     let done = actions::schedules::put_schedule(api, call, put).await;
     let done = done.map_err(|e| precondition(call, e))?;
-    written_reply(&done, &shown_after(api, call, &tenant, &id, &done)?)
+    let mut shown = shown_after(api, call, &tenant, &id, &done)?;
+    if let Outcome::Schedule {
+        written: Written::Updated,
+        generation,
+        ..
+    } = done.outcome
+        && let Some(status) = &mut shown.0.status
+    {
+        let warning = edit_warning(api, call, (&tenant, &id), Some(generation), form);
+        status.warnings.extend(warning);
+    }
+    written_reply(&done, &shown)
 }
 
 /// The schedule to show in the response to a write. A retried request gets the definition that it first wrote, even if
@@ -187,5 +204,14 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         purpose: &purpose,
     };
     let items = actions::schedule_batch::put_schedules(&api, &batch, body.items).await?;
+    let updated = items
+        .iter()
+        .filter(|item| item.outcome.as_deref() == Some("updated"));
+    warnings.extend(updated.filter_map(|item| {
+        let id = ScheduleId::new(item.schedule_id.as_deref()?).ok()?;
+        let mut warning = edit_warning(&api, &call, (&batch.tenant, &id), None, BodyForm::Named)?;
+        warning.detail = format!("{id}: {}", warning.detail);
+        Some(warning)
+    }));
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }
