@@ -21,6 +21,8 @@ use punctual_terminal::output::Output;
 
 /// How often the file is compared with the schedules.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a save is repeated at once, because another replica or an operator wrote first.
+const CONFLICTS_MAX: usize = 20;
 
 /// Why the schedules are being compared with the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(super) struct Schedules<'a> {
     output: &'a Output,
     loaded: Arc<Mutex<Loaded>>,
     rollout: Rollout,
+    /// While new lines wait for disk space: the schedules from before the file was loaded.
+    unsaved: Option<Vec<Known>>,
 }
 
 impl<'a> Schedules<'a> {
@@ -46,6 +50,7 @@ impl<'a> Schedules<'a> {
             output,
             loaded: Arc::default(),
             rollout: Rollout::default(),
+            unsaved: None,
         }
     }
 
@@ -81,6 +86,18 @@ impl<'a> Schedules<'a> {
 
     /// Saves the plan's schedules, unless a newer replica's take precedence, and gives its lines to the worker.
     pub(super) async fn sync(&mut self, plan: &Plan, occasion: Occasion) -> Result<(), Failure> {
+        for _ in 0..CONFLICTS_MAX {
+            match self.try_sync(plan, occasion).await {
+                Err(Failure::Request(error)) if matches!(error.status(), Some(404 | 412)) => {}
+                done => return done,
+            }
+        }
+        self.try_sync(plan, occasion).await
+    }
+
+    async fn try_sync(&mut self, plan: &Plan, occasion: Occasion) -> Result<(), Failure> {
+        let is_retry = occasion == Occasion::Recheck && self.unsaved.is_some();
+        let occasion = if is_retry { Occasion::Start } else { occasion };
         let group = self.args.group();
         let known = server::known(&group, crontab::SOURCE_LABEL.1, self.client).await?;
         let mut plan = plan.clone();
@@ -101,13 +118,18 @@ impl<'a> Schedules<'a> {
             .jobs
             .into_iter()
             .map(|job| (job.schedule_id.clone(), job));
-        let new = Loaded {
+        let mut new = Loaded {
             jobs: jobs.collect(),
             version,
         };
         let file = self.args.file.display();
         if self.args.name.is_some() {
-            replicas::label(&mut entries, &new.version, &known);
+            let replaced = [
+                known.as_slice(),
+                self.unsaved.as_deref().unwrap_or_default(),
+            ]
+            .concat();
+            replicas::label(&mut entries, &new.version, &replaced);
         }
         let should_save = match self.args.name {
             Some(_) => {
@@ -119,16 +141,28 @@ impl<'a> Schedules<'a> {
             None => occasion != Occasion::Recheck || known.len() < new.jobs.len(),
         };
         if should_save {
-            self.save(&entries, &known).await?;
-            for old in known
-                .iter()
-                .filter(|it| !new.jobs.contains_key(&it.schedule_id))
-            {
-                server::remove(&old.schedule_id, self.client).await?;
+            let low_disk = match self.save(&entries, &known).await {
+                Err(Failure::Request(error)) if error.status() == Some(507) => Some(error),
+                saved => saved.map(|()| None)?,
+            };
+            if low_disk.is_some() {
+                // A renamed line keeps running under its old name.
+                let old_name = |job: &crontab::Job| Some((job.renamed_from.clone()?, job.clone()));
+                let renamed: Vec<_> = new.jobs.values().filter_map(old_name).collect();
+                new.jobs.extend(renamed);
             }
-            self.output
-                .note(&format!("loaded {} job(s) from {file}", entries.len()));
+            self.prune(&known, &new).await?;
+            let replaced = self.unsaved.take().unwrap_or(known);
+            self.unsaved = low_disk.is_some().then_some(replaced);
+            match low_disk {
+                None => self.output.note(&format!("loaded {} job(s) from {file}", entries.len())),
+                Some(_) if is_retry => {}
+                Some(error) => self.output.note(&format!(
+                    "warning: loaded {file}, but its new jobs do not run until there is more disk space: {error}"
+                )),
+            }
         } else if occasion == Occasion::Start {
+            self.unsaved = None;
             self.output.note(&format!(
                 "a newer version has replaced {file}; its schedules stay while a replica runs it"
             ));
@@ -137,11 +171,27 @@ impl<'a> Schedules<'a> {
         Ok(())
     }
 
+    /// Deletes the schedules whose lines have left the file.
+    async fn prune(&self, known: &[Known], new: &Loaded) -> Result<(), Failure> {
+        for id in known.iter().map(|it| &it.schedule_id) {
+            if !new.jobs.contains_key(id) {
+                server::remove(id, self.client).await?;
+                let file = self.args.file.display();
+                self.output.note(&format!(
+                    "deleted the schedule {id}, which is no longer in {file}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     async fn save(&self, entries: &[Entry], known: &[Known]) -> Result<(), Failure> {
         let entries: Vec<&Entry> = entries.iter().collect();
         let known: Vec<&Known> = known.iter().collect();
         let mut changes = server::changes(&entries, &known, false, self.client).await?;
         for (change, entry) in changes.iter_mut().zip(&entries) {
+            // Patches from replicas with different files must not mix.
+            change.is_conditional = true;
             // Unlike an import, the file decides the whole command and where it runs.
             change.schedule["payload"] = entry.schedule["payload"].clone();
             change.schedule["requires"] =
@@ -150,7 +200,7 @@ impl<'a> Schedules<'a> {
         }
         // The dry run keeps a line that only the server rejects from leaving the file half applied.
         for apply in [false, true] {
-            let results = server::send(&changes, apply, self.client).await?;
+            let results = server::send(&changes, apply, self.client, self.output).await?;
             for (entry, item) in entries.iter().zip(results) {
                 if let Some(mut problem) = item.result.problem {
                     let file = self.args.file.display();

@@ -47,6 +47,7 @@ pub mod machine_zone;
 pub mod manifests;
 mod merge;
 mod on_calendar;
+mod patch;
 pub mod server;
 mod systemd;
 mod yaml_tree;

@@ -3,20 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::Entry;
-use crate::merge::{has_hidden_settings, merge};
+use crate::merge::merge;
+use crate::patch::{Patch, is_redacted, log_overwritten, loses_hidden_settings};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
 use punctual_terminal::failure::Failure;
-use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
+use punctual_terminal::output::Output;
+use punctual_validate::declared::changed_fields;
+use punctual_wire::{Json, Page, PauseSchedule, ResumeSchedule, ScheduleResult};
 
 type Labels = BTreeMap<String, String>;
 
 /// Maximum number of schedules in one request.
 const BATCH_MAX: usize = 1_000;
+/// Maximum number of schedules that are patched concurrently.
+const PATCHED_AT_ONCE: usize = 16;
 /// The pause reason that imports use. A later import resumes only schedules with this reason.
 const SUSPENDED: &str = "suspended in the file that it was imported from";
 
@@ -45,13 +51,16 @@ async fn list(
         ..ListFilter::default()
     };
     loop {
-        let page = client.v1().list_schedules(&filter).await?.value;
-        for schedule in page.items {
+        let answer = client.v1().list_schedules(&filter).await?;
+        // The parsed schedules lack the fields that only a newer server knows.
+        let raw: Page<Json> = serde_json::from_str(&answer.text).map_err(|why| unreadable(&why))?;
+        let page = answer.value;
+        for (schedule, raw) in page.items.into_iter().zip(raw.items) {
             if !schedule.labels.as_ref().is_some_and(&is_wanted) {
                 continue;
             }
             known.push(Known {
-                schedule: json!(schedule),
+                schedule: raw.parse().map_err(|why| unreadable(&why))?,
                 schedule_id: schedule.schedule_id.unwrap_or_default(),
                 queue: schedule.queue.unwrap_or_default(),
                 cron: schedule.rule.in_short(),
@@ -72,6 +81,13 @@ async fn list(
     }
 }
 
+fn unreadable(why: &impl ToString) -> Error {
+    Error::Unreadable {
+        status: 200,
+        detail: why.to_string(),
+    }
+}
+
 /// A schedule to save.
 pub struct Change<'a> {
     entry: &'a Entry,
@@ -79,6 +95,8 @@ pub struct Change<'a> {
     known: Option<&'a Known>,
     /// The file's settings, and the current ones that the file cannot express.
     pub schedule: Value,
+    /// Whether an update fails with 412 if the schedule has changed since it was read.
+    pub is_conditional: bool,
 }
 
 impl Change<'_> {
@@ -108,6 +126,14 @@ impl Change<'_> {
                 names.join(", ")
             )
         })
+    }
+
+    /// The patch for the stored schedule, unless the whole definition must be sent.
+    fn patch(&self) -> Option<Patch<'_>> {
+        let known = self.known.filter(|_| self.entry.renamed_from.is_none())?;
+        // A patch that replaces `command` with a payload would keep the command's worker labels.
+        let has_payload = known.schedule["command"].is_null();
+        has_payload.then(|| Patch::new(known, &self.schedule))
     }
 
     fn paused_for(&self) -> Option<&str> {
@@ -147,7 +173,7 @@ pub async fn changes<'a>(
             .get(entry.renamed_from.as_deref().unwrap_or(id))
             .copied();
         let schedule = match known {
-            Some(known) if has_hidden_settings(&entry.schedule, &known.schedule) => {
+            Some(known) if loses_hidden_settings(known, &entry.schedule, client).await? => {
                 return Err(Failure::usage(format!(
                     "the schedule {id} has settings that this token cannot read, so the import would remove them; use a token with --payloads"
                 )));
@@ -159,6 +185,7 @@ pub async fn changes<'a>(
             entry,
             known,
             schedule,
+            is_conditional: false,
         });
     }
     Ok(changes)
@@ -173,24 +200,100 @@ async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
     Ok(labels[ORIGIN_LABEL] != entry.schedule["labels"][ORIGIN_LABEL])
 }
 
-/// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run.
+/// The results so far, by the index of their change.
+type Results = BTreeMap<usize, ScheduleResult>;
+
+/// Sends the whole definitions of the changes with these indexes.
+async fn put(
+    changes: &[Change<'_>],
+    indexes: &[usize],
+    apply: bool,
+    client: &Client,
+) -> Result<Results, Error> {
+    let mut results = Results::new();
+    for batch in indexes.chunks(BATCH_MAX) {
+        let schedules: Vec<&Value> = batch.iter().map(|at| &changes[*at].schedule).collect();
+        let saved = client.v1().put_schedules(&schedules, !apply).await?;
+        results.extend(batch.iter().copied().zip(saved.value.items));
+    }
+    Ok(results)
+}
+
+/// Patches the stored schedules that differ from the file. The other changes get no result.
+async fn update(
+    changes: &[Change<'_>],
+    apply: bool,
+    client: &Client,
+    output: &Output,
+) -> Result<Results, Error> {
+    let patches = changes.iter().enumerate();
+    let mut patches: Vec<_> = patches
+        .filter_map(|(at, it)| Some((at, it.patch()?)))
+        .collect();
+    // One dry run settles most schedules, and saves a request for each.
+    let previewed = patches.iter().filter(|(at, patch)| {
+        !(changes[*at].known.is_some_and(is_redacted) || (apply && patch.is_certain()))
+    });
+    let previewed: Vec<usize> = previewed.map(|(at, _)| *at).collect();
+    let mut results = match put(changes, &previewed, false, client).await {
+        // The dry run is too large for the server's memory.
+        Err(error) if matches!(error.status(), Some(400 | 422)) => Results::new(),
+        results => results?,
+    };
+    patches.retain(|(at, patch)| {
+        let is_open =
+            |it: &ScheduleResult| !patch.is_certain() && it.outcome.as_deref() != Some("unchanged");
+        results.get(at).is_none_or(is_open)
+    });
+    for chunk in patches.chunks(PATCHED_AT_ONCE) {
+        let mut saving = Vec::new();
+        for (at, patch) in chunk {
+            let known = changes[*at].known.filter(|_| changes[*at].is_conditional);
+            let revision = known.and_then(|it| it.schedule["revision"].as_str());
+            saving.push(patch.save(apply, revision, client, output));
+        }
+        let saved = try_join_all(saving).await?;
+        results.extend(chunk.iter().map(|(at, _)| *at).zip(saved));
+    }
+    Ok(results)
+}
+
+/// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run. New schedules come last,
+/// because a low disk rejects only them.
 pub async fn send(
     changes: &[Change<'_>],
     apply: bool,
     client: &Client,
+    output: &Output,
 ) -> Result<Vec<ScheduleResult>, Failure> {
-    for change in changes.iter().filter(|_| apply) {
-        if let Some(reason) = change.new_pause() {
+    let pause_all = async |existing: bool| {
+        for change in changes {
             let exists = change.known.is_some() && change.entry.renamed_from.is_none();
-            pause(change.entry, exists, reason, client).await?;
+            if let Some(reason) = change.new_pause().filter(|_| apply && exists == existing) {
+                pause(change.entry, exists, reason, client).await?;
+            }
         }
+        Ok::<(), Error>(())
+    };
+    pause_all(true).await?;
+    let mut outcomes = update(changes, apply, client, output).await?;
+    pause_all(false).await?;
+    let whole: Vec<usize> = (0..changes.len())
+        .filter(|at| !outcomes.contains_key(at))
+        .collect();
+    for (at, result) in put(changes, &whole, apply, client).await? {
+        let id = changes[at].entry.id();
+        if let Some(known) = changes[at]
+            .known
+            .filter(|_| apply && result.outcome.is_some())
+        {
+            let saved = client.v1().get_schedule(id).await?.text;
+            let saved = serde_json::from_str(&saved).map_err(|why| unreadable(&why))?;
+            log_overwritten(id, &changed_fields(&known.schedule, &saved), output);
+        }
+        outcomes.insert(at, result);
     }
-    let mut outcomes = Vec::new();
-    for batch in changes.chunks(BATCH_MAX) {
-        let schedules: Vec<&Value> = batch.iter().map(|change| &change.schedule).collect();
-        let saved = client.v1().put_schedules(&schedules, !apply).await?;
-        outcomes.extend(saved.value.items);
-    }
+    let mut outcomes: Vec<ScheduleResult> = outcomes.into_values().collect();
     let results = changes.iter().zip(&mut outcomes);
     for (change, result) in results.filter(|(_, r)| r.outcome.is_some()) {
         let entry = change.entry;

@@ -97,7 +97,7 @@ pub(super) async fn run(
             }
             let notes = changes.iter().filter_map(server::Change::overwritten);
             notes.for_each(|note| output.note(&note));
-            let sending = server::send(&changes, args.apply, &client);
+            let sending = server::send(&changes, args.apply, &client, output);
             let look = async || (None, format!("sending {} schedules", entries.len()));
             Progress::new(output).during(sending, look).await?
         }

@@ -144,7 +144,12 @@ fn removed_jobs_are_reported_and_pruned_on_request() {
         out.contains("stays: old-1 (0 5 * * *) is no longer in "),
         "{out}"
     );
-    assert_eq!(server.request(2).1["items"][0]["schedule_id"], "backup-1");
+    let (line, patch) = server.request(2);
+    assert_eq!(
+        line,
+        "PATCH /v1/tenants/default/schedules/backup-1?payload=replace"
+    );
+    assert_eq!(patch["rule"]["cron"], "0 4 * * *");
 
     let server = serve(&[(200, &known), (200, NOW), (200, updated)]);
     let (_, out, _) = punctual(&server.url, &[&words[..], &["--prune"]].concat());
