@@ -45,6 +45,8 @@ type Periodic struct {
 	Rule *api.Rule
 	// LongHistory keeps each run and its log for 14 intervals, at most 400 days.
 	LongHistory bool
+	// Notify has the schedule's notifications, such as an alert if it has not succeeded for a day.
+	Notify *api.Notify
 }
 
 // SyncOptions configure [Worker.SyncSchedules].
@@ -81,6 +83,7 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 		AfterSchedules: when.After, Overlap: optional(api.OverlapPolicy{Policy: optional(when.Overlap)}), Misfire: when.Misfire,
 		MaxParallel: optional(int64(when.MaxParallel)), MaxFailures: optional(int64(when.MaxFailures)),
 		ParentsWithin: optionalSpan(when.ParentsWithin), IncludeUpstream: optional(when.IncludeUpstream), LongHistory: optional(when.LongHistory),
+		Notify: when.Notify,
 	}
 	if when.EachHost {
 		d.body.Each = api.Ptr("host")
@@ -205,6 +208,14 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	if others != nil {
 		body.Labels[replacedLabel] = strings.Join(others[:least(len(others), replacedMax)], " ")
 	}
+	if theirs == mine {
+		// Only the server knows the defaults and hidden fields. A dry run also works on a low disk.
+		preview, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{IfMatch: deref(current.Revision), DryRun: true})
+		if err != nil || deref(preview.Generation) == deref(current.Generation) {
+			w.logWarnings(d, preview)
+			return "unchanged", err
+		}
+	}
 	written, err := w.putSchedule(ctx, d, body, &api.PutScheduleOptions{IfMatch: deref(current.Revision)})
 	if err == nil && deref(written.Revision) == deref(current.Revision) {
 		return "unchanged", nil
@@ -214,10 +225,14 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 
 func (w *Worker) putSchedule(ctx context.Context, d *declaration, body api.Schedule, options *api.PutScheduleOptions) (*api.Schedule, error) {
 	written, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, options)
+	w.logWarnings(d, written)
+	return written, err
+}
+
+func (w *Worker) logWarnings(d *declaration, written *api.Schedule) {
 	for _, warning := range deref(deref(written).Status).Warnings {
 		w.config.Logger.Printf("punctual: warning for the schedule %s: %s", d.id, warning.Detail)
 	}
-	return written, err
 }
 
 // handleUndeclared finds the app's schedules that have left the code. They go on creating jobs that no worker may claim.

@@ -160,9 +160,12 @@ export class Schedules {
     const { client, tenant } = this.#host;
     const mine = createHash("sha256").update(encode(schedule)).digest("hex").slice(0, 12);
     const labels: Record<string, string> = { ...schedule.labels, [APP]: this.#app, [DEFINITION]: mine };
+    const report = ({ status }: Schedule): void => {
+      for (const { detail } of status?.warnings ?? []) warn(`schedule ${id}: ${detail}`);
+    };
     const put = async (condition: Parameters<Client["putSchedule"]>[3]): Promise<Schedule> => {
       const written = await client.putSchedule(tenant, id, { ...schedule, labels }, condition);
-      for (const { detail } of written.status?.warnings ?? []) warn(`schedule ${id}: ${detail}`);
+      report(written);
       return written;
     };
     const current = await client.getSchedule(tenant, id).catch(ignoreMissing);
@@ -183,7 +186,16 @@ export class Schedules {
     if (theirs !== mine && replaced.includes(mine) && mode !== "force" && age < this.#rolloutWindow) return "deferred";
     const others = replaced.filter((hash) => hash && hash !== mine).slice(0, REPLACED_MAX);
     if (others.length > 0) labels[REPLACED] = others.join(" ");
-    // A PUT keeps an operator's pause, and the server ignores one that changes nothing.
+    if (theirs === mine) {
+      // Only the server knows the defaults and hidden fields. A dry run also works on a low disk.
+      const options = { if_match: current.revision!, dry_run: true };
+      const preview = await client.putSchedule(tenant, id, { ...schedule, labels }, options);
+      if (preview.generation === current.generation) {
+        report(preview);
+        return "unchanged";
+      }
+    }
+    // A PUT keeps an operator's pause.
     const written = await put({ if_match: current.revision! });
     return written.generation === current.generation ? "unchanged" : "updated";
   }

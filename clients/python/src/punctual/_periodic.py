@@ -161,6 +161,12 @@ class Schedules:
             replaced = [one for one in (theirs, *replaced) if one and one != mine][:_REPLACED_MAX]
         if replaced:
             labels[REPLACED_LABEL] = " ".join(replaced)
+        if theirs == mine:
+            # Only the server knows the defaults and hidden fields. A dry run also works on a low disk.
+            preview = self._client.put_schedule(self._tenant, name, body, if_match=current["revision"], dry_run=True)
+            if preview["generation"] == current["generation"]:
+                log_warnings(name, preview)
+                return "unchanged"
         written = self._client.put_schedule(self._tenant, name, body, if_match=current["revision"])
         log_warnings(name, written)
         if _open_count(current) and (written.get("kind"), written.get("queue")) != (

@@ -20,7 +20,7 @@ from ._runner import Handlers
 from ._values import to_json
 from .async_client import AsyncClient
 from .batch import AsyncBatchHandle, BatchHandle, BatchOptions, _creation
-from .calls import MisfirePolicy, Overlap, RunIf
+from .calls import MisfirePolicy, Notify, Overlap, RunIf
 from .client import Client
 from .errors import Error
 from .handle import Handle
@@ -182,6 +182,7 @@ class App:
         overlap: Overlap | None = None,
         misfire: MisfirePolicy | None = None,
         long_history: bool | None = None,
+        notify: Notify | None = None,
         **options: Unpack[PeriodicOptions],
     ) -> TaskDecorator:
         """Registers a task that runs on a cron expression, `every` interval, or `after` periodic tasks or schedule ids.
@@ -191,6 +192,7 @@ class App:
         `include_upstream`: "failed" and "ended" count all ancestors, even if a parent was skipped.
         `each="host"`: run once on every host, on at most `max_parallel` at a time, and stop after `max_failures`.
         `long_history`: keep the runs of an infrequent schedule beyond the default retention.
+        `notify`: the schedule's notifications, such as `{"channels": ["ops"], "on": ["not_succeeded_within:26h"]}`.
 
         Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
         """
@@ -209,7 +211,7 @@ class App:
             "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
             "parents_within": None if parents_within is None else _span("parents_within", parents_within),
             "include_upstream": include_upstream or None, "long_history": long_history,
-            "each": each, "max_parallel": max_parallel, "max_failures": max_failures,
+            "each": each, "max_parallel": max_parallel, "max_failures": max_failures, "notify": notify or None,
         }  # fmt: skip
 
         def register(function: Any) -> Any:

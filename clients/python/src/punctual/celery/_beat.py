@@ -22,7 +22,7 @@ from kombu.exceptions import EncodeError
 
 from .._periodic import log_warnings
 from .._protocol import is_foreign
-from ..calls import Schedule
+from ..calls import Schedule, SchedulePatch
 from ..client import pages
 from ..errors import Error, Refused
 from ..job import GiveBack, Job, NotRetryable, _instant
@@ -37,7 +37,16 @@ _LEASE_SECONDS = 10.0
 _SYNC_SECONDS, _BUSY_SYNC_SECONDS = 15.0, 3.0
 # An older firing is from an outage of all replicas. After that, Celery sends each entry only once.
 _LATE_SECONDS_MAX = 300
+# A deploy resets all fields of a schedule but these.
+_KEPT = {"notify", "schedule_id", "tenant", "incarnation", "generation", "revision", "status", "view"}
 _sending = threading.local()
+
+
+def _replacement(old: Any, new: Any) -> Any:
+    """The JSON merge patch that turns `old` into `new`."""
+    if not isinstance(old, dict) or not isinstance(new, dict):
+        return new
+    return {name: _replacement(old.get(name), new.get(name)) for name in {**old, **new}}
 
 
 def _keep_error(apply_async: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
@@ -115,7 +124,7 @@ class Scheduler(beat.Scheduler):
     def _sync_schedules(self) -> bool:
         """Returns whether all schedules have this replica's version."""
         client, tenant = self._cluster.client, self._cluster.tenant
-        if not self._has_synced:
+        if not self._has_synced and not self._workers:
             self._entries = {_config.server_name(f"{self._name}.{name}"): one for name, one in self.schedule.items()}
             definitions = [(name, self._definition(one, _EPOCH)) for name, one in sorted(self._entries.items())]
             self._version = _config.digest(repr(definitions))
@@ -127,14 +136,18 @@ class Scheduler(beat.Scheduler):
         # Twice in a row, because a new leader knows no replicas at first.
         abandoned, self._orphans = orphans & self._orphans, orphans
         for name in self._entries:
-            if name not in stored or name in (abandoned if self._has_synced else others):
-                self._write(name, stored.get(name))
+            if name in (abandoned if self._workers else others):
+                self._write(name, stored[name])
         for name in abandoned - self._entries.keys():
             client.delete_schedule(tenant, name, if_match=stored[name]["revision"], cancel_open="request")
             log.info("deleted the schedule %s, which is no longer in beat_schedule", name)
-        if not self._has_synced:
-            self._has_synced = True
+        if not self._workers:
             self._start_workers()
+        # New schedules come last, because a low disk rejects only them.
+        for name in self._entries:
+            if name not in stored:
+                self._write(name, None)
+        self._has_synced = True
         return not others
 
     def _running_versions(self) -> set[str]:
@@ -152,15 +165,24 @@ class Scheduler(beat.Scheduler):
         client, tenant, entry = self._cluster.client, self._cluster.tenant, self._entries[name]
         labels = {_VERSION: self._version, _RULE: _config.digest(repr(_schedules.rule(entry, _EPOCH)))}
         body = {**self._definition(entry, datetime.now(timezone.utc)), "labels": labels}
-        if stored:
-            body["notify"] = stored.get("notify")
-            # An interval must not start anew with each deploy.
-            if stored["labels"].get(_RULE) == labels[_RULE]:
-                body["rule"] = stored["rule"]
         try:
-            condition = {"if_match": stored["revision"]} if stored else {"if_none_match": "*"}
-            log_warnings(name, client.put_schedule(tenant, name, cast(Schedule, body), **condition))
+            if stored:
+                # A patch, because a listed schedule lacks its notification URL. It also lacks the job, which is reset.
+                patch = _replacement({field: stored[field] for field in stored.keys() - _KEPT}, body)
+                patch.update(payload=None, http=None)
+                if stored["status"].get("command_summary"):
+                    patch["command"] = None
+                # An interval must not start anew with each deploy.
+                if stored["labels"].get(_RULE) == labels[_RULE]:
+                    del patch["rule"]
+                written = client.patch_schedule(tenant, name, cast(SchedulePatch, patch), if_match=stored["revision"])
+            else:
+                written = client.put_schedule(tenant, name, cast(Schedule, body), if_none_match="*")
+            log_warnings(name, written)
         except Refused as error:
+            # The next sync creates a schedule that was just deleted.
+            if error.code == "schedule_not_found":
+                return
             if error.status != 412:
                 error.args = (f"beat entry {entry.name!r}: {error}",)
                 raise
