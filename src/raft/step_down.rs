@@ -11,7 +11,7 @@
 //!
 //! Invariant: holding messages back is the same as losing them, so it cannot affect safety. It writes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -114,23 +114,26 @@ impl LeaderCheck {
     ) -> Duration {
         let (gate, settings) = (&shared.gate, &shared.settings);
         let written = std::mem::replace(&mut self.last_log, status.last_log);
-        // If all disks are slow, another leader would be no better.
-        let keeps_up = |id: u64, reply: &Reply| {
-            matches!(reply, Reply::Clock { .. })
-                && status.replicated.get(&id).copied().flatten() >= written
+        // An election needs a majority of votes, but only one candidate. The others can catch up from the new leader.
+        // If no voter keeps up, all disks are slow, and another leader would be no better.
+        let can_take_over = |replies: &Replies| {
+            let is_healthy = |id: u64| matches!(replies.get(&id), Some(Reply::Clock { .. }));
+            let mut logs = status.replicated.iter();
+            is_majority(shared, is_healthy)
+                && logs.any(|(id, last)| is_healthy(*id) && *last >= written)
+        };
+        let reaches_majority = |replies: &Replies| {
+            is_majority(shared, |id| id == shared.id || replies.contains_key(&id))
         };
         let ack_age = status
             .quorum_ack_age_ms
             .map_or(Duration::MAX, Duration::from_millis);
         let trusted_for = settings.quorum_doubt().saturating_sub(ack_age);
         let reason = if gate.is_disk_stalled()
-            && (gate.is_silent_in(status.term)
-                || poll_majority(shared, status, None, keeps_up).await)
+            && (gate.is_silent_in(status.term) || poll_until(shared, status, can_take_over).await)
         {
             Some("its disk is not responding")
-        } else if trusted_for.is_zero()
-            && !poll_majority(shared, status, Some(shared.id), |_, _| true).await
-        {
+        } else if trusted_for.is_zero() && !poll_until(shared, status, reaches_majority).await {
             Some("it reaches no majority")
         } else {
             None
@@ -170,12 +173,13 @@ pub(super) fn is_majority_stalled<R: NodeRuntime>(shared: &SharedRaftState<R>) -
         })
 }
 
-/// Whether `own` and the other voters whose response `counts` are a majority.
-async fn poll_majority<R: NodeRuntime>(
+type Replies = BTreeMap<u64, Reply>;
+
+/// Polls the other voters, and returns whether their replies pass `is_enough`.
+async fn poll_until<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     status: &ConsensusStatus,
-    own: Option<u64>,
-    counts: impl Fn(u64, &Reply) -> bool,
+    is_enough: impl Fn(&Replies) -> bool,
 ) -> bool {
     let mut polls = FuturesUnordered::new();
     for (&id, address) in &status.members.voters {
@@ -183,10 +187,10 @@ async fn poll_majority<R: NodeRuntime>(
             polls.push(async move { (id, peer_polling::ask(shared, id, address).await) });
         }
     }
-    let mut found = BTreeSet::from_iter(own);
+    let mut replies = Replies::new();
     while let Some((id, reply)) = polls.next().await {
-        found.extend(reply.filter(|reply| counts(id, reply)).map(|_| id));
-        if is_majority(shared, |id| found.contains(&id)) {
+        replies.extend(reply.map(|reply| (id, reply)));
+        if is_enough(&replies) {
             return true;
         }
     }

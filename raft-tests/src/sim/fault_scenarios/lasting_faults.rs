@@ -144,7 +144,33 @@ async fn stall_disks(world: &World, rng: &mut SmallRng) -> Option<()> {
     with_node(world, leader, |slot| slot.disk.heal());
     world.raft(leader)?.set_disk_stalled(false);
     stall_followers(world, rng).await?;
-    elect_with_slow_disks(world, rng).await
+    elect_with_slow_disks(world, rng).await?;
+    stall_leader_of_late_followers(world, rng).await
+}
+
+/// The largest minority lags, so the leader's log is on no majority of the other nodes.
+async fn stall_leader_of_late_followers(world: &World, rng: &mut SmallRng) -> Option<()> {
+    let (leader, mut late) = settle(world, rng).await?;
+    late.truncate(late.len() / 2);
+    for node in &late {
+        with_node(world, *node, |slot| slot.disk.slow(10_000));
+    }
+    wait_for_writes(world, 5).await;
+    let raft = world.raft(leader)?;
+    raft.set_disk_stalled(true);
+    sleep(Duration::from_secs(5)).await;
+    if raft.status().is_leader() && !raft.is_isolated() {
+        let what = "a leader with a hung disk waits for a late follower";
+        world.observer().violation(what.to_owned());
+    }
+    for node in late {
+        with_node(world, node, |slot| slot.disk.heal());
+    }
+    // A sync that has begun stays slow.
+    sleep(Duration::from_secs(15)).await;
+    expect_progress(world, "the leader's disk hangs and a follower is late").await;
+    raft.set_disk_stalled(false);
+    settle(world, rng).await.map(drop)
 }
 
 async fn stall_followers(world: &World, rng: &mut SmallRng) -> Option<()> {
