@@ -157,12 +157,15 @@ impl StateDirLayout {
         sync_dir(&self.root)
     }
 
-    /// Returns the highest number of an existing checkpoint, or 0.
+    /// Returns the highest number of an existing checkpoint, or 0. RocksDB adds `.tmp` to the name of an unfinished one.
     pub(super) fn last_checkpoint(&self) -> Result<u64, Fault> {
         let names = self.names()?;
-        let numbers = names
-            .iter()
-            .filter_map(|name| number(name.strip_prefix(CHECKPOINT_PREFIX)?));
+        let numbers = names.iter().filter_map(|name| {
+            number(
+                name.strip_prefix(CHECKPOINT_PREFIX)?
+                    .trim_end_matches(".tmp"),
+            )
+        });
         Ok(numbers.max().unwrap_or(0))
     }
 

@@ -56,3 +56,14 @@ fn the_deletion_of_leftovers_spares_new_directories() {
     let expected = ["1", "2", "CURRENT", "checkpoint-11"];
     assert_eq!(names(dir.path()), set(&expected));
 }
+
+#[test]
+fn the_number_of_an_unfinished_checkpoint_is_not_reused() {
+    let (dir, store) = opened();
+    drop(store);
+    fs::create_dir(dir.path().join("state/checkpoint-1.tmp")).unwrap();
+    let store = reopen(&dir).unwrap();
+    let _in_use = store.checkpoint().unwrap();
+    store.finish_removals();
+    assert_eq!(names(dir.path()), set(&["1", "CURRENT", "checkpoint-2"]));
+}
