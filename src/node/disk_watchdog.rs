@@ -2,7 +2,7 @@
 //!
 //! The disk hangs if a sync of the log, or a probe, does not finish in time. Other work can be slow for lack of CPU
 //! time, so a delay there starts a probe. It counts as a hang by itself only after much longer, because a disk can
-//! also hang on a single file.
+//! also hang on a single file. That work is applying entries, serving the API, and any thread's read of the store.
 //!
 //! Invariants:
 //! 1. The watchdog has its own thread, which touches neither the disk nor the state's lock.
@@ -24,6 +24,7 @@ use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_base::ticks::next_tick;
 use punctual_http::StandbyServer;
 use punctual_raft::{ConsensusStatus, TokioNode};
+use punctual_rocks::{ReadId, pending_reads};
 use punctual_store::log::LogStore;
 use punctual_store::log::high_water_mark::Witnessed;
 
@@ -153,6 +154,7 @@ impl DiskWatchdog {
             syncing: (last > durable.last || written.vote > durable.vote).then_some(durable),
             applying: (status.committed > status.applied).then_some(applied),
             api_pulse: api_pulse.load(Ordering::Relaxed),
+            reads: pending_reads(),
             is_probing,
             is_dispensable,
             timeout: timeout.max(self.election_max * 2),
@@ -210,6 +212,7 @@ struct Observation {
     /// The progress of the state machine, if committed entries are waiting.
     applying: Option<[u64; 3]>,
     api_pulse: u64,
+    reads: Vec<ReadId>,
     is_probing: bool,
     is_dispensable: bool,
     timeout: Duration,
@@ -239,18 +242,31 @@ struct StallDetector {
     sync: Standstill<Witnessed>,
     apply: Standstill<[u64; 3]>,
     api: Standstill<u64>,
+    /// The reads in progress, each with its age.
+    reads: Vec<(ReadId, Duration)>,
     since_probe_began: Duration,
     is_stalled: bool,
 }
 
 impl StallDetector {
+    /// Returns the age of the oldest read.
+    fn tick_reads(&mut self, pending: &[ReadId]) -> Duration {
+        let age = |id: &ReadId| {
+            let known = self.reads.iter().find(|(other, _)| other == id);
+            known.map_or(Duration::ZERO, |(_, age)| *age + TICK)
+        };
+        self.reads = pending.iter().map(|id| (*id, age(id))).collect();
+        self.reads.iter().map(|it| it.1).max().unwrap_or_default()
+    }
+
     /// Updates `is_stalled`, and returns the probe to start.
     fn tick(&mut self, seen: &Observation) -> Option<Probe> {
         let sync = self.sync.tick(seen.syncing);
         let other = self
             .apply
             .tick(seen.applying)
-            .max(self.api.tick(Some(seen.api_pulse)));
+            .max(self.api.tick(Some(seen.api_pulse)))
+            .max(self.tick_reads(&seen.reads));
         self.since_probe_began += TICK;
         let is_probe_late = self.since_probe_began >= seen.timeout;
         let waited = sync.max(other / STUCK_TIMEOUTS);
@@ -349,6 +365,15 @@ mod tests {
             [24, 51]
         );
         assert_eq!(run(|_| 50, |_, _| {}).0, [15, 51]);
+    }
+
+    #[test]
+    fn one_hung_read_is_noticed_among_reads_that_finish() {
+        let reads = |tick: u64, seen: &mut Observation| {
+            let thread = std::thread::current().id();
+            seen.reads = vec![(thread, 1_000 + tick), (thread, tick.max(50))];
+        };
+        assert_eq!(run(|at| at, reads).0, [24, 51]);
     }
 
     #[test]

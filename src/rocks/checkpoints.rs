@@ -17,6 +17,7 @@ use super::directory::{Directory, io_fault, sync_dir};
 use super::file_list;
 use super::instance::{RocksInstance, fault};
 use super::options::RocksResourceLimits;
+use super::pending_reads::tracked;
 use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_store::{
@@ -109,12 +110,12 @@ impl Checkpoint for RocksCheckpoint {
         };
         let left = width::to_usize(file.len.saturating_sub(offset));
         let mut bytes = vec![0; len.min(left)];
-        let mut read = || {
+        let read = || {
             let mut file = File::open(&path)?;
             file.seek(SeekFrom::Start(offset))?;
             file.read_exact(&mut bytes)
         };
-        read().map_err(|e| io_fault("read", &path, e))?;
+        tracked(read).map_err(|e| io_fault("read", &path, e))?;
         Ok(bytes)
     }
 

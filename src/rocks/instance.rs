@@ -19,6 +19,7 @@ use self_cell::self_cell;
 use super::compaction::CompactionState;
 use super::directory::Directory;
 use super::options::{self, RocksResourceLimits};
+use super::pending_reads::tracked;
 use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange, Row, ScanVisitor, View, WriteBatch};
 
@@ -82,7 +83,7 @@ impl RocksInstance {
         check_families(path)?;
         let settings = options::instance(memory);
         let families = options::families(memory);
-        let db = Db::open_cf_descriptors_read_only(&settings, path, families, false)
+        let db = tracked(|| Db::open_cf_descriptors_read_only(&settings, path, families, false))
             .map_err(|e| fault(format!("open {}", path.display()), e))?;
         Self::checked(db, directory)
     }
@@ -160,8 +161,8 @@ impl RocksInstance {
         family: Family,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, Fault> {
-        self.db
-            .get_cf_opt(self.family(family)?, key, read)
+        let handle = self.family(family)?;
+        tracked(|| self.db.get_cf_opt(handle, key, read))
             .map_err(|e| fault(format!("read {}", family.name()), e))
     }
 
@@ -175,9 +176,10 @@ impl RocksInstance {
             return Ok(Vec::new());
         }
         let handle = self.family(family)?;
-        let found = self
-            .db
-            .batched_multi_get_cf_opt(handle, keys.iter().copied(), true, read);
+        let found = tracked(|| {
+            self.db
+                .batched_multi_get_cf_opt(handle, keys.iter().copied(), true, read)
+        });
         let values = found.into_iter().map(|value| match value {
             Ok(value) => Ok(value.map(|bytes| bytes.to_vec())),
             Err(e) => Err(fault(format!("read {}", family.name()), e)),
@@ -206,17 +208,16 @@ impl RocksInstance {
                 let mut scan = options::scan(&range);
                 scan.set_snapshot(&snapshot);
                 scan.set_max_skippable_internal_keys(RUN_MIN as u64);
-                let mut rows = self
-                    .db
-                    .raw_iterator_cf_opt(self.family(Family::Live)?, scan);
-                rows.seek(first);
+                let handle = self.family(Family::Live)?;
+                let mut rows = tracked(|| self.db.raw_iterator_cf_opt(handle, scan));
+                tracked(|| rows.seek(first));
                 // A gap, many tombstones or an error end the scan. The lookup below reads the rest, and reports errors.
                 while let (Some((key, value)), [wanted, rest @ ..]) = (rows.item(), run)
                     && key == *wanted
                 {
                     values.push(Some(value.to_vec()));
                     run = rest;
-                    rows.next();
+                    tracked(|| rows.next());
                 }
             }
             values.extend(self.multi_get_with(&read, Family::Live, run)?);
@@ -232,19 +233,20 @@ impl RocksInstance {
         direction: Direction,
         visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(family)?, read);
-        match direction {
+        let handle = self.family(family)?;
+        let mut rows = tracked(|| self.db.raw_iterator_cf_opt(handle, read));
+        tracked(|| match direction {
             Direction::Forward => rows.seek(&range.from),
             Direction::Backward => rows.seek_to_last(),
-        }
+        });
         while let Some((key, value)) = rows.item() {
             if visit(key, value).is_break() {
                 return Ok(());
             }
-            match direction {
+            tracked(|| match direction {
                 Direction::Forward => rows.next(),
                 Direction::Backward => rows.prev(),
-            }
+            });
         }
         rows.status()
             .map_err(|e| fault(format!("scan {}", family.name()), e))
@@ -343,7 +345,8 @@ pub(super) fn fault(doing: impl Into<String>, error: rocksdb::Error) -> Fault {
 /// Checks that the database has exactly this build's column families. Runs before it is opened for writing.
 fn check_families(path: &Path) -> Result<(), Fault> {
     let doing = || format!("list the column families of {}", path.display());
-    let found = Db::list_cf(&Options::default(), path).map_err(|e| fault(doing(), e))?;
+    let found =
+        tracked(|| Db::list_cf(&Options::default(), path)).map_err(|e| fault(doing(), e))?;
     let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     let mut known: BTreeSet<&str> = Family::ALL.map(Family::name).into();
     known.insert(MARKER_FAMILY);
@@ -368,7 +371,7 @@ fn check_families(path: &Path) -> Result<(), Fault> {
 
 fn check_marker(db: &Db) -> Result<(), Fault> {
     let path = db.path().display();
-    match db.get(MARKER_KEY).map_err(|e| fault("read marker", e))? {
+    match tracked(|| db.get(MARKER_KEY)).map_err(|e| fault("read marker", e))? {
         Some(marker) if marker == MARKER => Ok(()),
         Some(marker) if marker.starts_with(MARKER_HEAD) => Err(Fault::UnknownFormat(format!(
             "the database {path} has the format marker {:?}",

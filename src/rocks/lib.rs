@@ -28,6 +28,7 @@ mod file_list;
 mod instance;
 pub mod log;
 mod options;
+mod pending_reads;
 mod remover;
 mod statistics;
 
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 pub use self::options::RocksResourceLimits;
+pub use self::pending_reads::{ReadId, pending_reads};
 pub use self::statistics::{ColumnFamilyStatistics, RocksStatistics};
 
 use self::checkpoints::{RocksCheckpoint, RocksStagingArea};

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rocksdb::{DB, Direction, IteratorMode};
 
+use crate::pending_reads::tracked;
 use punctual_base::fault::Fault;
 use punctual_base::pace::Pace;
 use punctual_store::log::contents::LogContents;
@@ -251,9 +252,7 @@ impl RocksLogState {
 impl SharedLog {
     fn stored(&self, index: u64) -> Result<Option<StoredEntry>, Fault> {
         let entries = family(&self.db, ENTRIES)?;
-        let bytes = self
-            .db
-            .get_cf(&entries, key(index))
+        let bytes = tracked(|| self.db.get_cf(&entries, key(index)))
             .map_err(|e| fault("read an entry", e))?;
         bytes.map(|b| decode_entry(&Bytes::from(b))).transpose()
     }
@@ -265,7 +264,8 @@ impl SharedLog {
         let mode = IteratorMode::From(&start, Direction::Forward);
         let mut taken: Vec<LogRecord> = Vec::new();
         let (mut bytes, mut chain) = (0u64, None);
-        for pair in self.db.iterator_cf(&entries, mode) {
+        let mut pairs = tracked(|| self.db.iterator_cf(&entries, mode));
+        while let Some(pair) = tracked(|| pairs.next()) {
             let (_, value) = pair.map_err(|e| fault("scan entries", e))?;
             let stored = decode_entry(&Bytes::from(value.into_vec()))?;
             let index = stored.record.position.index;
