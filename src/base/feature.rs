@@ -167,3 +167,5 @@ pub const REPORT_GRACE: Feature = Feature(5);
 pub const WRITE_EPOCHS: Feature = Feature(6);
 /// A job with the label `punctual.transient` leaves no history.
 pub const TRANSIENT_JOBS: Feature = Feature(6);
+/// A channel can leave HTTP response bodies out of its messages.
+pub const HIDDEN_RESPONSES: Feature = Feature(6);

@@ -10,13 +10,13 @@ use punctual_validate::convert::command_job::summary;
 /// Maximum number of bytes quoted from an HTTP response.
 const RESPONSE_MAX: usize = 200;
 
-/// Returns a sentence about the event's job, if there is something to add. `shows_output` is false for a channel that
-/// must not receive the output of jobs.
+/// Returns a sentence about the event's job, if there is something to add. `shows_response` is false for a channel that
+/// must not receive response bodies.
 pub(super) fn describe(
     api: &Api,
     tenant: TenantNo,
     event: &Event,
-    shows_output: bool,
+    shows_response: bool,
 ) -> Option<String> {
     let reader = api.replica.read();
     let id = event.execution_id.as_deref();
@@ -32,7 +32,7 @@ pub(super) fn describe(
     let attempt = run.attempts.last();
     if run.template.is_http_job() {
         let error: Value = serde_json::from_slice(&attempt?.error).ok()?;
-        let response = response_start(&error["details"]).filter(|_| shows_output)?;
+        let response = response_start(&error["details"]).filter(|_| shows_response)?;
         return Some(format!("Response: {response}"));
     }
     let queue = reader.queue_name(run.queue)?.as_str();

@@ -214,9 +214,10 @@ impl NotificationSender {
         let cluster_id = reader.cluster.original_id.unwrap_or(reader.cluster.id);
         let tenant = Some(row.tenant).filter(|_| origin == Some(Cause::Notification));
         drop(reader);
+        let shows_response = lines > 0 && channel.response_body != Some(false);
         Ok(DeliveryContext {
             job_details: tenant
-                .and_then(|no| job_details::describe(api, no, &notification.event, lines > 0)),
+                .and_then(|no| job_details::describe(api, no, &notification.event, shows_response)),
             channel,
             // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),

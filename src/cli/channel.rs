@@ -60,6 +60,9 @@ pub(super) struct PutChannelArgs {
     /// How many of the job's last log lines a message includes (default: 10).
     #[arg(long, value_name = "N")]
     log_lines: Option<u32>,
+    /// Do not quote the response body of a failed HTTP job.
+    #[arg(long)]
+    no_response_body: bool,
     /// Read the channel from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -162,6 +165,7 @@ impl PutChannelArgs {
         body.set("url", self.url);
         body.set("key", self.key);
         body.set("log_lines", self.log_lines);
+        body.set("response_body", self.no_response_body.then_some(false));
         body.set("from", self.from);
         body.set("to", Some(self.to).filter(|to| !to.is_empty()));
         body.set("username", self.username);
@@ -218,6 +222,10 @@ fn facts(it: &Channel) -> Vec<(&'static str, String)> {
         ("username", text(&it.username)),
         ("body", it.body.as_ref().map_or("", Json::text).to_owned()),
         ("log lines", text(&it.log_lines.map(|n| n.to_string()))),
+        (
+            "response body",
+            text(&it.response_body.map(|is_sent| is_sent.to_string())),
+        ),
     ]
 }
 

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::{add_nested_errors, field_error, value};
+use punctual_base::feature;
 use punctual_base::ids::{ChannelId, QueueId, Revision, TenantId};
 use punctual_model::channel::{PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::Expect;
@@ -22,9 +23,14 @@ fn channel_id(name: &ResourceName) -> Result<(TenantId, ChannelId), Error> {
         .ok_or_else(|| field_error("", "invalid_name", "must have the form tenant/name"))
 }
 
-pub fn canonical(name: &ResourceName, spec: &str) -> Result<Value, Error> {
+pub fn canonical(name: &ResourceName, spec: &str, level: u16) -> Result<Value, Error> {
     let definition = channel::definition(body::read(spec.as_bytes())?, &channel_id(name)?.1)?;
-    value(&channel::channel_definition_out(&definition, true))
+    let shown = channel::channel_definition_out(&definition, true);
+    if shown.response_body.is_some() && !feature::HIDDEN_RESPONSES.is_in(level) {
+        let detail = "needs release 0.5.0 on every node; finish the upgrade";
+        return Err(field_error("/response_body", "upgrade_unfinished", detail));
+    }
+    value(&shown)
 }
 
 pub fn observe(

@@ -272,7 +272,7 @@ impl ManifestChecker {
         };
         let (text, notify) = channels::split(name, text)?;
         let (whole, defaults) = match name.kind {
-            ResourceKind::Channel => (channels::canonical(name, &text)?, Value::Null),
+            ResourceKind::Channel => (channels::canonical(name, &text, self.level)?, Value::Null),
             ResourceKind::Tenant => {
                 let id = id(TenantId::new(&name.name))?;
                 let spec = converted(&text, |issues, wire| tenant_spec(issues, &wire, &id))?;

@@ -54,6 +54,9 @@ pub struct Channel {
     /// How many of the job's last log lines a message includes. Default: 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_lines: Option<u32>,
+    /// With `false`, a message does not quote the response body of a failed HTTP job. Neither does it if `log_lines` is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response_body: Option<bool>,
     /// Changes with each edit. Send it back to detect a concurrent edit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,

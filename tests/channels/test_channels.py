@@ -163,6 +163,13 @@ class Messages(unittest.TestCase):
         message = until("the message", lambda: web.at("/webhook/response"))[0].json()
         self.assertRegex(message["text"], "Response: .*queue.not.found")
 
+    def test_a_channel_can_leave_the_response_out(self):
+        node.run(f"channel put bodiless --type webhook --url {web.url}/webhook/bodiless --no-response-body")
+        node.run(f"execution submit --get {node.url}/v1/queues/missing --notify-channel bodiless")
+        message = until("the message", lambda: web.at("/webhook/bodiless"))[0].json()
+        self.assertIn("404", message["error"])
+        self.assertNotRegex(str(message), "Response|queue.not.found")
+
     def test_every_type_delivers_a_test_message(self):
         for name in put_all("test"):
             self.assertIn("delivered", node.run(f"channel test {name}").stdout)

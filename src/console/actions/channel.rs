@@ -43,6 +43,12 @@ const CHANNEL: &[FormField] = &[
     )
     .advanced("Messages"),
     field(
+        "/response_body",
+        "Response body",
+        "Whether a message quotes the response of a failed HTTP job. It does by default.",
+        FieldKind::Boolean,
+    ),
+    field(
         "/headers",
         "Headers",
         "One name: value per line.",

@@ -264,3 +264,17 @@ async fn after_failures_keeps_the_default_events_and_needs_an_event_that_it_coun
     let answer = node.ask("PUT", NOTIFY, &body.to_string()).await;
     assert_eq!(answer.must(422).pointer(), "/after_failures");
 }
+
+#[tokio::test(start_paused = true)]
+async fn response_body_is_rejected_while_an_older_node_could_ignore_it() {
+    let nodes =
+        super::two_nodes::TwoNodeFixture::without_leader(4, punctual_api::access::AuthMode::Off);
+    nodes.cluster.set_peer_levels(&[5]);
+    nodes.cluster.elect(0);
+    nodes.cluster.leader().await;
+    let mut body = json!({"type": "slack", "url": "https://chat.example/"});
+    nodes.good(&format!("PUT {OPS}"), &body).await;
+    body["response_body"] = json!(false);
+    let response = nodes.ask(0, "PUT", OPS, &body).await.must(409);
+    assert_eq!(response.code(), "upgrade_unfinished");
+}
