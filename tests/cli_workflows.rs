@@ -401,3 +401,20 @@ fn a_schedule_runs_on_the_workers_host_and_passes_results_down_a_chain() {
     assert!(said.contains("output of extract"), "{said}");
     assert!(said.contains("triggered manually"), "{said}");
 }
+
+#[test]
+fn a_name_may_follow_two_dashes() {
+    Node::start().shell(
+        r#"punctual schedule put --every 24h --overlap allow --payload 1 -- nightly
+        punctual schedule set --description later -- nightly
+        punctual schedule trigger --payload 2 -- nightly
+        punctual run -- nightly
+        punctual batch add --kind k -- "$(punctual batch create)"
+        punctual schedule put before --every 24h -- ls -l
+        punctual schedule put --every 24h -- after ls -l
+        for name in before after; do punctual schedule get $name -o json | grep -F '"argv":["ls","-l"]'; done
+        for wrong in '--' '-- ls -l' 'name ls' 'name ls -- x' 'name --command ls -- ls'; do
+          code=0; punctual schedule put --every 24h $wrong || code=$?; test $code = 2
+        done"#,
+    );
+}

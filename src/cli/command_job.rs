@@ -1,6 +1,9 @@
 //! Defines the flags that describe a command job.
 
-use clap::Args;
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, Command};
 use serde_json::Value;
 
 use super::args::pair;
@@ -94,4 +97,40 @@ impl CommandArgs {
         body.set_object("command", command);
         Ok(())
     }
+}
+
+/// Parses a rejected command line again, with the first word after `--` as the missing name instead of the program.
+/// Scripts write `schedule trigger -- "$name"` so that no name is taken for a flag.
+pub(super) fn parse_name_after_dashes(
+    error: clap::Error,
+    words: &[OsString],
+) -> Result<ArgMatches, clap::Error> {
+    fn relaxed(command: Command) -> Command {
+        command
+            .mut_args(|arg| {
+                if arg.get_id() == "argv" {
+                    arg.last(false)
+                } else {
+                    arg
+                }
+            })
+            .mut_subcommands(relaxed)
+    }
+    // In `-- vacuumdb --all`, the user has forgotten the name.
+    let mut rest = words.iter().skip_while(|word| *word != "--").skip(1);
+    let has_name = rest.next().is_some()
+        && rest
+            .next()
+            .is_none_or(|program| !program.as_encoded_bytes().starts_with(b"-"));
+    if !has_name
+        || !matches!(
+            error.kind(),
+            ErrorKind::MissingRequiredArgument | ErrorKind::ArgumentConflict
+        )
+    {
+        return Err(error);
+    }
+    relaxed(super::help::command(false))
+        .try_get_matches_from(words)
+        .or(Err(error))
 }
