@@ -84,7 +84,7 @@ fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
         Ok(dates) => (1..).zip(dates).collect(),
         Err(_) => rows(text),
     };
-    let mut headings = Vec::new();
+    let (mut headings, mut doubt) = (Vec::new(), None);
     let (mut heading, mut has_plain_date) = (String::new(), false);
     for (number, row) in rows {
         let starts_with =
@@ -119,13 +119,21 @@ fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
             [date] => match day(date) {
                 Some(day) => {
                     let action = add(day, &line.replacen(date, "", 1), found);
-                    if let Some(mark) =
-                        workday_mark(line, &heading).filter(|_| action == Action::Exclude)
-                    {
-                        return Err(format!(
-                            "line {number}: {:?} marks {date} as a working day; remove such rows, or select them with --skip or --workdays",
-                            shorten(mark)
-                        ));
+                    match workday_mark(line, &heading).filter(|_| action == Action::Exclude) {
+                        Some(mark) if mark.is_certain => {
+                            return Err(format!(
+                                "line {number}: {:?} marks {date} as a working day; remove such rows, or select them with --skip or --workdays. If they are days off, remove that column",
+                                shorten(mark.value)
+                            ));
+                        }
+                        Some(mark) if doubt.is_none() => {
+                            doubt = Some(format!(
+                                "warning: line {number}: {date} is loaded as a day off, although it has {:?} under {:?}; if such rows are working days, select them with --skip or --workdays",
+                                shorten(mark.value),
+                                shorten(&mark.title)
+                            ));
+                        }
+                        _ => {}
                     }
                 }
                 None => return wrong(format!("{date:?} is not a valid date in this format")),
@@ -143,6 +151,7 @@ fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
         let note = format!("skipped as a heading: line {}", headings.join(", "));
         found.notes.push(note);
     }
+    found.notes.extend(doubt);
     Ok(())
 }
 

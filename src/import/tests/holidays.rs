@@ -331,6 +331,12 @@ fn a_date_that_may_not_be_a_holiday_is_rejected() {
         ("Saved 2031-05-05\n[\"2032-01-03\"]", "JSON begins"),
         ("date,is_holiday\n2032-01-02,false", "working day"),
         ("Name;Date;Open\n\"a;b\";2032-01-02;Yes", "working day"),
+        (
+            "date,public_holiday,Is Working Day\n2032-01-02,no,yes",
+            "working day",
+        ),
+        ("date,holiday,open\n2032-01-02,yes,yes", "working day"),
+        ("date,isOffDay\n2032-01-02,false", "working day"),
         ("2032-01-02: false", "working day"),
         (r#"[{"date": "2032-01-02", "holiday": 0}]"#, "working day"),
     ] {
@@ -344,11 +350,31 @@ fn comments_other_columns_and_filtered_rows_are_no_obstacle() {
     for (text, skip) in [
         ("// saved 2031-05-05\n[\"2032-01-01\"]", ""),
         ("date,country,fixed\n2032-01-01,NO,false", ""),
+        ("date,holiday,closed\n2032-01-01,no,yes", ""),
         ("date,is_workday\n2032-01-01,false", ""),
         ("date,holiday\n2032-01-01,true\n2032-01-02,false", "false"),
         ("holidays:\n  - 2032-01-01", ""),
     ] {
         let found = holidays::read(text, filters("", skip, ""), NOW).unwrap();
         assert_eq!(found.exclude_dates, ["2032-01-01"], "{text}");
+    }
+}
+
+#[test]
+fn an_ambiguous_column_gives_one_warning_and_every_date_is_loaded() {
+    for (title, value) in [
+        ("public_holiday", "no"),
+        ("is bank holiday", "0"),
+        ("warehouse_open", "yes"),
+        ("network_freeze", "no"),
+        ("paid", "false"),
+    ] {
+        let found = read(&format!(
+            "date,{title}\n2032-12-24,{value}\n2032-12-31,{value}"
+        ))
+        .unwrap();
+        assert_eq!(found.exclude_dates, ["2032-12-24", "2032-12-31"]);
+        let warnings = found.notes.iter().filter(|it| it.contains(title));
+        assert_eq!(warnings.count(), 1, "{title}");
     }
 }
