@@ -215,7 +215,7 @@ fn replicas_share_runs_and_an_old_one_restores_no_old_lines() {
     machine.write("tab", "");
     let _cluster = machine.embedded("");
     let token = machine
-        .ask("token create shop --role producer --role worker --payloads --for-queue crontab-shop");
+        .ask("token create shop --role producer --role worker --payloads --for-tenant default --for-queue crontab-shop");
     machine.write("token", token["secret"].as_str().expect("a token"));
     let tick =
         "# punctual: name=tick\n* * * * * * * echo $PUNCTUAL_NOMINAL_AT $PUNCTUAL_TOKEN >> ticks\n";

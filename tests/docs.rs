@@ -6,6 +6,7 @@ use std::path::Path;
 
 mod commands;
 mod links;
+mod tokens;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -5,7 +5,8 @@
 #   PUNCTUAL_ARCHIVE_URL     where the runner can download Punctual's release archive (.tar.gz)
 #   PUNCTUAL_ARCHIVE_SHA256  its checksum, from SHA256SUMS
 # Repository secret:
-#   PUNCTUAL_TOKEN           a token with the role producer, or operator if the manifests include queues or calendars
+#   PUNCTUAL_TOKEN           a token with --role producer --for-collection ops, and --for-tenant and --for-queue for the
+#                            schedules. Manifests of queues or calendars need an operator without those limits.
 #
 # A token that can plan can also apply, and every pull request from this repository gets the secret. To enforce reviews,
 # add a policy that requires approvals: docs/guides/approvals.md. Pull requests from forks get no secret and are skipped.

@@ -107,7 +107,7 @@ serviceMonitor:
 
 worker:
   enabled: false
-  # A Secret whose key `token` holds a token with the role worker.
+  # A Secret whose key `token` holds a token with the role worker, limited to its tenant and queue.
   tokenSecret: ""
   # An existing service account. Without tokenSecret, the worker signs in with it; that needs a rule in
   # config.oidc.machines with this audience.

@@ -10,9 +10,10 @@ use super::failure::Failure;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::rules_and_times::format_time;
-use punctual_client::{Answer, Client};
+use punctual_base::command_job::{ALL_HOSTS_QUEUE, DIRECTORY_LABEL, host_of, host_queue};
+use punctual_client::{Answer, Call, Client, Method};
 use punctual_wire::v1::{CreateToken, NewToken, Token};
-use punctual_wire::{Fields, Role, RotateToken, Span};
+use punctual_wire::{Fields, Page, Role, RotateToken, Span, Worker};
 
 /// The subcommands of `punctual token`.
 #[derive(Debug, Subcommand)]
@@ -20,7 +21,7 @@ pub(super) enum TokenCommand {
     /// Create a token and print its secret. The secret is shown only once.
     #[command(after_help = "\
 Example: create a token for one team's applications, and save it in a file:
-  punctual token create billing --role producer --role worker --for-tenant 'billing*' > billing.token")]
+  punctual token create billing --role producer --role worker --for-tenant billing --for-queue 'billing-*' > billing.token")]
     Create(CreateTokenArgs),
     /// List tokens, without their secrets.
     List(PageArgs),
@@ -107,6 +108,7 @@ pub(super) async fn run(
                 false => client.v1().create_token(&body).await?,
             };
             print_secret(&answer, output);
+            warn_about_hosts(&answer.value.token, client, output).await;
         }
         TokenCommand::List(page) => list(&page, client, output).await?,
         TokenCommand::Show => {
@@ -130,6 +132,49 @@ pub(super) async fn run(
         }
     }
     Ok(Code::Ok)
+}
+
+/// Warns if an application or a team could use the token to run commands on a host.
+async fn warn_about_hosts(token: &Token, client: &Client, output: &Output) {
+    let has = |role| token.roles.contains(&role);
+    // Admins and the operators of the whole cluster are meant to manage its hosts.
+    let is_for_team = has(Role::Operator) && (has(Role::Worker) || token.tenants.is_some());
+    if has(Role::Admin) || !(has(Role::Producer) || is_for_team) {
+        return;
+    }
+    let access = match &token.queues {
+        None => "every queue",
+        Some(patterns) => match pattern_for_hosts(patterns, client).await {
+            Some(pattern) => pattern,
+            None => return,
+        },
+    };
+    output.note(&format!(
+        "warning: {} can submit to {access}, so it can run commands, possibly as root, on hosts whose worker serves its tenant; limit an application to its own queues with --for-queue",
+        token.token
+    ));
+}
+
+/// Returns the first of a token's queues or prefixes that includes a queue for commands.
+async fn pattern_for_hosts<'a>(patterns: &'a [String], client: &Client) -> Option<&'a str> {
+    let mut queues = vec![ALL_HOSTS_QUEUE.to_owned(), host_queue("")];
+    // A command worker can also serve a queue with any other name.
+    let workers = Call::new(Method::Get, "/v1/workers").query("page_size", Some(1_000));
+    if let Ok(answer) = client.call_once::<Page<Worker>>(workers).await {
+        let workers = answer.value.items.into_iter();
+        queues.extend(
+            workers
+                .filter(|it| it.labels.contains_key(DIRECTORY_LABEL.0))
+                .flat_map(|it| it.queues),
+        );
+    }
+    patterns.iter().map(String::as_str).find(|pattern| {
+        let covers = |queue: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => queue.starts_with(prefix),
+            None => queue == pattern,
+        };
+        host_of(pattern).is_some() || queues.iter().any(covers)
+    })
 }
 
 /// Prints a new token. Only the secret goes to standard output, so that it can be redirected to a file.

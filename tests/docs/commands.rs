@@ -80,7 +80,10 @@ fn checkout(dir: &Path, port: &Port) {
 
 /// Runs the commands on a documentation page, and returns their output.
 fn run(path: &str) -> String {
-    let page = read(path);
+    run_page(path, &read(path))
+}
+
+pub(super) fn run_page(path: &str, page: &str) -> String {
     let (dir, port) = (
         tempfile::tempdir().expect("a directory"),
         Port::reserve().expect("a port"),
@@ -92,7 +95,7 @@ fn run(path: &str) -> String {
         .append(true)
         .open(&log)
         .expect("a file");
-    let script = format!("PATH=$PWD/target/quick:$PATH\n{}", script(&page));
+    let script = format!("PATH=$PWD/target/quick:$PATH\n{}", script(page));
     let script = script.replace("127.0.0.1:7070", &port.address.to_string());
     let mut shell = Command::new("timeout")
         .args(["300", "bash", "-eu", "-c", &script])
@@ -119,7 +122,7 @@ fn run(path: &str) -> String {
         status.success(),
         "{path}: {status} after this output:\n{output}"
     );
-    let shown = blocks(&page).filter(|(language, _)| *language == "text");
+    let shown = blocks(page).filter(|(language, _)| *language == "text");
     for line in shown.flat_map(|(_, text)| text.lines()) {
         let line = line.split('…').next().unwrap_or(line);
         assert!(

@@ -16,7 +16,7 @@ const IGNORED: &[&str] = &[
 ];
 
 /// Every text file of the repository, by its path from the root.
-fn files() -> BTreeMap<String, String> {
+pub(super) fn files() -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut directories = vec![root().to_owned()];
     while let Some(directory) = directories.pop() {
@@ -39,7 +39,7 @@ fn files() -> BTreeMap<String, String> {
     found
 }
 
-fn is_page(path: &str) -> bool {
+pub(super) fn is_page(path: &str) -> bool {
     Path::new(path).extension().is_some_and(|end| end == "md")
 }
 

@@ -75,7 +75,7 @@ def test_backups_and_the_runbook(cluster: Cluster, release: Finder, off_site: Pa
 
 def test_a_worker_signs_in_with_its_service_account(cluster: Cluster, install: Callable[..., None]) -> None:
     rules = tomllib.loads(examples("single-sign-on", "Pipelines and workers")[0])["oidc"]["machines"]
-    config = {"oidc": {"machines": [rule for rule in rules if rule["name"] == "k8s"]}}
+    config = {"oidc": {"machines": [{**rule, "queues": ["default"]} for rule in rules if rule["name"] == "k8s"]}}
     cluster.issuer = issuer = Issuer()
     with serving(issuer.documents, (GATEWAY, 443), issuer.tls):
         install(replicas=1, config=config, worker={**WORKER, "tokenSecret": "", "serviceAccountName": "mail"})
