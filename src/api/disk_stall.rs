@@ -11,7 +11,7 @@ use crate::Api;
 use crate::dispatch::RequestOrigin;
 use crate::reply::Reply;
 use crate::request::Request;
-use punctual_validate::problem::{Code, DISK_STALLED, Error};
+use punctual_validate::problem::{Code, Error};
 
 /// Whether this node's disk hangs.
 #[derive(Debug, Default)]
@@ -53,8 +53,10 @@ impl Api {
             let route = self.routes.route(&request.method, &request.path);
             if !route.is_some_and(|it| it.reports_health) {
                 // Released clients know this code, and try another node.
-                let detail = format!("{DISK_STALLED}, so use another node; nothing was done");
-                return Err(Error::new(Code::NoLeader, detail));
+                return Err(Error::disk_stalled(
+                    Code::NoLeader,
+                    "use another node; nothing was done",
+                ));
             }
             let (route, mut call) = self.route(request)?;
             self.admit(route, &mut call, origin).await?;

@@ -6,11 +6,9 @@ use futures::{StreamExt as _, stream};
 
 use super::request::RequestOutcome;
 use super::transport::Body;
-use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::v1::OpenProblems;
-use punctual_wire::{
-    AddMember, Cluster, LeaderClock, Member, Overview, TransferLeadership, Transferred,
-};
+use super::{Answer, Call, Client, Error, Method, V1, segment};
+use punctual_wire::v1::{Cluster, Member, OpenProblems};
+use punctual_wire::{AddMember, LeaderClock, Overview, TransferLeadership, Transferred};
 
 /// Extra timeout for membership changes, because a new member must first receive the whole log or a snapshot.
 const MEMBER_WAIT: Duration = Duration::from_secs(300);
@@ -42,7 +40,7 @@ impl Backup {
     }
 }
 
-impl Client {
+impl V1<'_> {
     /// Reads the cluster's status as the responding node sees it. This works even if that node is cut off from all
     /// others, which is when the status is needed most.
     ///
@@ -50,9 +48,24 @@ impl Client {
     /// As [`Client::call`].
     pub async fn cluster(&self) -> Result<Answer<Cluster>, Error> {
         let call = Call::new(Method::Get, "/v1/cluster");
-        self.call(call.query("consistency", Some("stale"))).await
+        self.client
+            .call(call.query("consistency", Some("stale")))
+            .await
     }
 
+    /// Adds an empty node that was started with `join`. Returns once the node is a voter.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 409 `membership_refused` when the node cannot be reached or its id was used before;
+    /// `membership_in_progress`; `member_behind` when the node needs more time to catch up, so the request should be
+    /// repeated.
+    pub async fn add_member(&self, body: &AddMember) -> Result<Answer<Member>, Error> {
+        let call = Client::with_body(Method::Post, "/v1/cluster/members".into(), body)?;
+        self.client.call(call.slow(MEMBER_WAIT)).await
+    }
+}
+
+impl Client {
     /// Reads the problems that need attention, and a summary of the last hour.
     ///
     /// # Errors
@@ -87,17 +100,6 @@ impl Client {
         let path = format!("/v1/problems/{}:acknowledge", segment(id));
         self.call(Call::new(Method::Post, path).query("reason", reason))
             .await
-    }
-
-    /// Adds an empty node that was started with `join`. Returns once the node is a voter.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 409 `membership_refused` when the node cannot be reached or its id was used before;
-    /// `membership_in_progress`; `member_behind` when the node needs more time to catch up, so the request should be
-    /// repeated.
-    pub async fn add_member(&self, body: &AddMember) -> Result<Answer<Member>, Error> {
-        let call = Self::with_body(Method::Post, "/v1/cluster/members".into(), body)?;
-        self.call(call.slow(MEMBER_WAIT)).await
     }
 
     /// Removes a node, whether or not it is running. Its id is never used again.

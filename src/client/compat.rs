@@ -15,14 +15,14 @@ use super::{
     PutCondition, Steer, lenient_json,
 };
 use punctual_wire::{
-    AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, ControlSummary, CreatePlan,
-    CreateRollback, CreateToken, DeadLetterChoice, DeadLetterResults, Execution, Extended,
-    FixDrift, FullHealth, FullSummary, Generation, KeyedResults, NewToken, OccurrenceRecord,
-    Operation, Page, Pause, PauseSchedule, Plan, PlanDecision, PlanHealth, PolicyVersion,
-    ProviderJob, Queue, QueueStats, QueueStatsAdded, RedeemCode, Replay, ReportLeases,
-    ReportResults, Reschedule, ResourceHealth, ResumeResult, ResumeSchedule, RetryNow, RotateToken,
-    ScanAnswer, ScanReport, Schedule, Span, SteerOperation, SteerResource, StepAnswer, StepReport,
-    SubmitBatchResult, TestPolicy, TestedPlans, Token, TokenGrants, v1,
+    AddMember, AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, Cluster,
+    ControlSummary, CreatePlan, CreateRollback, CreateToken, DeadLetterChoice, DeadLetterResults,
+    Execution, Extended, FixDrift, FullHealth, FullSummary, Generation, KeyedResults, Member,
+    NewToken, OccurrenceRecord, Operation, Page, Pause, PauseSchedule, Plan, PlanDecision,
+    PlanHealth, PolicyVersion, ProviderJob, Queue, QueueStats, QueueStatsAdded, RedeemCode, Replay,
+    ReportLeases, ReportResults, Reschedule, ResourceHealth, ResumeResult, ResumeSchedule,
+    RetryNow, RotateToken, ScanAnswer, ScanReport, Schedule, Span, SteerOperation, SteerResource,
+    StepAnswer, StepReport, SubmitBatchResult, TestPolicy, TestedPlans, Token, TokenGrants, v1,
 };
 
 /// Declares methods that call the [`V1`](crate::V1) method of the same name, and convert its arguments and its response.
@@ -46,6 +46,9 @@ macro_rules! released {
 }
 
 released! {
+    fn cluster() -> Cluster;
+    fn pause_cluster(is_paused: bool, body: &Pause) -> Cluster;
+    fn add_member(body: &AddMember) -> Member;
     fn list_audit(filter: &AuditFilter) -> Page<AuditRecord> => page;
     fn list_unmanaged_jobs(provider: &str, page_size: Option<u32>, cursor: Option<&str>) -> Page<ProviderJob> => page;
     fn scan_provider(provider: &str, wait: Duration) -> Execution;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use punctual_wire::Problem;
+use punctual_wire::{FieldError, Problem};
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -34,7 +34,37 @@ pub enum Error {
     },
 }
 
+/// Builds the `cause` of [`Error::Unavailable`] from a response. That variant cannot gain a field without breaking
+/// programs, so the response's status and codes go in front of its message, where [`Error::unavailable_code`] finds them.
+pub(crate) fn describe(problem: &Problem) -> String {
+    let message = if problem.detail.is_empty() {
+        &problem.title
+    } else {
+        &problem.detail
+    };
+    let mut fields = format!("{} {}", problem.status, problem.code);
+    if let Some(cause) = problem
+        .errors
+        .iter()
+        .find(|it| it.code == FieldError::DISK_STALLED)
+    {
+        fields = format!("{fields} {}", cause.code);
+    }
+    format!("{fields}: {message}")
+}
+
 impl Error {
+    /// For [`Error::Unavailable`], the HTTP status and the most specific code of the last response, such as `no_leader` or
+    /// `disk_stalled`. `None` if no server responded.
+    #[must_use]
+    pub fn unavailable_code(&self) -> Option<(u16, &str)> {
+        let Self::Unavailable { cause, .. } = self else {
+            return None;
+        };
+        let mut fields = cause.split(':').next()?.split(' ');
+        Some((fields.next()?.parse().ok()?, fields.next_back()?))
+    }
+
     /// Whether the same request may succeed later.
     #[must_use]
     pub fn is_transient(&self) -> bool {

@@ -229,7 +229,7 @@ impl Call {
             error: if busy {
                 Error::Unavailable {
                     server: server.to_owned(),
-                    cause: describe(&problem),
+                    cause: crate::error::describe(&problem),
                     retry_after,
                 }
             } else {
@@ -287,15 +287,6 @@ fn problem_of(server: &str, response: &Response) -> Problem {
             }
         }
     }
-}
-
-fn describe(problem: &Problem) -> String {
-    let what = if problem.detail.is_empty() {
-        &problem.title
-    } else {
-        &problem.detail
-    };
-    format!("{} {}: {what}", problem.status, problem.code)
 }
 
 /// A successful response from the server.

@@ -14,12 +14,12 @@ use punctual_api::routes::{Handler, RepeatWith, Route, handler};
 use punctual_base::width;
 use punctual_leader::clock::has_begun;
 use punctual_model::command::admin::{AdvanceWatermarks, PauseScope};
-use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
+use punctual_raft::{ConsensusStatus, MemberFault, MembershipError, NodeAddress};
 use punctual_validate::convert::paused;
 use punctual_validate::defaults;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, Fields, limits, v1};
 
 /// How long a joining node may take to catch up with the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
@@ -52,7 +52,7 @@ fn members_and_log() -> Vec<Route> {
             )
             .reads()
             .at_any_time()
-            .response::<wire::Cluster>(200, "The cluster."),
+            .response::<v1::Cluster>(200, "The cluster."),
         act(
             "/v1/cluster/members",
             "addMember",
@@ -61,7 +61,7 @@ fn members_and_log() -> Vec<Route> {
         )
         .waits()
         .request::<wire::AddMember>()
-        .response::<wire::Member>(200, "The member.")
+        .response::<v1::Member>(200, "The member.")
         .errors(&[
             Code::MembershipInProgress,
             Code::MembershipRefused,
@@ -118,7 +118,7 @@ fn pauses() -> Vec<Route> {
         .writes()
         .optional_request::<wire::Pause>()
         .errors(&[Code::QuotaReached])
-        .response::<wire::Cluster>(200, "The cluster."),
+        .response::<v1::Cluster>(200, "The cluster."),
         act(
             "/v1/cluster:resume",
             "resumeCluster",
@@ -129,39 +129,63 @@ fn pauses() -> Vec<Route> {
         .writes()
         .optional_request::<wire::Pause>()
         .errors(&[Code::QuotaReached])
-        .response::<wire::Cluster>(200, "The cluster."),
+        .response::<v1::Cluster>(200, "The cluster."),
     ]
 }
 
-pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> {
+pub(super) fn has_responded(api: &Api, id: u64) -> bool {
+    let (clocks, now) = (api.consensus.peer_clocks(), api.runtime.clock().monotonic());
+    clocks
+        .iter()
+        .any(|it| it.node == id && it.age(now) <= REPORT_MAX_AGE)
+}
+
+/// Why a member cannot work with this node, if it cannot. The cluster's status and its problems both use this rule.
+pub(super) fn fault_of(api: &Api, status: &ConsensusStatus, id: u64) -> Option<MemberFault> {
+    if id == status.id {
+        return None;
+    }
+    // A new learner connects to no node until it has received the list of members.
+    let must_connect = status.is_leader()
+        && (status.members.voters.contains_key(&id)
+            || status.replicated.get(&id).is_some_and(Option::is_some));
+    api.consensus
+        .member_fault(id)
+        .filter(|it| must_connect || *it != MemberFault::CannotConnect)
+        .or((!has_responded(api, id)).then_some(MemberFault::Silent))
+}
+
+pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<v1::Member> {
     let clock = api.runtime.clock();
     let (wall, now) = (clock.wall(), clock.monotonic());
     let clocks = api.consensus.peer_clocks();
-    let said = |id: u64| {
-        let said = clocks.iter().find(|c| c.node == id)?;
-        (said.age(now) <= REPORT_MAX_AGE).then_some(said)
-    };
-    let reads = |id: u64| match id == status.id {
-        true => Some(api.consensus.supported_level()),
-        false => said(id).map(|said| said.supported_level),
-    };
-    // Clients and metrics count a member with a clock reading as up. A voter that cannot connect to its leader is not.
-    let is_cut_off = |id: u64| {
-        status.is_leader()
-            && api.consensus.member_fault(id) == Some(punctual_raft::MemberFault::CannotConnect)
-    };
-    let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
-        node: id,
-        name: punctual_raft::configured_id(id),
-        peer: address.peer.clone(),
-        api: address.api.clone(),
-        voter,
-        leader: status.leader == Some(id),
-        replicated_index: status.replicated.get(&id).copied().flatten(),
-        clock_ahead_ms: said(id)
-            .filter(|_| !(voter && is_cut_off(id)))
-            .map(|said| said.ahead_ms(wall, now)),
-        feature_level: reads(id),
+    let one = |id: u64, address: &NodeAddress, voter: bool| {
+        let fault = fault_of(api, status, id);
+        let report = clocks.iter().find(|it| it.node == id);
+        let (word, report) = match fault {
+            None => ("up", report),
+            Some(MemberFault::CannotConnect) => ("cannot_reach_leader", report),
+            Some(MemberFault::DiskStalled) => ("disk_stalled", None),
+            Some(MemberFault::Silent) => ("unreachable", None),
+        };
+        v1::Member::from(Fields::<v1::Member> {
+            node: id,
+            name: punctual_raft::configured_id(id),
+            peer: address.peer.clone(),
+            api: address.api.clone(),
+            voter,
+            leader: status.leader == Some(id),
+            replicated_index: status.replicated.get(&id).copied().flatten(),
+            // Released clients count a member with a clock reading as up.
+            clock_ahead_ms: report
+                .filter(|_| fault.is_none())
+                .map(|it| it.ahead_ms(wall, now)),
+            feature_level: match id == status.id {
+                true => Some(api.consensus.supported_level()),
+                false => report.map(|it| it.supported_level),
+            },
+            status: Some(word.to_owned()),
+        })
     };
     let voters = status
         .members
@@ -191,7 +215,7 @@ pub(super) fn clock(api: &Api) -> wire::LeaderClock {
     }
 }
 
-fn shown(api: &Api, call: &Call) -> wire::Cluster {
+fn shown(api: &Api, call: &Call) -> v1::Cluster {
     let status = api.consensus.status();
     let leads = status.is_leader();
     // Query the leader before taking the state lock, because the leader takes that lock too.
@@ -205,7 +229,7 @@ fn shown(api: &Api, call: &Call) -> wire::Cluster {
         memory.usage.values().map(of).fold(0, u64::saturating_add)
     };
     let count = width::to_u64;
-    wire::Cluster {
+    Fields::<v1::Cluster> {
         node: api.config.node,
         version: api.config.version.to_owned(),
         feature_level: memory.cluster.level(),
@@ -248,6 +272,7 @@ fn shown(api: &Api, call: &Call) -> wire::Cluster {
             })
             .collect(),
     }
+    .into()
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -301,10 +326,8 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let member = members(&api, &status)
         .into_iter()
         .find(|m| m.node == body.node);
-    let member = member.unwrap_or_else(|| wire::Member {
-        node: body.node,
-        ..wire::Member::default()
-    });
+    let mut member = member.unwrap_or_default();
+    member.node = body.node;
     Reply::json(200, &member)
 }
 
@@ -321,13 +344,9 @@ fn would_add(
         let why = format!("node {node} is already a member with another address");
         return Err(MembershipError::Rejected(why).into());
     }
-    let member = wire::Member {
-        node,
-        peer: address.peer,
-        api: address.api,
-        voter: voter.unwrap_or(defaults::VOTER),
-        ..wire::Member::default()
-    };
+    let mut member = v1::Member::default();
+    (member.node, member.peer, member.api) = (node, address.peer, address.api);
+    member.voter = voter.unwrap_or(defaults::VOTER);
     Reply::json(200, &member)
 }
 

@@ -103,7 +103,12 @@ fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
         all.push(NodeMetric::SnapshotAge.sample(&[], Value::seconds(age)));
     }
     for member in crate::cluster::members(api, &status) {
-        let is_up = member.node == status.id || member.clock_ahead_ms.is_some();
+        // Users' alert rules expect this metric to stay at 1 during a short restart.
+        let is_cut_off = member.voter
+            && crate::cluster::fault_of(api, &status, member.node)
+                == Some(punctual_raft::MemberFault::CannotConnect);
+        let is_up = member.node == status.id
+            || (crate::cluster::has_responded(api, member.node) && !is_cut_off);
         let node = member.node.to_string();
         all.push(NodeMetric::MemberReachable.sample(&[&node], Value::Whole(is_up.into())));
     }

@@ -83,6 +83,8 @@ pub(crate) struct Finder<'a> {
     obstructed: BTreeSet<(TenantNo, QueueNo)>,
     /// The late job that has waited longest in each queue, with the start of its wait.
     oldest_waiting: BTreeMap<(TenantNo, QueueNo), (Timestamp, ExecutionId)>,
+    /// The schedules that rely on the event `problem`, and have a late run that is no problem, with the cause of the wait.
+    unreported_waits: BTreeMap<(TenantNo, ScheduleId), &'static str>,
     /// The stored evidence that has turned out to be outdated.
     outdated: Vec<EvidenceChange>,
 }
@@ -109,6 +111,7 @@ impl<'a> Finder<'a> {
             excused: BTreeSet::new(),
             obstructed: BTreeSet::new(),
             oldest_waiting: BTreeMap::new(),
+            unreported_waits: BTreeMap::new(),
             outdated: Vec::new(),
         }
     }

@@ -58,7 +58,7 @@ use punctual_api::reply::{JSON, Reply, StreamedBody};
 use punctual_api::tenant_shares::RequestLimit;
 use punctual_base::rt;
 use punctual_budget::{Part, Permit, thresholds::SMALL_BODY};
-use punctual_validate::problem::{Code, DISK_STALLED, Error};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 use request_reader::RequestClass;
 use timeouts::TimeoutStream;
@@ -485,7 +485,7 @@ async fn long_poll(
             Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
         }
         () = shared.api.disk_stall.begun() => {
-            Err(Error::new(Code::OutcomeUnknown, format!("{DISK_STALLED}; use another node")))
+            Err(Error::disk_stalled(Code::OutcomeUnknown, "use another node"))
         }
     }
 }

@@ -34,8 +34,8 @@ use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_budget::MemoryLimit;
 use punctual_raft::{
-    CommittedProposal, Consensus, ConsensusStatus, MembershipError, NodeAddress, PeerClock,
-    ProposeError, ReadBarrierError, RevisionCounter, Role,
+    CommittedProposal, Consensus, ConsensusStatus, MemberFault, MembershipError, NodeAddress,
+    PeerClock, ProposeError, ReadBarrierError, RevisionCounter, Role,
 };
 use punctual_state::replica::{CommandBatchResult, Replica};
 use punctual_state::state_machine::ReplicatedStateMachine;
@@ -202,6 +202,10 @@ impl Consensus for FakeConsensus {
     fn read_barrier(&self) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         let committed = self.shared.log.lock().committed;
         Box::pin(async move { Ok(committed) })
+    }
+
+    fn member_fault(&self, node: u64) -> Option<MemberFault> {
+        self.shared.log.lock().others.faults.get(&node).copied()
     }
 
     fn peer_clocks(&self) -> Vec<PeerClock> {
@@ -438,6 +442,10 @@ impl FakeCluster {
     /// Adds fake members that only report the given feature levels.
     pub fn set_peer_levels(&self, levels: &[u16]) {
         self.shared.log.lock().others = FakeMembers::with_levels(levels);
+    }
+
+    pub fn set_peer_fault(&self, node: u64, fault: MemberFault) {
+        self.shared.log.lock().others.faults.insert(node, fault);
     }
 
     /// Rejects the next `proposals` proposals, as Raft does until a majority acknowledges a new leader. Returns how

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use punctual_client::Error;
-use punctual_validate::problem::DISK_STALLED;
+use punctual_wire::FieldError;
 
 use super::exit::Code;
 
@@ -126,7 +126,10 @@ impl Failure {
                 };
                 let mut lines = vec![format!("{what} ({} {})", problem.status, problem.code)];
                 // The main message usually contains the first field error. Other fields can have the same text.
-                let has_first = problem.errors.first().is_some_and(|it| what.contains(&it.detail));
+                let has_first = problem
+                    .errors
+                    .first()
+                    .is_some_and(|it| what.contains(&it.detail));
                 for place in problem.errors.iter().skip(usize::from(has_first)) {
                     lines.push(format!("  at {}: {}", place.pointer, place.detail));
                 }
@@ -141,28 +144,28 @@ impl Failure {
                 }
                 lines
             }
-            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.contains(DISK_STALLED) => vec![
-                format!("no server is available: {error}"),
-                "  the other nodes may still work: list them all in --server".into(),
-                "  a write that timed out may still have been applied".into(),
-            ],
-            Self::Request(error @ Error::Unavailable { cause, .. })
-                if cause.contains("no_quorum") || cause.contains("no_leader") => vec![
-                format!("no server is available: {error}"),
-                "  the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md".into(),
-                "  a write that timed out may still have been applied".into(),
-            ],
-            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.starts_with("429 ") => {
-                vec![format!("a limit is reached: {error}")]
-            }
-            Self::Request(error @ Error::Unavailable { .. }) => vec![
-                format!("no server is available: {error}"),
-                "  check that the server is running and that --server or PUNCTUAL_SERVER is correct; a write that timed out may still have been applied"
-                    .into(),
-            ],
+            Self::Request(error @ Error::Unavailable { .. }) => unavailable_lines(error),
             Self::Request(error) => vec![error.to_string()],
         }
     }
+}
+
+fn unavailable_lines(error: &Error) -> Vec<String> {
+    let advice = match error.unavailable_code() {
+        Some((429, _)) => return vec![format!("a limit is reached: {error}")],
+        Some((_, FieldError::DISK_STALLED)) => {
+            "the other nodes may still work: list them all in --server"
+        }
+        Some((_, "no_quorum" | "no_leader")) => {
+            "the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md"
+        }
+        _ => "check that the server is running and that --server or PUNCTUAL_SERVER is correct",
+    };
+    vec![
+        format!("no server is available: {error}"),
+        format!("  {advice}"),
+        "  a write that timed out may still have been applied".into(),
+    ]
 }
 
 impl From<Error> for Failure {
@@ -194,7 +197,8 @@ mod tests {
         for (cause, expected) in [
             ("503 no_quorum", true),
             ("connection refused", false),
-            ("503 no_leader: this node's disk is not responding", false),
+            ("503 no_leader disk_stalled: any message", false),
+            ("503 stopping: a message with no_leader", false),
         ] {
             let error = Error::Unavailable {
                 server: "a".into(),

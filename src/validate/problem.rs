@@ -14,10 +14,6 @@ use punctual_model::cluster_errors::{
 };
 use punctual_wire::{self as wire, FieldError};
 
-/// Begins the error message of a node whose disk hangs. The CLI looks for this text, because released clients need the
-/// error code `no_leader`, and the client library's error type cannot gain a field.
-pub const DISK_STALLED: &str = "this node's disk is not responding";
-
 macro_rules! codes {
     ($($name:ident: $text:literal, $status:literal, $retryable:literal, $title:literal;)*) => {
         /// What is wrong, as clients are told.
@@ -233,6 +229,22 @@ impl Error {
         Self {
             errors: vec![error],
             ..Self::new(Code::InvalidParameter, detail)
+        }
+    }
+
+    /// Creates the error of a node whose disk hangs. The cause goes into `errors`, because released clients need a `code`
+    /// that they know.
+    #[must_use]
+    pub fn disk_stalled(code: Code, advice: &str) -> Self {
+        let cause = FieldError {
+            pointer: "node".into(),
+            code: FieldError::DISK_STALLED.into(),
+            detail: "this node's disk is not responding".into(),
+        };
+        let detail = format!("{}, so {advice}", cause.detail);
+        Self {
+            errors: vec![cause],
+            ..Self::new(code, detail)
         }
     }
 

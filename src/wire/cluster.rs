@@ -3,52 +3,56 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::object::object;
 use crate::{Instant, Paused, Span};
 
-/// The cluster as the responding node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Cluster {
-    /// Id of the responding node.
-    pub node: u64,
-    /// The node's Punctual version.
-    pub version: String,
-    /// The cluster's feature level. It rises automatically once every member supports a higher level, and never falls.
-    pub feature_level: u16,
-    /// Id of the leader, as far as the node knows.
-    pub leader: Option<u64>,
-    /// The Raft term, a number that increases with every election.
-    pub term: u64,
-    /// Whether the leader is ready to fire schedules and grant leases.
-    pub in_office: Option<bool>,
-    /// The members of the cluster.
-    pub members: Vec<Member>,
-    /// Whether a membership change is in progress.
-    pub joint: bool,
-    /// Last index in this node's log.
-    pub last_log_index: Option<u64>,
-    /// The last Raft log index that this node knows to be committed.
-    pub committed_index: Option<u64>,
-    /// The last Raft log index that this node has applied.
-    pub applied_index: Option<u64>,
-    /// The last Raft log index that this node's snapshot includes.
-    pub snapshot_index: Option<u64>,
-    /// Last index purged from the log.
-    pub purged_index: Option<u64>,
-    /// Milliseconds since a majority of the nodes last confirmed the leader. Only the leader reports it.
-    pub quorum_ack_age_ms: Option<u64>,
-    /// The release of the IANA time zone database that schedules use.
-    pub tzdata: Option<String>,
-    /// Who paused the whole cluster, when and why. `null` if it is not paused.
-    pub paused: Option<Paused>,
-    /// The timestamp of the last write that this node applied. `null` until the cluster is first used.
-    pub log_time: Option<Instant>,
-    /// The leader's clock, when this node leads.
-    pub clock: Option<LeaderClock>,
-    /// Totals over all tenants.
-    pub totals: ClusterLimits,
-    /// The leader's metrics, if this node is the leader.
-    pub figures: Vec<Figure>,
+object! {
+    /// The cluster as the responding node sees it.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Cluster {
+        /// Id of the responding node.
+        pub node: u64,
+        /// The node's Punctual version.
+        pub version: String,
+        /// The cluster's feature level. It rises automatically once every member supports a higher level, and never falls.
+        pub feature_level: u16,
+        /// Id of the leader, as far as the node knows.
+        pub leader: Option<u64>,
+        /// The Raft term, a number that increases with every election.
+        pub term: u64,
+        /// Whether the leader is ready to fire schedules and grant leases.
+        pub in_office: Option<bool>,
+        /// The members of the cluster.
+        pub members: Vec<Member>,
+        /// Whether a membership change is in progress.
+        pub joint: bool,
+        /// Last index in this node's log.
+        pub last_log_index: Option<u64>,
+        /// The last Raft log index that this node knows to be committed.
+        pub committed_index: Option<u64>,
+        /// The last Raft log index that this node has applied.
+        pub applied_index: Option<u64>,
+        /// The last Raft log index that this node's snapshot includes.
+        pub snapshot_index: Option<u64>,
+        /// Last index purged from the log.
+        pub purged_index: Option<u64>,
+        /// Milliseconds since a majority of the nodes last confirmed the leader. Only the leader reports it.
+        pub quorum_ack_age_ms: Option<u64>,
+        /// The release of the IANA time zone database that schedules use.
+        pub tzdata: Option<String>,
+        /// Who paused the whole cluster, when and why. `null` if it is not paused.
+        pub paused: Option<Paused>,
+        /// The timestamp of the last write that this node applied. `null` until the cluster is first used.
+        pub log_time: Option<Instant>,
+        /// The leader's clock, when this node leads.
+        pub clock: Option<LeaderClock>,
+        /// Totals over all tenants.
+        pub totals: ClusterLimits,
+        /// The leader's metrics, if this node is the leader.
+        pub figures: Vec<Figure>,
+    }
 }
 
 /// The state of the cluster's clock.
@@ -93,28 +97,34 @@ pub struct Figure {
     pub value: f64,
 }
 
-/// A node of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct Member {
-    /// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
-    pub node: u64,
-    /// The `node_id` in the node's configuration.
-    pub name: u64,
-    /// The host and port on which the node listens for other nodes.
-    pub peer: String,
-    /// Base URL of the node's API.
-    pub api: String,
-    /// Whether the node votes in elections and counts towards the majority.
-    pub voter: bool,
-    /// Whether the node is the leader, as far as the responding node knows.
-    pub leader: bool,
-    /// Last log index known to be replicated to this node. Only the leader reports it.
-    pub replicated_index: Option<u64>,
-    /// Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds.
-    pub clock_ahead_ms: Option<i64>,
-    /// The highest feature level that the node supports, as reported within the last few seconds.
-    pub feature_level: Option<u16>,
+object! {
+    /// A node of the cluster.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Member {
+        /// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
+        pub node: u64,
+        /// The `node_id` in the node's configuration.
+        pub name: u64,
+        /// The host and port on which the node listens for other nodes.
+        pub peer: String,
+        /// Base URL of the node's API.
+        pub api: String,
+        /// Whether the node votes in elections and counts towards the majority.
+        pub voter: bool,
+        /// Whether the node is the leader, as far as the responding node knows.
+        pub leader: bool,
+        /// Last log index known to be replicated to this node. Only the leader reports it.
+        pub replicated_index: Option<u64>,
+        /// Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds.
+        pub clock_ahead_ms: Option<i64>,
+        /// The highest feature level that the node supports, as reported within the last few seconds.
+        pub feature_level: Option<u16>,
+        /// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub status: Option<String>,
+    }
 }
 
 /// Request body of `POST /v1/cluster/members`, which adds an empty node to the cluster.

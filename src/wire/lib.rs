@@ -95,8 +95,8 @@ pub use chain::{Chain, ChainedSchedule, ParentResult};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
 pub use circuit_breaker::{Brake, BrakeStatus};
 pub use cluster::{
-    AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
-    LeaderClock, Member, TransferLeadership, Transferred,
+    AddMember, AdvanceClock, ClockNow, ClusterLimits, Figure, Health, HealthCheck, LeaderClock,
+    TransferLeadership, Transferred,
 };
 pub use command_job::{CommandJob, CommandSummary};
 pub use compat::*;

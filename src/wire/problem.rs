@@ -54,10 +54,16 @@ pub struct Problem {
 /// An error in one field of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FieldError {
-    /// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`.
+    /// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`. `node` means the
+    /// responding node.
     pub pointer: String,
     /// A code for the check that failed, in `snake_case`.
     pub code: String,
     /// What is wrong and what to write instead.
     pub detail: String,
+}
+
+impl FieldError {
+    /// The `code` with which a 503 response says that the node's disk hangs.
+    pub const DISK_STALLED: &str = "disk_stalled";
 }

@@ -5,6 +5,7 @@
 
 pub use crate::activity::{HourActivity, RecentActivity, ScheduleActivity};
 pub use crate::audit::AuditRecord;
+pub use crate::cluster::{Cluster, Member};
 pub use crate::dead_letters::DeadLetterResults;
 pub use crate::drift::{ControlSummary, ResourceHealth};
 pub use crate::execution::Execution;

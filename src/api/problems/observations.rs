@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 
 /// A backlog is compared with its peak at most this often.
@@ -28,6 +28,8 @@ pub struct Observations {
     pub backlogs: BTreeMap<(TenantNo, QueueNo), BacklogTrend>,
     /// When each alert was closed, or was last seen open after it came back. Entries expire after `at_most_every`.
     pub flapping: BTreeMap<(TenantNo, String), Timestamp>,
+    /// The schedules for which the log has said that the event `problem` leaves out their waiting run.
+    pub logged_waits: BTreeSet<(TenantNo, ScheduleId)>,
     /// Where the search for outcomes from before the problem index continues.
     pub old_outcomes_from: (TenantNo, Option<Vec<u8>>),
 }

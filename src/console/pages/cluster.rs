@@ -2,8 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::v1::AuditRecord;
-use punctual_wire::{Cluster, Health, Member};
+use punctual_wire::Health;
+use punctual_wire::v1::{AuditRecord, Cluster, Member};
 
 use super::{PagedList, list, render};
 use crate::layout::{Button, Layout};

@@ -136,14 +136,13 @@ impl Finder<'_> {
             if node == status.id {
                 continue;
             }
-            let is_away = member.clock_ahead_ms.is_none();
+            let fault = cluster::fault_of(self.api, &status, node);
             let lacks = status
                 .last_log
                 .unwrap_or(0)
                 .saturating_sub(member.replicated_index.unwrap_or(0));
-            let mut warnings = self.api.problems.nodes.of(node, is_away);
-            let fault = self.api.consensus.member_fault(node);
-            if let Some(fault) = fault.or(is_away.then_some(MemberFault::Silent)) {
+            let mut warnings = self.api.problems.nodes.of(node, fault.is_some());
+            if let Some(fault) = fault {
                 warnings.push((ProblemCause::Away, describe_fault(node, fault)));
             } else if lacks >= BEHIND {
                 warnings.push((

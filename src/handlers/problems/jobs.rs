@@ -239,6 +239,24 @@ impl Finder<'_> {
             problem.shown.count = count;
             problem.is_muted = status.is_some_and(|it| it.muted_until > Some(self.now));
             self.add_late(problem);
+        } else if let Some((row, _)) = &rows
+            && self.now.since(waiting_since(&job)) >= LATE_IF_BUSY
+            && wants_problems(reader, row)
+            && row
+                .spec
+                .template
+                .notify
+                .iter()
+                .all(|it| it.not_succeeded_within.is_none())
+        {
+            let cause = match wait {
+                Wait::Turn(Some(_)) => "waits for a concurrency key or a limit",
+                Wait::Turn(None) => "waits for a busy worker",
+                Wait::Planned => "waits for a pause or throttle with an end time",
+                Wait::NoWorker | Wait::Stopped(_) => "is within its start timeout",
+            };
+            self.unreported_waits
+                .insert((tenant, row.id.clone()), cause);
         }
         Ok(())
     }

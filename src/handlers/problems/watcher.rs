@@ -31,6 +31,8 @@ const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const ITEMS_PER_COMMAND: usize = 50;
 /// Maximum number of time series that name a tenant.
 const SERIES_MAX: usize = 1_000;
+/// Maximum number of schedules whose unreported wait a leader logs.
+const LOGGED_WAITS_MAX: usize = 100;
 
 /// Sends notifications about problems, and keeps their stored evidence up to date. Runs until it is dropped.
 pub async fn watch_problems(api: Arc<Api>) {
@@ -103,6 +105,22 @@ fn forget_old_observations(api: &Api) {
     seen.at = Some(now);
 }
 
+/// Release 0.3.0 sent the event `problem` for these waits, so its subscribers may still count on a message.
+fn log_unreported_waits(finder: &Finder<'_>, seen: &mut Observations) {
+    for (key, cause) in &finder.unreported_waits {
+        if seen.logged_waits.len() < LOGGED_WAITS_MAX
+            && let Some(tenant) = finder.tenants.get(&key.0)
+            && seen.logged_waits.insert(key.clone())
+        {
+            tracing::warn!(
+                %tenant,
+                schedule = %key.1,
+                "a run is late, but since 0.4.0 the event `problem` is not sent for a run that {cause}; to be notified, add not_succeeded_within to the schedule"
+            );
+        }
+    }
+}
+
 fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     forget_old_observations(api);
     let rights = CallerPermissions::everything();
@@ -135,6 +153,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     });
     // Work on a copy, because requests take this lock while they hold the state's.
     let mut seen = api.problems.observations.lock().clone();
+    log_unreported_waits(&finder, &mut seen);
     seen.first_seen.retain(|key, _| finder.timed.contains(key));
     for key in &finder.timed {
         seen.first_seen.entry(key.clone()).or_insert(finder.now);

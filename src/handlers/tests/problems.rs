@@ -515,3 +515,49 @@ async fn a_long_holiday_is_no_problem_when_it_ends() {
     assert!(site.claim().await.is_object());
     assert_eq!(site.causes().await, NONE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_the_event_problem_leaves_out_is_logged() {
+    let waiting = |on: &[&str]| json!({"timeouts": {"start": "20h"}, "rule": {"cron": "0 0 29 2 *"}, "notify": {"on": on, "queue": "n"}});
+    let site = Site::with(waiting(&["problem"])).await;
+    site.put("other", waiting(&["failed"])).await;
+    site.put("covered", waiting(&["problem", "not_succeeded_within:2h"]))
+        .await;
+    for name in ["s", "other", "covered"] {
+        site.post(&format!("schedules/{name}:trigger")).await;
+    }
+    for (minutes, expected) in [(1, &[][..]), (10, &["s"])] {
+        site.pass(minutes).await;
+        let watch = crate::watch_problems(std::sync::Arc::clone(&site.node.api));
+        let _one_round = tokio::time::timeout(std::time::Duration::from_secs(8), watch).await;
+        let seen = site.node.api.problems.observations.lock().clone();
+        assert_eq!(
+            Vec::from_iter(seen.logged_waits.iter().map(|it| it.1.as_str())),
+            expected
+        );
+    }
+    assert_eq!(site.causes().await, NONE);
+}
+
+#[tokio::test]
+async fn the_cluster_status_and_the_problems_agree_about_a_node() {
+    use punctual_raft::MemberFault::{CannotConnect, DiskStalled, Silent};
+    let site = Site::with(json!({})).await;
+    site.node
+        .cluster
+        .set_peer_levels(&[punctual_base::record::LEVEL; 3]);
+    for (fault, word) in [
+        (None, "up"),
+        (Some(Silent), "unreachable"),
+        (Some(DiskStalled), "disk_stalled"),
+        (Some(CannotConnect), "cannot_reach_leader"),
+    ] {
+        if let Some(fault) = fault {
+            site.node.cluster.set_peer_fault(100, fault);
+        }
+        let member = &site.send("GET /v1/cluster", Value::Null).await["members"][0];
+        assert_eq!(member["status"], word);
+        assert_eq!(member["clock_ahead_ms"].is_null(), fault.is_some());
+        assert_eq!(site.causes().await, fault.map(|_| "away").as_slice());
+    }
+}

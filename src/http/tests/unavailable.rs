@@ -59,6 +59,7 @@ async fn the_standby_server_reports_a_hung_disk() {
             ("/readyz", "not ok: disk"),
             ("/metrics", "\npunctual_disk_stalled 1"),
             ("/v1/queues", "no_leader"),
+            ("/v1/queues", r#""code":"disk_stalled""#),
         ] {
             let mut stream = TcpStream::connect(listener.local_addr().unwrap())
                 .await

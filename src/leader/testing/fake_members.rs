@@ -1,17 +1,23 @@
-//! Provides fake cluster members that only report their feature level.
+//! Provides fake cluster members that only report their feature level and a fault.
 
 use std::collections::BTreeMap;
 
 use punctual_base::time::{Millis, Timestamp};
-use punctual_raft::{Members, NodeAddress, PeerClock};
+use punctual_raft::{MemberFault, Members, NodeAddress, PeerClock};
 
-/// Maps node ids, starting at 100, to the feature level that each supports.
 #[derive(Clone, Default)]
-pub(super) struct FakeMembers(BTreeMap<u64, u16>);
+pub(super) struct FakeMembers {
+    /// Maps node ids, starting at 100, to the feature level that each supports.
+    levels: BTreeMap<u64, u16>,
+    pub(super) faults: BTreeMap<u64, MemberFault>,
+}
 
 impl FakeMembers {
     pub(super) fn with_levels(levels: &[u16]) -> Self {
-        Self((100..).zip(levels.iter().copied()).collect())
+        Self {
+            levels: (100..).zip(levels.iter().copied()).collect(),
+            faults: BTreeMap::new(),
+        }
     }
 
     pub(super) fn clocks(&self) -> Vec<PeerClock> {
@@ -23,7 +29,7 @@ impl FakeMembers {
             uncertainty: Millis(0),
             supported_level: *reads,
         };
-        self.0.iter().map(one).collect()
+        self.levels.iter().map(one).collect()
     }
 
     pub(super) fn members(&self) -> Members {
@@ -31,7 +37,7 @@ impl FakeMembers {
             peer: format!("node-{node}:7170"),
             api: String::new(),
         };
-        let voters = self.0.keys().map(|node| (*node, address(node)));
+        let voters = self.levels.keys().map(|node| (*node, address(node)));
         Members {
             voters: voters.collect(),
             ..Members::default()

@@ -44,11 +44,13 @@ macro_rules! released {
     (@convert $value:expr, $convert:ident) => { $convert($value) };
 }
 
+mod cluster;
 mod control;
 mod executions;
 mod extended;
 mod schedules;
 
+pub use cluster::*;
 pub use control::*;
 pub use executions::*;
 pub use extended::*;

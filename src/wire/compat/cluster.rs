@@ -1,0 +1,50 @@
+//! Keeps the types of earlier releases for the cluster's status.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::each;
+use crate::{ClusterLimits, Figure, Instant, LeaderClock, Paused, v1};
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Cluster: from Cluster {
+        pub node: u64,
+        pub version: String,
+        pub feature_level: u16,
+        pub leader: Option<u64>,
+        pub term: u64,
+        pub in_office: Option<bool>,
+        pub members: Vec<Member> => each,
+        pub joint: bool,
+        pub last_log_index: Option<u64>,
+        pub committed_index: Option<u64>,
+        pub applied_index: Option<u64>,
+        pub snapshot_index: Option<u64>,
+        pub purged_index: Option<u64>,
+        pub quorum_ack_age_ms: Option<u64>,
+        pub tzdata: Option<String>,
+        pub paused: Option<Paused>,
+        pub log_time: Option<Instant>,
+        pub clock: Option<LeaderClock>,
+        pub totals: ClusterLimits,
+        pub figures: Vec<Figure>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Member: from Member {
+        pub node: u64,
+        pub name: u64,
+        pub peer: String,
+        pub api: String,
+        pub voter: bool,
+        pub leader: bool,
+        pub replicated_index: Option<u64>,
+        pub clock_ahead_ms: Option<i64>,
+        pub feature_level: Option<u16>,
+    }
+}
