@@ -1,6 +1,9 @@
 //! Handles the endpoints that define, read, list, delete and test notification channels.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use serde::de::IgnoredAny;
 
 use super::{deleted_reply, precondition, written_reply};
 use punctual_api::Api;
@@ -150,8 +153,17 @@ async fn write(
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     may_define_channel(&call.rights)?;
-    let (body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
+    let (mut body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
     let expect = call.expect(body.revision.as_deref())?;
+    // An older client drops the field when it reads the channel and writes it back.
+    let fields: BTreeMap<String, IgnoredAny> =
+        serde_json::from_slice(&call.request.body).unwrap_or_default();
+    if body.revision.is_some()
+        && !fields.contains_key("response_body")
+        && let Ok(row) = find(&api, &call)
+    {
+        body.response_body = channel::channel_definition_out(&row.definition, false).response_body;
+    }
     // An older node would ignore the setting, and send the body.
     if body.response_body.is_some() && !api.state(&call).cluster.has(feature::HIDDEN_RESPONSES) {
         let detail = "response_body needs release 0.5.0 on every node; finish the upgrade";
@@ -171,7 +183,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         id,
         definition,
         revision,
-        sources: std::collections::BTreeMap::new(),
+        sources: BTreeMap::new(),
         delivered_at: None,
         failure: None,
         latest: [].into(),

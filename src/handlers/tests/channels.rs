@@ -278,3 +278,25 @@ async fn response_body_is_rejected_while_an_older_node_could_ignore_it() {
     let response = nodes.ask(0, "PUT", OPS, &body).await.must(409);
     assert_eq!(response.code(), "upgrade_unfinished");
 }
+
+#[tokio::test]
+async fn an_older_client_that_writes_a_channel_back_keeps_response_body() {
+    let node = TestNode::leading();
+    while !node
+        .api
+        .replica
+        .memory()
+        .cluster
+        .has(punctual_base::feature::HIDDEN_RESPONSES)
+    {
+        node.cluster.pass(100).await;
+    }
+    let hidden = SLACK.replace('}', r#","response_body":false}"#);
+    let mut body = node.ask("PUT", OPS, &hidden).await.must(201).body;
+    body.as_object_mut().unwrap().remove("response_body");
+    let kept = node.ask("PUT", OPS, &body.to_string()).await.must(200).body;
+    assert_eq!(kept["response_body"], false);
+    body["response_body"] = Value::Null;
+    let reset = node.ask("PUT", OPS, &body.to_string()).await.must(200).body;
+    assert!(reset["response_body"].is_null());
+}
