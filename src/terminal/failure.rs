@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use punctual_client::Error;
-use punctual_wire::FieldError;
+use punctual_client::wire::FieldError;
 
 use super::exit::Code;
 
