@@ -292,3 +292,35 @@ fn a_replaced_worker_finishes_its_job_until_the_service_stops() {
     let length = systemd.recv(&mut message).expect("a message");
     assert_eq!(&message[..length], format!("MAINPID={new}").as_bytes());
 }
+
+#[test]
+fn a_command_worker_warns_if_its_token_serves_every_tenant() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (listen, token) = (free_address().to_string(), dir.path().join("token"));
+    std::fs::write(&token, format!("punctual_{}", "0123456789abcdef".repeat(4))).expect("a file");
+    let mut serve = punctual(&["serve", "--listen", &listen, "--data-dir", "data"]);
+    let site = Site {
+        _node: spawn(
+            serve
+                .env("PUNCTUAL_ADMIN_TOKEN_FILE", &token)
+                .current_dir(&dir),
+        ),
+        url: format!("http://{listen}"),
+        dir,
+    };
+    site.write(
+        "wide",
+        &site.shows(
+            "--token-file token token create wide --role worker",
+            "punctual_",
+        ),
+    );
+    let log = site.dir.path().join("log");
+    let file = std::fs::File::create(&log).expect("a file");
+    let _worker = spawn(site.command(WORKER).arg("--token-file=wide").stderr(file));
+    until("the warning", || {
+        std::fs::read_to_string(&log)
+            .ok()?
+            .find("wide serves every tenant")
+    });
+}

@@ -22,7 +22,7 @@ pub(super) async fn check(client: &Client, settings: &Settings) -> Result<(), Er
         ..Claim::default()
     };
     match tokio::time::timeout(CHECK_TIMEOUT, LeaseCalls::claim(client, claim)).await {
-        Ok(Err(error)) if matches!(error.status(), Some(401 | 403 | 422)) => Err(error),
+        Ok(Err(error)) if matches!(error.status(), Some(400 | 401 | 403 | 422)) => Err(error),
         _ => Ok(()),
     }
 }
