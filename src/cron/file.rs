@@ -2,12 +2,13 @@
 //!
 //! It polls the content, because Kubernetes and many editors replace a file instead of writing to it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::CronArgs;
 use punctual_calendar::ZoneData;
 use punctual_crontab::{self as crontab, Dialect, Options, Plan};
-use punctual_import::crontabs::{check_job_limit, compile};
+use punctual_import::crontabs::{JOBS_MAX, compile, likely_mistakes, print_warnings};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::input::read_bytes;
 use punctual_terminal::output::Output;
@@ -91,7 +92,20 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
         path: path.to_str(),
         time_zone: time_zone.as_deref().unwrap_or_default(),
     };
-    let plan = crontab::plan(bytes, &options, &|cron, zone| {
+    let file = args.file.display();
+    // Replicas have no start that they share.
+    let read = match args.name {
+        None => crontab::plan_with_reboot,
+        Some(_) => crontab::plan,
+    };
+    // Count first, because compiling the rules is slow.
+    let count = read(bytes, &options, &|_, _| Ok(())).jobs.len();
+    if count > JOBS_MAX {
+        return Err(Failure::usage(format!(
+            "{file} has {count} jobs, and the limit is {JOBS_MAX}; split it over several processes"
+        )));
+    }
+    let mut plan = read(bytes, &options, &|cron, zone| {
         compile(cron, if zone.is_empty() { "UTC" } else { zone }, &zones).map(drop)
     });
     // Jobs with a `CRON_TZ` do not need the machine's zone.
@@ -100,8 +114,6 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
             "--time-zone is empty; pass a name such as Europe/Berlin".into()
         })));
     }
-    check_job_limit(plan.jobs.len())?;
-    let file = args.file.display();
     let rejected = plan.refusals.iter().map(|it| (it.line, it.reason.clone()));
     // `--test` may run as another user than the jobs will.
     let jobs = plan.jobs.iter().filter(|_| !args.test);
@@ -120,10 +132,22 @@ fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure
         };
         output.note(&format!("{file}: note: {note}"));
     }
+    let mut mistakes = BTreeMap::new();
     for job in &plan.jobs {
+        let found = mistakes
+            .entry((&job.cron, &job.time_zone))
+            .or_insert_with(|| {
+                let rule = compile(&job.cron, &job.time_zone, &zones);
+                rule.map_or(Vec::new(), |rule| {
+                    likely_mistakes(&rule, punctual_import::server::now())
+                })
+            });
+        plan.warnings
+            .extend(found.iter().map(|it| (job.line, it.detail.clone())));
         for note in &job.notes {
             output.note(&format!("{file} line {}: note: {note}", job.line));
         }
     }
+    print_warnings(&file.to_string(), &plan, output);
     Ok(plan)
 }

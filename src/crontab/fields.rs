@@ -78,6 +78,16 @@ pub fn looks_like_field(word: &str) -> bool {
             .all(|p| p.is_empty() || piece(p))
 }
 
+/// Like [`split`], for an `@reboot` line. A schedule needs a rule, so the line gets the last possible day.
+pub(super) fn split_reboot(text: &str) -> Option<(ParsedTimeFields, &str)> {
+    let (word, rest) = split_word(text);
+    let time = ParsedTimeFields {
+        cron: "0 0 0 31 12 * 2199".into(),
+        ..ParsedTimeFields::default()
+    };
+    (word == "@reboot").then_some((time, rest))
+}
+
 /// Splits a line into its parsed time fields and the remaining text.
 ///
 /// # Errors
@@ -168,7 +178,7 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
     let lower = word.to_ascii_lowercase();
     let (value, _) = split_word(rest);
     Err(match lower.as_str() {
-        "reboot" => "@reboot runs when a machine starts, which is not a time that can be scheduled; leave it to the machine's init system"
+        "reboot" => "@reboot runs when a machine starts, which is not a time that can be scheduled; leave it to the machine's init system, or run the file with `punctual cron` without --name"
             .into(),
         known if ALIASES.contains(&known) => {
             format!("cron accepts @{known} only in lower case, and rejects @{word}; write @{known}")

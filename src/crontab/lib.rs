@@ -40,11 +40,12 @@ mod origin;
 mod plan;
 mod supercronic;
 mod user_column;
+mod warnings;
 
 pub use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
 pub use origin::schedule_id;
 pub use origin::{Known, name};
-pub use plan::plan;
+pub use plan::{plan, plan_with_reboot};
 
 /// The kind of every imported schedule: a worker with `--run-payload-commands` runs it.
 pub const KIND: &str = "command";
@@ -130,6 +131,8 @@ pub struct Plan {
     pub refusals: Vec<Refusal>,
     /// Notes for the user about the whole file.
     pub notes: Vec<String>,
+    /// Likely mistakes, with their line numbers. Unlike the notes, they are not part of an import's report.
+    pub warnings: Vec<(usize, String)>,
 }
 
 /// A line that becomes a schedule.
@@ -149,6 +152,8 @@ pub struct Job {
     pub may_overlap: bool,
     /// The cron expression, in Punctual's syntax.
     pub cron: String,
+    /// Whether the line is `@reboot`. Its expression is then so far in the future that only a trigger runs it.
+    pub at_reboot: bool,
     /// The IANA time zone of the expression.
     pub time_zone: String,
     /// Minutes by which cronie may delay the job (`RANDOM_DELAY`).

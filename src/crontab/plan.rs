@@ -11,7 +11,7 @@ use super::line::{
 use super::user_column::{CrontabLocation, begins_with_user, column, is_user, place};
 use super::{
     Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, detect_format, fields,
-    supercronic,
+    supercronic, warnings,
 };
 
 /// cronie's default `PATH`. The worker defaults to Debian's shorter one.
@@ -24,6 +24,16 @@ const RANDOM_DELAY_MAX: u32 = 1_440;
 /// It never fails: rejected lines are listed in [`Plan::refusals`]. `check` is called at most once per line.
 #[must_use]
 pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
+    parse(file, options, check, false)
+}
+
+/// Like [`plan`], but also accepts `@reboot`.
+#[must_use]
+pub fn plan_with_reboot(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
+    parse(file, options, check, true)
+}
+
+fn parse(file: &[u8], options: &Options<'_>, check: &Check<'_>, accepts_reboot: bool) -> Plan {
     let decoded = punctual_base::text::to_utf8(file);
     let file = decoded.as_deref().unwrap_or(file);
     let (marked, body) = match file.strip_prefix(punctual_base::text::MARK.as_bytes()) {
@@ -36,7 +46,7 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
         Ok(_) => lines().map(text).collect(),
         Err(error) => lines().map(|_| Err(error.to_string())).collect(),
     };
-    let mut reader = CrontabParser::new(&texts, options, check);
+    let mut reader = CrontabParser::new(&texts, options, check, accepts_reboot);
     for (i, (line, bytes)) in texts.iter().zip(lines()).enumerate() {
         match line {
             Ok(text) => reader.line(i + 1, text),
@@ -46,6 +56,12 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
         }
     }
     reader.name_jobs(&texts);
+    let first_line = texts
+        .first()
+        .cloned()
+        .and_then(Result::ok)
+        .unwrap_or_default();
+    warnings::add(&mut reader.plan, first_line, reader.ignored_user_column);
     if reader.plan.flavour == Flavour::Supercronic {
         return reader.with_global_variables();
     }
@@ -105,6 +121,9 @@ struct CrontabParser<'a> {
     check: &'a Check<'a>,
     place: CrontabLocation,
     is_anacrontab: bool,
+    accepts_reboot: bool,
+    /// Whether the lines seem to have a user column that the flavour does not read. `None` if that is unclear.
+    ignored_user_column: Option<bool>,
     env: BTreeMap<String, String>,
     plan: Plan,
 }
@@ -115,6 +134,7 @@ impl<'a> CrontabParser<'a> {
         lines: &[Result<&'a str, String>],
         options: &'a Options<'a>,
         check: &'a Check<'a>,
+        accepts_reboot: bool,
     ) -> Self {
         let texts = || lines.iter().filter_map(|l| l.as_ref().ok().copied());
         let place = place(
@@ -124,20 +144,34 @@ impl<'a> CrontabParser<'a> {
         );
         // The cron implementation is not known yet. Assuming cronie is safe, because Debian's cron splits a line into
         // the same words.
-        let after_time = |text: &'a str| fields::split(text, options.dialect, Flavour::Cronie).ok();
+        let after_time = |text: &'a str| {
+            let reboot = fields::split_reboot(text).filter(|_| accepts_reboot);
+            let flavour = options
+                .flavour
+                .filter(|it| *it == Flavour::Supercronic)
+                .unwrap_or(Flavour::Cronie);
+            reboot.or_else(|| fields::split(text, options.dialect, flavour).ok())
+        };
         let wish = match (options.user_column, options.flavour) {
             (UserColumn::Auto, Some(Flavour::Supercronic)) => UserColumn::No,
             (wish, _) => wish,
         };
-        let (user_column, user_column_reason) = column(
-            wish,
-            &place,
-            texts().filter_map(|text| match read(text) {
-                Line::Job { text, .. } => after_time(text).map(|(_, rest)| rest),
-                _ => None,
-            }),
-            texts().filter(|text| text.trim_start().starts_with('#')),
-        );
+        let detect = |wish| {
+            column(
+                wish,
+                &place,
+                texts().filter_map(|text| match read(text) {
+                    Line::Job { text, .. } => after_time(text).map(|(_, rest)| rest),
+                    _ => None,
+                }),
+                texts().filter(|text| text.trim_start().starts_with('#')),
+            )
+        };
+        let (user_column, user_column_reason) = detect(wish);
+        let ignored_user_column = match wish == options.user_column {
+            true => Some(false),
+            false => detect(UserColumn::Auto).0,
+        };
         let command = |text: &'a str| {
             let rest = after_time(text).map_or("", |(_, rest)| rest);
             if user_column == Some(true) {
@@ -153,6 +187,8 @@ impl<'a> CrontabParser<'a> {
             check,
             place,
             is_anacrontab: named || detect_format::is_anacrontab(texts()),
+            accepts_reboot,
+            ignored_user_column,
             env: BTreeMap::new(),
             plan: Plan {
                 user_column,
@@ -164,6 +200,7 @@ impl<'a> CrontabParser<'a> {
                 jobs: Vec::new(),
                 refusals: Vec::new(),
                 notes: Vec::new(),
+                warnings: Vec::new(),
             },
         }
     }
@@ -183,7 +220,7 @@ impl<'a> CrontabParser<'a> {
         let done = match line {
             Line::Empty => Ok(()),
             Line::Setting(_) if self.is_anacrontab => Ok(()),
-            Line::Setting(setting) if is_supercronic => self.global_setting(setting),
+            Line::Setting(setting) if is_supercronic => self.global_setting(number, setting),
             Line::Setting(setting) => self.setting(setting),
             Line::Bad(reason) => Err(reason),
             Line::Job { text, .. } if self.is_anacrontab => {
@@ -246,7 +283,10 @@ impl<'a> CrontabParser<'a> {
     }
 
     /// Records a variable of supercronic, for [`Self::with_global_variables`].
-    fn global_setting(&mut self, Setting { name, value, .. }: Setting<'_>) -> Result<(), String> {
+    fn global_setting(&mut self, line: usize, setting: Setting<'_>) -> Result<(), String> {
+        let Setting { name, value, .. } = setting;
+        let warning = warnings::of_global_setting(name, value, setting.quoted);
+        self.plan.warnings.extend(warning.map(|text| (line, text)));
         self.env.insert(name.to_owned(), value.to_owned());
         if !self.plan.jobs.is_empty() {
             self.note("as in supercronic, the last value of a variable or of CRON_TZ applies to every job, also to those above it");
@@ -300,9 +340,7 @@ impl<'a> CrontabParser<'a> {
             "MAILTO" | "MAILFROM" => self.note(
                 "MAILTO sends nothing unless the worker has --mail-with; without mail, read a command's output with `punctual execution logs`",
             ),
-            "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(
-                "SHELL= must be the path of a program without arguments; as it is, cron cannot start any of the commands below it",
-            ),
+            "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(warnings::BAD_SHELL),
             "TZ" => self.note(
                 "TZ= only sets the environment of the commands, as under cron; to change when they run, use --time-zone, or CRON_TZ= under cronie",
             ),
@@ -325,7 +363,7 @@ impl<'a> CrontabParser<'a> {
             _ => {}
         }
         if value.contains('$') && name != "MAILTO" {
-            self.note("$NAME in a setting is not expanded; cron does not expand it either");
+            self.note(warnings::UNEXPANDED);
         }
         Ok(())
     }
@@ -354,7 +392,12 @@ impl<'a> CrontabParser<'a> {
         if quiet && self.plan.flavour == Flavour::Debian {
             return Err("begins with '-', which Debian's cron rejects; remove it".into());
         }
-        let (time, rest) = fields::split(text, self.options.dialect, self.plan.flavour)?;
+        let reboot = fields::split_reboot(text).filter(|_| self.accepts_reboot);
+        let at_reboot = reboot.is_some();
+        let (time, rest) = reboot.map_or_else(
+            || fields::split(text, self.options.dialect, self.plan.flavour),
+            Ok,
+        )?;
         let time_zone = self.zone();
         (self.check)(&time.cron, &time_zone)?;
         if let Some(item) = time.unsupported_item {
@@ -398,6 +441,7 @@ impl<'a> CrontabParser<'a> {
             renamed_from: None,
             may_overlap: !is_supercronic,
             cron: time.cron,
+            at_reboot,
             time_zone,
             random_delay: self.random_delay(),
             user,

@@ -3,15 +3,24 @@
 use clap::ValueEnum;
 
 use punctual_base::rule::{RuleSpec, When};
-use punctual_base::time::Millis;
-use punctual_calendar::{CompiledRule, ZoneData};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::{CompiledRule, Warning, ZoneData};
 use punctual_crontab as crontab;
 use punctual_terminal::failure::Failure;
+use punctual_terminal::output::Output;
 
 /// Maximum number of jobs in one import.
-const JOBS_MAX: usize = 10_000;
+pub const JOBS_MAX: usize = 10_000;
 /// How long a run waits for a worker by default.
 pub const WAIT_FOR_WORKER: Millis = Millis::minutes(1);
+/// Codes of the rule warnings that often indicate a mistake in a crontab.
+const MISTAKES: [&str; 5] = [
+    "day_rule_and",
+    "day_rule_or",
+    "every_minute",
+    "short_months",
+    "uneven_step",
+];
 
 /// The values of `--user-column`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
@@ -72,4 +81,17 @@ pub fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<CompiledRule,
         let details: Vec<_> = errors.into_iter().map(|e| e.detail).collect();
         details.join("; ")
     })
+}
+
+/// The warnings about a rule that often indicate a mistake.
+pub fn likely_mistakes(rule: &CompiledRule, now: Timestamp) -> Vec<Warning> {
+    let mut warnings = rule.warnings_from(now);
+    warnings.retain(|it| MISTAKES.contains(&it.code));
+    warnings
+}
+
+pub fn print_warnings(file: &str, plan: &crontab::Plan, output: &Output) {
+    for (line, warning) in &plan.warnings {
+        output.note(&format!("{file} line {line}: warning: {warning}"));
+    }
 }

@@ -6,6 +6,7 @@
 //!
 //! `files` reads the input, `server` reads and writes schedules, and `report` prints the result.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::ZoneData;
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Job, Known, Plan};
-use punctual_import::crontabs::{WAIT_FOR_WORKER, check_job_limit, compile};
+use punctual_import::crontabs::{WAIT_FOR_WORKER, check_job_limit, compile, print_warnings};
 pub(super) use punctual_import::server::{self, now};
 use punctual_import::{self as import, Context, Entry, Format, Reading};
 
@@ -83,6 +84,11 @@ pub(super) async fn run(
         false => now(),
     };
     let mut files = read(&what, found.sources, &earlier, &zones, now)?;
+    for file in &files {
+        if let Some(plan) = &file.plan {
+            print_warnings(&file.name, plan, output);
+        }
+    }
     if reached {
         legacy_imports::take_over(&mut files, &mut earlier, &args.queue, &client).await?;
     }
@@ -206,7 +212,15 @@ fn crontabs(
 ) -> Result<Vec<ParsedFile>, Failure> {
     tab.check_dialect()?;
     let time_zone = zone_of(&tab.machine)?;
-    let check = |cron: &str, zone: &str| compile(cron, zone, zones).map(drop);
+    // Compiling is slow, and large files repeat their expressions.
+    let checked = RefCell::new(BTreeMap::new());
+    let check = |cron: &str, zone: &str| {
+        let mut checked = checked.borrow_mut();
+        let entry = checked.entry((cron.to_owned(), zone.to_owned()));
+        entry
+            .or_insert_with(|| compile(cron, zone, zones).map(drop))
+            .clone()
+    };
     let read = |source: &InputFile| {
         let mut plan = crontab::plan(
             &source.bytes,

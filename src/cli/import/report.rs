@@ -14,14 +14,6 @@ use punctual_wire::{Instant, Rule, ScheduleResult};
 
 /// Number of upcoming run times to show for each job.
 const TIMES_SHOWN: usize = 3;
-/// Codes of the rule warnings that often indicate a mistake in a crontab.
-const MISTAKES: [&str; 5] = [
-    "day_rule_and",
-    "day_rule_or",
-    "every_minute",
-    "short_months",
-    "uneven_step",
-];
 
 /// One imported job, with its outcome, next run times and warnings.
 struct JobRow<'a> {
@@ -227,9 +219,7 @@ fn times(job: &Entry, now: Timestamp, zones: &ZoneData) -> (Vec<Instant>, Vec<Wa
         at = fire.nominal;
         next.push(Instant(at));
     }
-    let mut warnings = rule.warnings_from(now);
-    warnings.retain(|w| MISTAKES.contains(&w.code));
-    (next, warnings)
+    (next, punctual_import::crontabs::likely_mistakes(&rule, now))
 }
 
 impl JobRow<'_> {

@@ -58,3 +58,23 @@ fn the_last_variables_apply_to_all_jobs_and_runs_do_not_overlap() {
     assert_eq!(schedule["rule"]["time_zone"], "Asia/Tokyo");
     assert_eq!(schedule["overlap"]["policy"], "skip");
 }
+
+#[test]
+fn habits_from_cron_get_a_warning_and_stay_valid() {
+    for (text, expected) in [
+        ("0 1 * * * root backup", "has a user column"),
+        ("* * * * * * * deploy cd /app && make", "has a user column"),
+        ("0 1 * * * deploy /app/run", "may be a user name"),
+        ("PATH=$PATH:/app\n@daily ls", "not expanded"),
+        ("SHELL=/bin/bash \n@daily ls", "ends with a space"),
+        ("SHELL=/bin/bash -e\n@daily ls", "without arguments"),
+        ("@daily date \"+\\%F\"", "backslash"),
+        ("#!/usr/bin/env bash\n@daily ls", "/bin/sh"),
+    ] {
+        let plan = parse(text);
+        assert_eq!((plan.jobs.len(), plan.warnings.len()), (1, 1), "{text}");
+        assert!(plan.warnings[0].1.contains(expected), "{plan:?}");
+    }
+    let plain = "#!/bin/bash\nSHELL=bash\nA='b '\n@daily php /app/x $(date +%F)";
+    assert_eq!(parse(plain).warnings, []);
+}
