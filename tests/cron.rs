@@ -268,3 +268,88 @@ fn only_jobs_without_cron_tz_need_the_machines_zone() {
         assert_eq!(errors.contains("TZ=CST-8"), !is_valid, "{errors}");
     }
 }
+
+impl Machine {
+    fn is_ready(&self) -> bool {
+        use std::io::{Read, Write};
+        let mut stream = std::net::TcpStream::connect(&self.listen).expect("a connection");
+        let request = b"GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+        stream.write_all(request).expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response.starts_with("HTTP/1.1 200")
+    }
+}
+
+#[test]
+fn reboot_jobs_run_once_per_start_and_a_killed_run_blocks_nothing() {
+    let machine = Machine::new();
+    let tab =
+        "# punctual: name=boot\n@reboot echo x >> boots; until [ -e go ]; do sleep 0.1; done\n";
+    machine.write("tab", tab);
+    let mut killed = machine.embedded("");
+    machine.until("first run", || machine.read("boots") == "x\n");
+    killed.0.kill().expect("a signal");
+    let _cron = machine.printing("boot (line 2) failed", || machine.embedded(""));
+    machine.until("second run", || machine.read("boots") == "x\nx\n");
+    machine.printing("ended ", || machine.write("go", ""));
+    let edited = format!("{tab}@reboot echo y >> boots\n{}", job("a", "true"));
+    machine.printing("loaded 3", || machine.write("tab", &edited));
+    machine.ask("schedule trigger a --wait");
+    assert_eq!(machine.read("boots"), "x\nx\n");
+    let replica = machine
+        .command("cron tab --test --time-zone UTC --name shop")
+        .output();
+    assert_eq!(replica.expect("the binary starts").status.code(), Some(2));
+}
+
+#[test]
+fn a_quiet_runner_reports_skips_failures_a_rejected_file_and_its_shutdown() {
+    let machine = Machine::new();
+    let hook = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let flags = format!(
+        " --quiet --notify-problems --notify http://{}/",
+        hook.local_addr().expect("an address")
+    );
+    let receiver = std::thread::spawn(move || {
+        let mut requests = hook
+            .incoming()
+            .filter_map(|it| crate::http_jobs::serve_request(&it.ok()?));
+        requests.find(|(_, body)| body.contains("tab line 1: minute"))
+    });
+    machine.write("tab", "# punctual: name=a\n* * * * * * * echo > began; until [ -e go ]; do sleep 0.1; done; exit 3\n");
+    let cron = machine.embedded(&flags);
+    machine.write("tab", "61 * * * * x\n");
+    machine.until("alert", || receiver.is_finished());
+    machine.until("skip", || {
+        machine.read("log").contains("a (line 2) skipped")
+    });
+    machine.until("readiness", || {
+        machine.is_ready() && !machine.read("began").is_empty()
+    });
+    assert!(machine.ask("problem list").to_string().contains("rejected"));
+    let edited = machine.ask("schedule set a --concurrency-key db");
+    assert!(
+        edited.to_string().contains("short_start_timeout"),
+        "{edited}"
+    );
+    machine.printing("the shutdown waits for 1 job", || terminate(&cron));
+    machine.until("failed readiness", || !machine.is_ready());
+    machine.printing("a (line 2) failed: exit status 3", || {
+        machine.write("go", "")
+    });
+}
+
+#[test]
+fn the_test_flag_warns_about_rules_and_user_columns() {
+    let machine = Machine::new();
+    machine.write("tab", "* 2 * * * root backup\n");
+    let mut command = machine.command("cron tab --test --time-zone UTC");
+    let done = command
+        .stderr(Stdio::piped())
+        .output()
+        .expect("the binary starts");
+    let errors = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{errors}");
+    assert_eq!(errors.matches("tab line 1: warning").count(), 2, "{errors}");
+}

@@ -128,6 +128,17 @@ fn worker_warning(
     })
 }
 
+/// Warns if a crontab's job waits for a concurrency key, but still has the short start timeout that imitates cron.
+pub(crate) fn expiry_warning(job: &JobTemplate) -> Option<Warning> {
+    let may_expire = job.concurrency_key.is_some()
+        && job.labels.get("source").is_some_and(|it| it == "crontab")
+        && job.timeouts.start == Some(punctual_base::time::Millis::minutes(1));
+    may_expire.then(|| Warning {
+        code: "short_start_timeout".to_owned(),
+        detail: "a run will expire if it waits more than a minute for its concurrency key; to let jobs take turns, raise --start-timeout".to_owned(),
+    })
+}
+
 /// Describes the hosts that a command for all hosts selects, but whose workers cannot run it.
 fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Option<String> {
     let needs = [

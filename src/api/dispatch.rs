@@ -245,7 +245,10 @@ impl Api {
                 {
                     self.enter_epoch(&call, epoch).await?;
                 }
-                if route.handler.cost.adds_work() && !call.is_dry_run()? {
+                if route.handler.cost.adds_work()
+                    && !self.triggers_reboot_job(route)
+                    && !call.is_dry_run()?
+                {
                     self.check_disk()?;
                 }
                 let share = call.rights.share.as_ref().filter(|_| waits);

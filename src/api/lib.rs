@@ -23,6 +23,7 @@ pub mod cursor;
 pub mod disk;
 pub mod disk_stall;
 pub mod dispatch;
+pub mod embedded;
 pub mod explain;
 pub mod forward;
 pub mod http_jobs;
@@ -140,6 +141,7 @@ pub struct Api {
     member_changes: Arc<()>,
     pub expects_backups: AtomicBool,
     pub disk_stall: disk_stall::DiskStall,
+    pub runner: parking_lot::Mutex<embedded::RunnerState>,
     stopping: AtomicBool,
     stop_signal: Notify,
 }
@@ -177,6 +179,7 @@ impl Api {
             member_changes: Arc::default(),
             expects_backups: AtomicBool::new(false),
             disk_stall: disk_stall::DiskStall::default(),
+            runner: parking_lot::Mutex::default(),
             stopping: AtomicBool::new(false),
             stop_signal: Notify::new(),
         })

@@ -384,6 +384,8 @@ pub fn read_schedule_of(
             &view.queue,
             &row.spec.template,
         ));
+        told.warnings
+            .extend(crate::command_warnings::expiry_warning(&row.spec.template));
         let times = |parent: &ScheduleId| chains::times_of(api, &call.rights, tenant, parent);
         told.warnings
             .extend(chains::mismatch_warning(&row.spec.rule, now.shown(), times));

@@ -7,6 +7,7 @@
 //! 3. Errors never contain a secret, key, password or URL path, because viewers can read them in `status`.
 //! 4. Only notifications that the server created are sent, apart from the fixed text of a test.
 
+mod direct;
 mod email;
 mod job_details;
 mod message;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+pub use direct::DirectAlert;
 use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
 use punctual_base::ids::{ChannelId, ExecutionId, TenantId, TenantNo};

@@ -351,6 +351,9 @@ pub(super) enum CliCommand {
     /// Print the object names that complete the last word. Used by the completion scripts.
     #[command(hide = true)]
     Names { words: Vec<String> },
+    /// Run the embedded node. Used by `punctual cron`.
+    #[command(hide = true)]
+    EmbeddedNode(punctual_cron::NodeArgs),
     /// Run a command as another user. Used by workers that run as root.
     #[command(hide = true)]
     ExecAs { user: String, command: Vec<String> },

@@ -254,6 +254,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
             &connection,
             output,
         )))),
+        CliCommand::EmbeddedNode(args) => Ok(punctual_cron::run_node(args, output)),
         CliCommand::Config(verb) => config::run(&verb, output),
         CliCommand::Store(verb) => store::run(&verb, &connection, output),
         CliCommand::Backup(verb) => block_on(backup::run(verb, &connection, output)),

@@ -45,6 +45,10 @@ impl Program for CommandLine<'_> {
         crate::serve::warnings(config)
     }
 
+    fn first_server(&self) -> &str {
+        self.connection.server.split(',').next().unwrap_or_default()
+    }
+
     fn cluster_client(&self, has_tenant: bool) -> LocalBoxFuture<'_, Result<Client, Failure>> {
         Box::pin(async move {
             let mut connection = self.connection.clone();

@@ -70,6 +70,8 @@ pub struct ServeConfig {
     pub memory_limit: Option<u64>,
     /// The limit in effect: `memory_limit`, or else the container's limit.
     pub memory_budget: Option<u64>,
+    /// The size of RocksDB's files, which an embedded node sets. A server derives it from its disk.
+    pub file_bytes: Option<usize>,
     /// Where the API listens.
     pub listen: SocketAddr,
     /// URL under which clients and the other nodes reach this node's API; derived from `listen` when absent.
@@ -298,6 +300,7 @@ impl Default for ServeConfig {
             disk_reserve: None,
             memory_limit: None,
             memory_budget: None,
+            file_bytes: None,
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DEFAULT_PORT),
             api_url: None,
             console_url: None,

@@ -1,44 +1,51 @@
-//! Configures, starts and stops the node inside `punctual cron`.
+//! Prepares the embedded node's directory, port and token, and starts and stops it.
 
 use std::io::{IsTerminal, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 use tempfile::{NamedTempFile, TempDir};
-use tokio::sync::oneshot;
+use tokio::process::Command;
+use tokio::time::sleep;
 
-use super::{CronArgs, Program};
+use super::node_process::{TOKEN_FILE, configuration, is_set};
+use super::runner::Runner;
+use super::status::{NodeState, Phase};
+use super::supervisor::Supervisor;
+use super::{CronArgs, Program, notify, until_available};
 use punctual_client::{ApiToken, Client, random_id};
-use punctual_config::{Loaded, Overrides, ServeConfig, variable_of};
-use punctual_node::{self as node, NodeError};
+use punctual_config::ServeConfig;
+use punctual_node::{self as node, DataDir, DataDirError};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 use punctual_wire::v1::CreateToken;
 
-type NodeEnd = oneshot::Receiver<Result<(), NodeError>>;
+/// How long the node may take to stop. It may be waiting for the clock, and killing it loses nothing.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often, and at what interval, a start checks whether the node of a killed predecessor has ended.
+const LOCK_WAIT: (u32, Duration) = (40, Duration::from_millis(50));
 
 pub(super) struct EmbeddedNode {
     /// A client with the admin token.
     pub(super) client: Client,
-    /// Dropping it stops the node.
-    running: oneshot::Sender<()>,
-    ended: NodeEnd,
+    pub(super) config: ServeConfig,
+    token_file: PathBuf,
     _temporary: Option<TempDir>,
 }
 
 impl EmbeddedNode {
-    /// Starts the node, and prints how to reach its console.
-    pub(super) async fn start(
+    pub(super) async fn prepare(
         args: &CronArgs,
         program: &dyn Program,
         output: &Output,
     ) -> Result<Self, Failure> {
-        let (mut config, temporary) = configure(args, program, output)?;
-        // The node's own logger would block if the jobs' output filled the pipe.
-        let level = format!("openraft=error,{}", config.log.level);
-        program.start_logging(&level, config.log.format)?;
+        let (config, temporary) = configure(args, program, output).await?;
+        program.start_logging(&config.log.level, config.log.format)?;
+        // Each running job needs pipes. Jobs inherit the raised limit, and may rely on it.
+        let _forbidden_in_some_sandboxes = node::raise_open_file_limit();
         let token_file = match config.admin_token_file.clone() {
             Some(path) => path,
             None => create_token_file(&config.data_dir).map_err(|why| {
@@ -48,55 +55,80 @@ impl EmbeddedNode {
                 ))
             })?,
         };
-        config.admin_token_file = Some(token_file.clone());
-        let url = local_url(&config);
-        let client = program.node_client(&url, ApiToken::from_file(&token_file)?)?;
-        let console = config.console_url.get_or_insert(url).clone();
-        let (ready, is_ready) = oneshot::channel();
-        let (running, stop) = oneshot::channel();
-        let (end, ended) = oneshot::channel();
-        let serve = move || {
-            end.send(node::run_embedded(
-                config,
-                punctual_backup::on_schedule,
-                node::Embedding { ready, stop },
-            ))
-        };
-        // The node expects as much stack as a main thread has.
-        let thread = std::thread::Builder::new()
-            .name("node".into())
-            .stack_size(8 << 20);
-        thread
-            .spawn(serve)
-            .map_err(|why| Failure::other(format!("cannot start the node's thread: {why}")))?;
-        if is_ready.await.is_err() {
-            outcome(ended).await?;
-            return Err(Failure::other("the node stopped while it was starting"));
-        }
-        let node = Self {
-            client,
-            running,
-            ended,
+        Ok(Self {
+            client: program.node_client(&local_url(&config), ApiToken::from_file(&token_file)?)?,
+            config,
+            token_file,
             _temporary: temporary,
-        };
-        if let Err(failure) = super::until_available(output, async || {
-            node.announce(&console, &token_file, output).await
         })
-        .await
-        {
-            node.stop().await?;
-            return Err(failure);
-        }
-        Ok(node)
     }
 
-    async fn announce(
+    /// Starts the node, prints how to reach its console, runs `work`, and stops the node.
+    pub(super) async fn serve(
         &self,
-        console: &str,
-        token_file: &Path,
-        output: &Output,
+        runner: &Runner<'_>,
+        work: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        let token_file = token_file.display();
+        let Runner { status, output, .. } = *runner;
+        let console = self
+            .config
+            .console_url
+            .clone()
+            .unwrap_or_else(|| local_url(&self.config));
+        status.update(|it| it.console_url.clone_from(&console));
+        let supervisor = Supervisor {
+            command: self.command(runner)?,
+            config: self.config.clone(),
+            status: status.clone(),
+            output: output.for_worker(),
+        };
+        // As PID 1, the main thread reaps all of its children, so another thread must start the node.
+        let task = super::spawn(supervisor.run());
+        let mut node = std::pin::pin!(async {
+            task.await
+                .unwrap_or_else(|why| Err(Failure::other(why.to_string())))
+        });
+        let working = async {
+            let starting = async {
+                status.until(|it| it.node == NodeState::Serving).await;
+                until_available(output, async || self.announce(&console, output).await).await
+            };
+            tokio::select! {
+                started = starting => started?,
+                () = runner.drain.requested() => return Ok(()),
+            }
+            let ended = work.await;
+            notify::flush(&self.client).await;
+            ended
+        };
+        let ended = tokio::select! {
+            ended = working => ended,
+            failed = &mut node => return failed,
+        };
+        status.update(|it| it.phase = Phase::Stopped);
+        tokio::time::timeout(STOP_TIMEOUT, node)
+            .await
+            .unwrap_or(Ok(()))
+            .and(ended)
+    }
+
+    fn command(&self, runner: &Runner<'_>) -> Result<Command, Failure> {
+        let program = node::platform::running_program()
+            .map_err(|why| Failure::other(format!("cannot find this program's file: {why}")))?;
+        let mut command = Command::new(program);
+        command
+            .arg0("punctual")
+            .arg("embedded-node")
+            .args(runner.args.notify_url().map(|_| "--notifies"))
+            .args(runner.args.follow_clock.then_some("--follow-clock"))
+            .args(["--", &self.config.listen.to_string()])
+            .arg(&self.config.data_dir)
+            .arg(&runner.worker_id);
+        Ok(command)
+    }
+
+    async fn announce(&self, console: &str, output: &Output) -> Result<(), Failure> {
+        let token_file = self.token_file.display();
         self.client.v1().own_token().await.map_err(|error| match error.status() {
             Some(401) => Failure::other(format!(
                 "the token in {token_file} is not valid for this data directory; put an admin token there, or use an empty --data-dir"
@@ -121,47 +153,22 @@ impl EmbeddedNode {
         }
         Ok(())
     }
-
-    pub(super) async fn stop(self) -> Result<(), Failure> {
-        drop(self.running);
-        outcome(self.ended).await
-    }
-}
-
-async fn outcome(ended: NodeEnd) -> Result<(), Failure> {
-    let ended = ended
-        .await
-        .map_err(|_| Failure::other("the node's thread has crashed"))?;
-    ended.map_err(|why| Failure::other(why.to_string()))
 }
 
 /// Builds the configuration from the flags and the `PUNCTUAL_` variables. Also returns the data directory if it is temporary.
-fn configure(
+async fn configure(
     args: &CronArgs,
     program: &dyn Program,
     output: &Output,
 ) -> Result<(ServeConfig, Option<TempDir>), Failure> {
-    let mut environment = node::environment();
-    // The API can start the file's commands and read their output, so it always needs a token.
-    for key in ["dev", "insecure_no_auth"] {
-        environment.variables.remove(&variable_of(key));
-    }
-    let flags = Overrides {
-        listen: args.listen,
-        data_dir: args.data_dir.clone(),
-        environment,
-        ..Overrides::default()
-    };
-    let loaded = Loaded::read(None, &flags).map_err(|why| Failure::usage(why.to_string()))?;
+    let loaded = configuration(
+        args.listen,
+        args.data_dir.as_deref(),
+        args.notify_url().is_some(),
+    )?;
     loaded
         .refuse(node::wrong_files(&loaded.config))
         .map_err(|why| Failure::usage(why.to_string()))?;
-    let settings = loaded.settings();
-    let is_default = |key: &str| {
-        settings
-            .iter()
-            .any(|it| it.key == key && it.source == "default")
-    };
     let mut config = loaded.config;
     for warning in loaded
         .warnings
@@ -171,23 +178,8 @@ fn configure(
     {
         output.note(&format!("warning: {warning}"));
     }
-    if is_default("log.level") {
-        config.log.level = "warn".into();
-    }
-    // A webhook is often another container.
-    if is_default("http_calls.private_networks") {
-        config.http_calls.private_networks = args.notify_url().is_some();
-    }
-    if config.listen.port() == 0
-        || (is_default("listen") && TcpListener::bind(config.listen).is_err())
-    {
-        let free = TcpListener::bind((config.listen.ip(), 0)).and_then(|it| it.local_addr());
-        config.listen = free.map_err(|why| {
-            Failure::other(format!("cannot find a free port: {why}; pass --listen"))
-        })?;
-    }
     let mut temporary = None;
-    if is_default("data_dir") {
+    if args.data_dir.is_none() && !is_set("data_dir") {
         config.data_dir = match state_directory(&args.file) {
             Some(directory) => directory,
             None => {
@@ -198,6 +190,26 @@ fn configure(
                 temporary.insert(directory).path().join("data")
             }
         };
+    }
+    let (tries, pause) = LOCK_WAIT;
+    for _ in 0..tries {
+        if !config.data_dir.exists()
+            || !matches!(
+                DataDir::lock(&config.data_dir),
+                Err(DataDirError::InUse { .. })
+            )
+        {
+            break;
+        }
+        sleep(pause).await;
+    }
+    if config.listen.port() == 0
+        || (args.listen.is_none() && !is_set("listen") && TcpListener::bind(config.listen).is_err())
+    {
+        let free = TcpListener::bind((config.listen.ip(), 0)).and_then(|it| it.local_addr());
+        config.listen = free.map_err(|why| {
+            Failure::other(format!("cannot find a free port: {why}; pass --listen"))
+        })?;
     }
     Ok((config, temporary))
 }
@@ -228,7 +240,7 @@ fn create_private(directory: &Path) -> std::io::Result<()> {
 
 /// Returns the admin token's file. A new token is on disk before the node learns it, so a crash cannot lose it.
 fn create_token_file(directory: &Path) -> std::io::Result<PathBuf> {
-    let path = directory.join("admin-token");
+    let path = directory.join(TOKEN_FILE);
     if !path.exists() {
         create_private(directory)?;
         let mut draft = NamedTempFile::new_in(directory)?;
@@ -240,7 +252,7 @@ fn create_token_file(directory: &Path) -> std::io::Result<PathBuf> {
 }
 
 /// The URL at which this process reaches its node.
-fn local_url(config: &ServeConfig) -> String {
+pub(super) fn local_url(config: &ServeConfig) -> String {
     // A certificate is issued for a name.
     if config.tls.certificate_file.is_some() {
         return config.own_api_url();

@@ -8,12 +8,14 @@ use nix::unistd::{User, geteuid};
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use super::status::Status;
 use punctual_client::Client;
 use punctual_client::worker::process::{Command, ProcessHandler, inherited_environment};
 use punctual_client::worker::{Handler, Outcome, Work};
 use punctual_crontab::Job;
 use punctual_import::crontabs::WAIT_FOR_WORKER;
 use punctual_import::server;
+use punctual_terminal::output::Output;
 use punctual_wire::{Cancel, Cause};
 
 /// How long a run waits before it is offered to the replicas again.
@@ -29,24 +31,37 @@ pub(super) struct Loaded {
 }
 
 pub(super) struct LocalJobs {
-    loaded: Arc<Mutex<Loaded>>,
-    client: Client,
-    processes: ProcessHandler,
+    pub(super) loaded: Arc<Mutex<Loaded>>,
+    pub(super) client: Client,
+    pub(super) processes: ProcessHandler,
+    pub(super) status: Status,
+    pub(super) output: Output,
+}
+
+/// Names a job in a message.
+pub(super) fn title(job: &Job) -> String {
+    format!("{} (line {})", job.schedule_id, job.line)
+}
+
+/// Counts a job as running. When dropped, prints its failure, also if the worker aborted the handler.
+struct RunningJob<'a> {
+    jobs: &'a LocalJobs,
+    title: String,
+    error: Option<String>,
+}
+
+impl Drop for RunningJob<'_> {
+    fn drop(&mut self) {
+        if let Some(error) = &self.error {
+            self.jobs
+                .output
+                .note(&format!("error: {} failed: {error}", self.title));
+        }
+        self.jobs.status.update(|it| it.running_jobs -= 1);
+    }
 }
 
 impl LocalJobs {
-    pub(super) fn new(
-        client: &Client,
-        loaded: Arc<Mutex<Loaded>>,
-        processes: ProcessHandler,
-    ) -> Self {
-        Self {
-            loaded,
-            client: client.clone(),
-            processes,
-        }
-    }
-
     /// Handles a run of a schedule that the local file lacks.
     async fn without_line(&self, schedule: &str, work: &Work) -> Outcome {
         let lease = work.lease();
@@ -90,9 +105,26 @@ impl Handler for LocalJobs {
         let Some(job) = job else {
             return self.without_line(schedule, &work).await;
         };
+        self.status.update(|it| it.running_jobs += 1);
+        let mut running = RunningJob {
+            jobs: self,
+            title: title(&job),
+            error: Some("it was killed, because it did not stop in time".into()),
+        };
+        let outcome = self.run_line(job, work).await;
+        running.error = match &outcome {
+            Outcome::Failure { error, .. } => error.message.clone(),
+            _ => None,
+        };
+        outcome
+    }
+}
+
+impl LocalJobs {
+    async fn run_line(&self, job: Job, work: Work) -> Outcome {
         if work.payload::<Value>().ok() != Some(stored_payload(&job)) {
             // A user who triggers a variant, such as a dry run, must not get the real command instead.
-            if !matches!(lease.cause, Cause::Due | Cause::CatchUp) {
+            if !matches!(work.lease().cause, Cause::Due | Cause::CatchUp) {
                 return not_in_file();
             }
             work.log("punctual: the schedule's command differs from the local crontab; running the crontab's");

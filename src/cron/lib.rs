@@ -1,7 +1,8 @@
 //! Implements `punctual cron`, which runs one crontab with a worker and, unless it joins a cluster, an embedded node.
 //!
 //! `file` reads the crontab, `sync` saves its schedules, and `jobs` runs their commands. `replicas` decides which file
-//! wins during a deploy.
+//! wins during a deploy. `node_process` decides how the embedded node differs from a server. `missed_runs` and `alerts`
+//! report what went wrong.
 //!
 //! Invariants:
 //! 1. A command, with its user, variables and input, comes from the local file, never from a payload.
@@ -15,11 +16,11 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use futures::future::LocalBoxFuture;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 
 use punctual_base::ids::QueueId;
+use punctual_client::worker::Drain;
 use punctual_client::worker::process::ProcessHandler;
-use punctual_client::worker::{Drain, Settings, Worker};
 use punctual_client::{ApiToken, Backoff, Client};
 use punctual_config::{LogFormat, ServeConfig};
 use punctual_import::crontabs::{Flavour, UserColumn};
@@ -29,22 +30,28 @@ use punctual_terminal::input::span;
 use punctual_terminal::output::Output;
 use punctual_validate::convert::command_job::CRONTAB_LABEL as WORKER_LABEL;
 
+mod alerts;
 mod embedded_node;
 mod file;
 mod jobs;
+mod missed_runs;
+mod node_process;
 mod notify;
 mod replicas;
+mod runner;
+mod status;
+mod supervisor;
 mod sync;
 
+use alerts::Alerts;
 use embedded_node::EmbeddedNode;
 use file::CrontabFile;
-use sync::{Occasion, Schedules};
+pub use node_process::{NodeArgs, run_node};
+use runner::Runner;
+use status::Status;
 
-/// Maximum number of commands that run at once.
-const SLOTS: u32 = 1_000;
-/// How long a signal lets the node finish starting. RocksDB aborts a process that exits while it is in use, but the node may
-/// also be waiting for the clock or for disk space.
-const START_GRACE: Duration = Duration::from_secs(30);
+/// The name of the queue, channel and origin with an embedded node.
+const GROUP: &str = "crontab";
 
 /// The arguments of `punctual cron`.
 #[derive(Debug, Args)]
@@ -65,6 +72,12 @@ pub struct CronArgs {
         value_name = "URL"
     )]
     notify: Option<String>,
+    /// Send every problem to the URL of --notify, including hung jobs, missed runs and a rejected file.
+    #[arg(long, requires = "notify")]
+    notify_problems: bool,
+    /// When the machine's clock jumps by more than a minute, run jobs by the new time.
+    #[arg(long, conflicts_with = "name")]
+    follow_clock: bool,
     /// Start a job even if its previous run has not ended.
     #[arg(long)]
     overlapping: bool,
@@ -89,7 +102,7 @@ pub struct CronArgs {
     /// At shutdown, stop jobs that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
-    /// Do not print a line when a job starts or ends. Its output is still printed.
+    /// Do not print a line when a job starts or ends. Its output, failures and skipped runs are still printed.
     #[arg(long)]
     quiet: bool,
     #[arg(skip)]
@@ -116,7 +129,7 @@ impl CronArgs {
     fn group(&self) -> String {
         self.name
             .as_ref()
-            .map_or("crontab".into(), |name| format!("crontab-{name}"))
+            .map_or(GROUP.into(), |name| format!("crontab-{name}"))
     }
 
     /// The value of [`WORKER_LABEL`]. Tenants share queues, so it names the tenant.
@@ -154,6 +167,8 @@ pub trait Program {
     fn start_logging(&self, level: &str, format: LogFormat) -> Result<(), Failure>;
     /// Returns warnings about insecure settings.
     fn config_warnings(&self, config: &ServeConfig) -> Vec<&'static str>;
+    /// The first URL in `--server`.
+    fn first_server(&self) -> &str;
     /// Connects to `--server`. Without `has_tenant`, the token selects the tenant.
     fn cluster_client(&self, has_tenant: bool) -> LocalBoxFuture<'_, Result<Client, Failure>>;
     /// Connects to the embedded node.
@@ -164,17 +179,32 @@ pub trait Program {
 
 /// Runs the crontab until a signal stops it.
 pub async fn run(args: &CronArgs, program: &dyn Program, output: &Output) -> Result<Code, Failure> {
-    let file = CrontabFile::open(args, output)?;
     if args.test {
-        let jobs = file.plan().jobs.len();
+        let jobs = CrontabFile::open(args, output)?.plan().jobs.len();
         match output.is_json() {
             true => output.json(&serde_json::json!({"jobs": jobs})),
             false => output.line(&format!("{} is valid: {jobs} job(s)", args.file.display())),
         }
         return Ok(Code::Ok);
     }
+    let (output, status) = (&output.for_worker(), &Status::default());
+    status.update(|it| it.console_url = program.first_server().to_owned());
+    let alerts = Alerts::start(args, status, output);
+    let ended = Box::pin(run_file(args, program, status, &alerts, output)).await;
+    alerts.flush().await;
+    ended.map(|()| Code::Ok)
+}
+
+async fn run_file(
+    args: &CronArgs,
+    program: &dyn Program,
+    status: &Status,
+    alerts: &Alerts<'_>,
+    output: &Output,
+) -> Result<(), Failure> {
+    let file = CrontabFile::open(args, output)
+        .inspect_err(|why| alerts.rejected_file(why.lines().first().map(String::as_str)))?;
     args.check_server(output)?;
-    let output = &output.for_worker();
     let drain = program.drain_on_signals(!args.quiet)?;
     let reload = signal(SignalKind::user_defined2())
         .map_err(|e| Failure::other(format!("cannot install the signal handlers: {e}")))?;
@@ -182,29 +212,27 @@ pub async fn run(args: &CronArgs, program: &dyn Program, output: &Output) -> Res
         args,
         program,
         output,
-        file,
+        status,
         drain: drain.clone(),
-        reload,
+        worker_id: punctual_client::worker::fresh_worker_id(),
+        started_at: punctual_import::server::now(),
     };
     if args.name.is_some() {
         program.start_logging("warn", LogFormat::Text)?;
         let client = tokio::select! {
             client = until_available(output, async || join(args, program).await) => client?,
-            () = drain.requested() => return Ok(Code::Ok),
+            () = drain.requested() => return Ok(()),
         };
-        return runner.run(&client).await;
+        return beside(
+            Box::pin(runner.run(file, reload, &client, None)),
+            alerts.watch_file(),
+        )
+        .await;
     }
-    let abandoned = async {
-        drain.requested().await;
-        tokio::time::sleep(START_GRACE).await;
-    };
-    let node = tokio::select! {
-        node = EmbeddedNode::start(args, program, output) => node?,
-        () = abandoned => return Ok(Code::Ok),
-    };
-    let ended = runner.run(&node.client).await;
-    notify::flush(&node.client).await;
-    node.stop().await.and(ended)
+    let node = EmbeddedNode::prepare(args, program, output).await?;
+    let work = Box::pin(runner.run(file, reload, &node.client, Some(&node.config.data_dir)));
+    let work = beside(work, alerts.watch_clock(&node.client));
+    beside(Box::pin(node.serve(&runner, work)), alerts.watch_disk()).await
 }
 
 async fn join(args: &CronArgs, program: &dyn Program) -> Result<Client, Failure> {
@@ -236,64 +264,21 @@ async fn until_available<T>(
     }
 }
 
-struct Runner<'a> {
-    args: &'a CronArgs,
-    program: &'a dyn Program,
-    output: &'a Output,
-    file: CrontabFile<'a>,
-    drain: Drain,
-    reload: Signal,
+/// Runs `task` for as long as `main` runs.
+async fn beside<T>(main: impl Future<Output = T>, task: impl Future<Output = ()>) -> T {
+    let mut main = Box::pin(main);
+    tokio::select! {
+        done = &mut main => done,
+        () = Box::pin(task) => main.await,
+    }
 }
 
-impl Runner<'_> {
-    /// Saves the schedules, then runs their jobs and follows the file until the worker has drained.
-    async fn run(self, client: &Client) -> Result<Code, Failure> {
-        let Self {
-            args,
-            program,
-            output,
-            file,
-            drain,
-            reload,
-        } = self;
-        let mut schedules = Schedules::new(args, client, output);
-        let start = async || {
-            notify::put_channel(args, client, output).await?;
-            schedules.sync(file.plan(), Occasion::Start).await
-        };
-        tokio::select! {
-            started = until_available(output, start) => started?,
-            () = drain.requested() => return Ok(Code::Ok),
-        }
-        let mut settings = Settings::for_queues([args.group()]);
-        settings.slots = SLOTS;
-        settings.drain_timeout = args.drain_timeout;
-        settings.kinds = Some(vec![punctual_crontab::KIND.into()]);
-        settings
-            .labels
-            .insert(WORKER_LABEL.into(), args.worker_label(client));
-        let handler = jobs::LocalJobs::new(
-            client,
-            schedules.loaded(),
-            program.process_handler(args.quiet),
-        );
-        let calls = replicas::VersionedClient {
-            client: client.clone(),
-            loaded: schedules.loaded(),
-        };
-        let working = Worker::new(settings, calls, handler)
-            .without_prefetch()
-            .run(drain.clone());
-        let following = async {
-            tokio::select! {
-                () = schedules.follow(file, reload) => {}
-                () = drain.requested() => {}
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            ended = working => Ok(ended.map(|_| Code::Ok)?),
-            never = following => never,
-        }
-    }
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the runner has its own tokio, outside the simulation"
+)]
+fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    tokio::spawn(task)
 }

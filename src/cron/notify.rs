@@ -1,4 +1,5 @@
-//! Implements `cron --notify` with a channel that every schedule of the crontab subscribes to.
+//! Implements `cron --notify` with a channel that every schedule of the crontab subscribes to. With `--notify-problems`,
+//! the tenant subscribes to a channel instead.
 
 use std::time::Duration;
 
@@ -6,23 +7,83 @@ use axum::http::Uri;
 use serde_json::{Value, json};
 
 use super::CronArgs;
-use punctual_client::{Client, Error, ExecutionFilter};
+use punctual_client::{Call, Client, Error, ExecutionFilter, Method};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
+use punctual_wire::Notify;
 
 /// How long a shutdown waits for undelivered notifications.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn put_channel(
+/// Saves the channel, and the tenant's subscription to problems.
+pub(super) async fn set_up(
     args: &CronArgs,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
-    let Some(url) = args.notify_url() else {
-        return Ok(());
-    };
-    let channel = json!({"type": channel_type(url), "url": url});
-    let saved = client.put_channel(&args.group(), &channel, false).await;
+    // The separate name tells the flag's subscription from one that an operator made.
+    let for_problems = format!("{}.problems", args.group());
+    match args.notify_url() {
+        Some(url) if args.notify_problems => {
+            put_channel(&for_problems, url, client, output).await?;
+            return Ok(subscribe_tenant(&for_problems, true, args, client, output).await?);
+        }
+        Some(url) => put_channel(&args.group(), url, client, output).await?,
+        None => {}
+    }
+    // A replica's token may lack the right to do this. It then cannot have subscribed either.
+    match subscribe_tenant(&for_problems, false, args, client, output).await {
+        Err(error) if error.is_transient() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Adds the channel to the tenant's, or removes it. Other channels and events stay.
+async fn subscribe_tenant(
+    name: &str,
+    is_wanted: bool,
+    args: &CronArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Error> {
+    let path = format!("/v1/tenants/{}/notify", client.tenant());
+    let stored: Notify = client.call(Call::new(Method::Get, path)).await?.value;
+    let has_others = stored.channels().any(|it| it != name);
+    let own = format!("channel:{name}");
+    let mut notify = stored.clone();
+    if is_wanted {
+        let on = notify.on.get_or_insert_default();
+        let of_node = args.name.is_none().then_some("cluster_problems");
+        for entry in [own.as_str(), "problems"].into_iter().chain(of_node) {
+            if !on.iter().any(|it| it == entry) {
+                on.push(entry.to_owned());
+            }
+        }
+        if has_others && notify.events() != stored.events() {
+            output.note("warning: --notify-problems: the tenant's other channels now get these problems too");
+        }
+    } else if has_others {
+        notify.on.get_or_insert_default().retain(|it| *it != own);
+    } else {
+        notify = Notify::default();
+    }
+    if notify != stored {
+        client.put_tenant_notify(client.tenant(), &notify).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn channel(url: &str) -> Value {
+    json!({"type": channel_type(url), "url": url})
+}
+
+async fn put_channel(
+    name: &str,
+    url: &str,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let saved = client.put_channel(name, &channel(url), false).await;
     let saved = saved.map_err(|mut error| {
         if let Error::Problem(problem) = &mut error {
             problem
@@ -62,7 +123,10 @@ pub(super) fn subscribe(schedule: &mut Value, args: &CronArgs) {
     let own = json!(args.group());
     let notify = &schedule["notify"];
     let mut channels = notify["channels"].as_array().cloned().unwrap_or_default();
-    match (channels.contains(&own), args.notify_url()) {
+    match (
+        channels.contains(&own),
+        args.notify_url().filter(|_| !args.notify_problems),
+    ) {
         (false, Some(_)) => channels.push(own),
         (true, None) => channels.retain(|name| *name != own),
         _ => return,

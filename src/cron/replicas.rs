@@ -131,6 +131,9 @@ async fn has_live_worker(schedule: &Known, client: &Client) -> Result<bool, Erro
 pub(super) struct VersionedClient {
     pub(super) client: Client,
     pub(super) loaded: Arc<Mutex<Loaded>>,
+    /// Without replicas, nobody can take a job over. The worker then never gives a lease up by itself, however long it was
+    /// suspended.
+    pub(super) is_only_worker: bool,
 }
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
@@ -142,7 +145,13 @@ impl LeaseCalls for VersionedClient {
             .labels
             .get_or_insert_default()
             .insert(VERSION_LABEL.into(), version);
-        self.client.claim_v1(claim)
+        Box::pin(async move {
+            let mut result = self.client.claim_v1(claim).await?;
+            for lease in result.leases.iter_mut().filter(|_| self.is_only_worker) {
+                lease.lease_ms = Millis::days(365).0;
+            }
+            Ok(result)
+        })
     }
 
     fn claim(&self, claim: Claim) -> Response<'_, ClaimResult> {

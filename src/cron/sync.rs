@@ -10,6 +10,7 @@ use tokio::signal::unix::Signal;
 use super::file::CrontabFile;
 use super::jobs::{Loaded, stored_payload};
 use super::replicas::{self, Rollout};
+use super::status::Status;
 use super::{CronArgs, WORKER_LABEL, notify, until_available};
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Known, Plan};
@@ -35,6 +36,7 @@ pub(super) enum Occasion {
 pub(super) struct Schedules<'a> {
     args: &'a CronArgs,
     client: &'a Client,
+    status: &'a Status,
     output: &'a Output,
     loaded: Arc<Mutex<Loaded>>,
     rollout: Rollout,
@@ -43,10 +45,16 @@ pub(super) struct Schedules<'a> {
 }
 
 impl<'a> Schedules<'a> {
-    pub(super) fn new(args: &'a CronArgs, client: &'a Client, output: &'a Output) -> Self {
+    pub(super) fn new(
+        args: &'a CronArgs,
+        client: &'a Client,
+        status: &'a Status,
+        output: &'a Output,
+    ) -> Self {
         Self {
             args,
             client,
+            status,
             output,
             loaded: Arc::default(),
             rollout: Rollout::default(),
@@ -77,7 +85,15 @@ impl<'a> Schedules<'a> {
                 accepted.clone_from(file.plan());
                 Ok(())
             };
-            if let Err(failure) = done.await {
+            let done: Result<(), Failure> = done.await;
+            if occasion == Occasion::Reload {
+                let first_error = done
+                    .as_ref()
+                    .err()
+                    .and_then(|it| it.lines().into_iter().next());
+                self.status.update(|it| it.rejected_file = first_error);
+            }
+            if let Err(failure) = done {
                 output.failure(&failure);
                 output.note("the previous jobs stay in effect");
             }
@@ -152,6 +168,11 @@ impl<'a> Schedules<'a> {
                 new.jobs.extend(renamed);
             }
             self.prune(&known, &new).await?;
+            let is_any_stored = known
+                .iter()
+                .any(|it| new.jobs.contains_key(&it.schedule_id));
+            self.status
+                .update(|it| it.has_no_saved_job = low_disk.is_some() && !is_any_stored);
             let replaced = self.unsaved.take().unwrap_or(known);
             self.unsaved = low_disk.is_some().then_some(replaced);
             match low_disk {

@@ -77,6 +77,8 @@ pub struct LeaderSettings {
     pub paced_weight: usize,
     /// The age from which records are [purged](crate::cleanup::purge). `None` keeps them.
     pub purge_after: Option<Millis>,
+    /// A queue, and the id of its only worker. Any other lease of that queue belongs to a process that has died.
+    pub only_worker: Option<(&'static str, &'static str)>,
 }
 
 impl LeaderSettings {
@@ -98,6 +100,7 @@ impl LeaderSettings {
             burst_timers_min: 1_000,
             paced_weight: rows::rewritten(32 * 1024),
             purge_after: None,
+            only_worker: None,
         }
     }
 }

@@ -124,6 +124,7 @@ async fn lead_term(shared: &Arc<SharedLeaderState>, term: u64) -> StepDownReason
             Ok(mut leadership) => {
                 shared.is_leading.store(true, Ordering::Release);
                 let _ends_with_leadership = crate::clock_correction::start(shared);
+                leases::revoke_abandoned(&mut leadership.term);
                 let ended = leadership.lead().await;
                 shared.is_leading.store(false, Ordering::Release);
                 leadership.leave(&ended);

@@ -138,6 +138,14 @@ impl DataDir {
         })
     }
 
+    /// Names the parent process in the lock file, because users must signal that one to stop an embedded node.
+    pub(super) fn name_parent(&self) {
+        let _only_informational = fs::write(
+            self.path.join("LOCK"),
+            format!("{}\n", nix::unistd::getppid()),
+        );
+    }
+
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

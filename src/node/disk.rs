@@ -30,14 +30,17 @@ const WARN_EVERY: Duration = Duration::from_secs(300);
 const RELEASE_EVERY: Duration = Duration::from_secs(15);
 
 /// Size of the disk of `path`. Some network file systems report none.
-fn size_of_disk(path: &Path) -> Option<u64> {
+pub fn size_of_disk(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
     Some(crate::platform::bytes_of(disk.blocks(), &disk)).filter(|size| *size > 0)
 }
 
-/// Returns the size of RocksDB table files, for both state and log, that suits the disk containing `path`.
-pub(super) fn file_bytes(path: &Path) -> usize {
-    width::to_usize(file_bytes_on(size_of_disk(path).unwrap_or(u64::MAX)))
+/// Returns the size of RocksDB table files, for both state and log, that suits the data directory's disk.
+pub(super) fn file_bytes(config: &ServeConfig) -> usize {
+    let disk = size_of_disk(&config.data_dir).unwrap_or(u64::MAX);
+    config
+        .file_bytes
+        .unwrap_or(width::to_usize(file_bytes_on(disk)))
 }
 
 fn file_bytes_on(disk: u64) -> u64 {
@@ -50,7 +53,7 @@ fn file_bytes_on(disk: u64) -> u64 {
 /// Adapts the configuration to the disk that contains `path`. Sets `disk_reserve` if it is unset, and lowers any
 /// default buffer and log sizes that are too large.
 pub(super) fn fit(config: &mut ServeConfig, path: &Path) {
-    if let Some(disk) = size_of_disk(path) {
+    if let Some(disk) = size_of_disk(path).filter(|_| config.file_bytes.is_none()) {
         fit_to(config, disk);
     }
 }
@@ -91,8 +94,13 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
 }
 
 /// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
-pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
-    let step = 2 * width::to_u64(file_bytes(&path));
+pub(super) async fn watch(
+    path: PathBuf,
+    reserve: u64,
+    file_bytes: usize,
+    consensus: Arc<dyn Consensus>,
+) {
+    let step = 2 * width::to_u64(file_bytes);
     let (mut logged, mut logged_at) = (DiskSpace::Enough, Instant::now());
     let (mut released_at, mut most_free) = (Instant::now(), 0);
     let mut pause = LOOK_EVERY;

@@ -6,7 +6,8 @@
 
 use std::fmt::Display;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,6 +34,16 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// The data directory and the node's start time. `None` if the node must not restart itself.
 static DIRECTORY: Mutex<Option<(PathBuf, Instant)>> = Mutex::new(None);
 
+/// The exit status of an embedded node whose disk is full. Its parent starts it again.
+pub const DISK_FULL_STATUS: i32 = 75;
+pub(super) static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a node whose disk was full may start again.
+#[must_use]
+pub fn has_space_to_resume(directory: &Path) -> bool {
+    free_bytes(directory).is_none_or(|free| free >= MIN_FREE_BYTES)
+}
+
 /// After a restart because of a full disk, blocks until there is free space. Call it before opening the data directory.
 #[allow(clippy::disallowed_methods, reason = "no runtime exists yet")]
 pub(super) fn wait(config: &ServeConfig) {
@@ -44,7 +55,7 @@ pub(super) fn wait(config: &ServeConfig) {
     let mut is_full = std::env::var_os(WAIT_ENV_VAR).is_some();
     while is_full {
         std::thread::sleep(PAUSE);
-        is_full = free_bytes(&config.data_dir).is_some_and(|free| free < MIN_FREE_BYTES);
+        is_full = !has_space_to_resume(&config.data_dir);
     }
 }
 
@@ -56,13 +67,24 @@ pub(super) fn disable_restart() {
 /// Re-executes the process if `error` was caused by a full disk. It checks the error's text, because RocksDB and Raft
 /// pass on nothing else.
 pub(super) fn restart_if_full(error: &dyn Display) {
+    let text = error.to_string().to_lowercase();
+    let is_full = text.contains("no space left on device");
+    if IS_EMBEDDED.load(Ordering::Relaxed) && (is_full || text.contains("quota exceeded")) {
+        tracing::error!(%error, "the embedded node cannot write");
+        // An ordinary exit runs RocksDB's destructors while its threads work, which can abort the process.
+        let script = format!("exit {DISK_FULL_STATUS}");
+        let _no_shell = std::process::Command::new("/bin/sh")
+            .args(["-c", &script])
+            .exec();
+        std::process::exit(DISK_FULL_STATUS);
+    }
     let Some((directory, started)) = DIRECTORY.lock().clone() else {
         return;
     };
     let had_space = std::env::var_os(WAIT_ENV_VAR).is_some_and(|why| why == HAD_FREE_SPACE);
     let just_had_room = had_space && started.elapsed() < REPEAT_FAILURE_WINDOW;
     let restart = free_bytes(&directory).and_then(|free| restart_as(free, just_had_room));
-    if let Some(why) = restart.filter(|_| error.to_string().contains("No space left on device")) {
+    if let Some(why) = restart.filter(|_| is_full) {
         tracing::error!(%error, "the disk is full: this node is suspended, and resumes automatically when there is free space");
         let error = own_command().env(WAIT_ENV_VAR, why).exec();
         tracing::error!(%error, "the node exits, because it failed to restart itself to wait for free disk space");

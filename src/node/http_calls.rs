@@ -258,12 +258,18 @@ impl BuiltInHttpWorker {
     }
 }
 
-fn handler_of(config: &ServeConfig, api: &Api) -> Result<Arc<HttpHandler>, Error> {
+/// Builds a handler with the address checks, secrets and proxy of `[http_calls]`.
+pub fn http_handler(config: &ServeConfig) -> Result<HttpHandler, Error> {
     let mut handler = HttpHandler::new(places(config))?
         .require_secret_list(config.http_calls.require_secret_list);
     if let Some(proxy) = &config.http_calls.proxy {
         handler = handler.with_proxy(proxy, config.http_calls.no_proxy.clone())?;
     }
+    Ok(handler)
+}
+
+fn handler_of(config: &ServeConfig, api: &Api) -> Result<Arc<HttpHandler>, Error> {
+    let mut handler = http_handler(config)?;
     let budget = api.budget();
     if budget.is_limited() {
         let (max, store) = (budget.http_jobs_max(), Arc::clone(budget.pool(Part::Store)));

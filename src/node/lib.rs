@@ -23,6 +23,7 @@ mod clock_sync_wait;
 mod data_dir_lock;
 mod disk;
 mod disk_watchdog;
+pub mod embedded;
 mod environment;
 mod erasure;
 mod full_disk;
@@ -42,11 +43,17 @@ mod stop;
 mod store_maintenance;
 
 pub use data_dir_lock::{DataDir, DataDirError};
+pub use disk::size_of_disk;
 pub use environment::environment;
+pub use full_disk::{DISK_FULL_STATUS, has_space_to_resume};
+pub use http_calls::http_handler;
+pub use punctual_leader::clock::BOOT_SYNC_TIME;
+pub use resource_limits::raise_open_file_limit;
 pub use settings::own_address;
-pub use stop::Embedding;
+pub use stop::FAULT_STATUS;
 
 use certificates::Certificates;
+use embedded::Embedding;
 use punctual_api::access::{BootstrapToken, Credential};
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
@@ -112,7 +119,7 @@ pub fn run(
         .inspect_err(|error| full_disk::restart_if_full(error))
 }
 
-/// Like [`run`], for a node in a process that handles termination signals itself. The configuration must have an
+/// Like [`run`], for a node that its parent process stops and restarts. The configuration must have an
 /// `admin_token_file`.
 ///
 /// # Errors
@@ -122,7 +129,7 @@ pub fn run_embedded(
     background: Background,
     embedding: Embedding,
 ) -> Result<(), NodeError> {
-    full_disk::wait(&config);
+    full_disk::IS_EMBEDDED.store(true, std::sync::atomic::Ordering::Relaxed);
     let unchanged = config.clone();
     let reread = std::sync::Arc::new(move || Ok(unchanged.clone()));
     run_node(
@@ -150,6 +157,9 @@ fn run_node(
     config.bounds.connections_max = files.connections;
     resource_limits::check_memory(&config);
     let data = DataDir::lock(&config.data_dir)?;
+    if embedding.is_some() {
+        data.name_parent();
+    }
     disk::fit(&mut config, data.path());
     punctual_store::log::divergence_marker::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);

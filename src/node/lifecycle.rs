@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use crate::boot_clock::BootClock;
 use crate::certificates::Certificates;
 use crate::disk_watchdog::DiskWatchdog;
+use crate::embedded::Embedding;
 use crate::erasure::Eraser;
 use crate::http_calls::BuiltInHttpWorker;
 use crate::identity::{has_generated_id, identify, join_cluster, presence, restart_if_replaced};
@@ -19,7 +20,7 @@ use crate::manual_clock::clock_of;
 use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
 use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::stop::{Embedding, ShutdownSignals, StopRequest, end_process, raft_hook};
+use crate::stop::{ShutdownSignals, StopRequest, end_process, raft_hook};
 use crate::{DataDir, NodeError, disk, memory, reload, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
@@ -63,6 +64,7 @@ pub(super) async fn serve(
 ) -> Result<(), NodeError> {
     let reloader = reload::SettingsReloader::listen(reread)?;
     let issuers = issuers(&config)?;
+    let only_worker = embedding.as_ref().map(|it| it.only_worker);
     let signals = StopRequest::listen(embedding)?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let store = memory::store_limits(&config).with_open_files(open_files);
@@ -75,7 +77,8 @@ pub(super) async fn serve(
     let late = Arc::new(DeferredForwardHandler::default());
     let raft = start_raft(&config, data, &replica, &late, &tls, (&rt, raft_handle)).await?;
     unreadable.set_consensus(Arc::downgrade(&raft.node) as _);
-    let settings = leader_settings(&config);
+    let mut settings = leader_settings(&config);
+    settings.only_worker = only_worker;
     let consensus = Arc::clone(&raft.node) as Arc<dyn Consensus>;
     let peers = MeasuredPeerClocks::new(Arc::clone(&consensus), rt.clock(), settings.clock.skew);
     let leader = Leader::start(LeaderDependencies {
@@ -88,7 +91,7 @@ pub(super) async fn serve(
         settings,
     });
     let reserve = config.disk_reserve.unwrap_or(0);
-    let _upkeep = start_maintenance(data, reserve, &replica, &raft, &rt);
+    let _upkeep = start_maintenance(&config, reserve, &replica, &raft, &rt);
     let api = Api::new(ApiComponents {
         leader,
         consensus,
@@ -162,7 +165,7 @@ fn start_tasks(
 
 /// Starts flushing the state and watching the disk.
 fn start_maintenance(
-    data: &DataDir,
+    config: &ServeConfig,
     reserve: u64,
     replica: &Arc<Replica>,
     raft: &RunningRaft,
@@ -170,7 +173,12 @@ fn start_maintenance(
 ) -> [AbortOnDrop; 2] {
     let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process(fault));
     let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
-    let watching = disk::watch(data.path().to_owned(), reserve, Arc::clone(&raft.node) as _);
+    let watching = disk::watch(
+        config.data_dir.clone(),
+        reserve,
+        disk::file_bytes(config),
+        Arc::clone(&raft.node) as _,
+    );
     [
         rt.spawn("upkeep", keeping),
         rt.spawn("disk", Box::pin(watching)),
@@ -277,7 +285,7 @@ fn open_state(
     data: &DataDir,
     limits: RocksResourceLimits,
 ) -> Result<OpenedState, NodeError> {
-    let limits = limits.with_file_bytes(disk::file_bytes(data.path()));
+    let limits = limits.with_file_bytes(disk::file_bytes(config));
     let rocks = Arc::new(RocksStore::open(data.path(), &limits)?);
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
@@ -316,7 +324,7 @@ struct RunningRaft {
 
 fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
     let bytes = memory::limit(config).bound(Part::Raft);
-    RocksLog::open_sized(data.path(), disk::file_bytes(data.path()), bytes).map(Arc::new)
+    RocksLog::open_sized(data.path(), disk::file_bytes(config), bytes).map(Arc::new)
 }
 
 async fn start_raft(

@@ -43,7 +43,7 @@ pub(super) struct OpenFileBudget {
 /// # Errors
 /// [`NodeError::Config`] if the limit is below the minimum that a node needs.
 pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFileBudget, NodeError> {
-    let limit = raised_limit().map_err(|errno| NodeError::System {
+    let limit = raise_open_file_limit().map_err(|errno| NodeError::System {
         what: "to report the limit on open files",
         source: errno.into(),
     })?;
@@ -64,7 +64,8 @@ pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFileBudget, NodeErr
     Ok(shared)
 }
 
-fn raised_limit() -> nix::Result<u64> {
+/// Raises this process's soft limit on open files as far as possible, and returns it.
+pub fn raise_open_file_limit() -> nix::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     let highest = platform::open_files_max(hard);
     // Some sandboxes forbid raising the limit; use the soft limit there.

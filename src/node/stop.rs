@@ -4,14 +4,12 @@
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::oneshot;
 
 use crate::NodeError;
+use crate::embedded::Embedding;
 use punctual_api::Api;
-use punctual_api::access::first_token::has_admin;
 use punctual_base::fault::Fault;
 use punctual_config::ServeConfig;
 use punctual_raft::StopHook;
@@ -19,7 +17,7 @@ use punctual_raft::net::PeerRejection;
 use punctual_store::log::divergence_marker;
 
 /// Exit status after a fault or a panic.
-const FAULT_STATUS: i32 = 70;
+pub const FAULT_STATUS: i32 = 70;
 
 /// Tokio's panic for a timer whose runtime has shut down.
 const TIMER_AFTER_SHUTDOWN: &str = "A Tokio 1.x context was found, but it is being shutdown.";
@@ -175,14 +173,6 @@ fn join_config(config: &ServeConfig, new: u64) -> String {
     lines.join("\n")
 }
 
-/// Connects a node to the program that embeds it.
-pub struct Embedding {
-    /// Gets a message when the node listens and has an admin token.
-    pub ready: oneshot::Sender<()>,
-    /// Stops the node when its sender is used or dropped.
-    pub stop: oneshot::Receiver<()>,
-}
-
 /// The source of the request to stop the node.
 pub(super) enum StopRequest {
     Signals(ShutdownSignals),
@@ -208,12 +198,8 @@ impl StopRequest {
                 );
                 Some(signals)
             }
-            Self::Program(Embedding { ready, stop }) => {
-                while !has_admin(api) && !ready.is_closed() {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                let _may_have_left = ready.send(());
-                let _sent_or_dropped = stop.await;
+            Self::Program(embedding) => {
+                embedding.follow(api).await;
                 None
             }
         }
@@ -250,6 +236,8 @@ impl ShutdownSignals {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use punctual_config::PeerConfig;
 

@@ -242,7 +242,7 @@ pub async fn append_logs(
         api.consensus.read_barrier().await?;
         targets = log_targets(api, call, worker, outputs);
     }
-    let has_space = api.check_disk().is_ok();
+    let has_space = api.has_space_for_logs();
     let mut answer = wire::AppendLogsResult::default();
     let (mut items, mut owners, mut cut) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
@@ -290,7 +290,7 @@ pub async fn last_logs(
     worker: &WorkerId,
     outputs: &[JobOutput],
 ) -> Vec<ReportItem> {
-    let has_space = api.check_disk().is_ok();
+    let has_space = api.has_space_for_logs();
     let last: BTreeMap<_, _> = outputs.iter().map(JobOutput::name).zip(0..).collect();
     let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), STORE_TIMEOUT);
     let targets = log_targets(api, call, worker, outputs);

@@ -88,6 +88,26 @@ impl Finder<'_> {
         self.nodes();
         self.missing_addresses();
         self.old_zone_data();
+        self.rejected_crontab();
+    }
+
+    fn rejected_crontab(&mut self) {
+        let Some(why) = self.api.runner.lock().rejected_file.clone() else {
+            return;
+        };
+        let about = Concern {
+            object: About::Cluster,
+            condition: "rejected".to_owned(),
+            detail: format!(
+                "The edited crontab was rejected, so its previous jobs stay in effect: {why}"
+            ),
+            ..Concern::default()
+        };
+        let mut problem = FoundProblem::new(NO_TENANT, "0 Cluster crontab", about);
+        problem.incident = punctual_state::problems::problem_id(&why);
+        problem.title = Some("the crontab".to_owned());
+        problem.shown.next_step = "correct the file before `punctual cron` restarts".to_owned();
+        self.add(problem);
     }
 
     fn missing_addresses(&mut self) {

@@ -3,7 +3,7 @@
 //! applies the offset.
 //!
 //! Invariant: a gap that this process did not observe itself counts as an outage, not a correction, so log time jumps
-//! over it.
+//! over it. [`LogTimeClock::accept_step`] is the exception.
 
 use super::{ClockAgreement, LogTimeClock, TimeSource, elapsed, has_begun, is_near};
 use punctual_base::time::{Millis, Timestamp};
@@ -45,6 +45,15 @@ impl LogTimeClock {
             // correction arrived.
             self.zero = self.calendar.steady.or(self.zero);
         }
+    }
+
+    /// Accepts the wall clock. Unless the machine has rebooted, its uptime proves that the gap is a correction, even if this
+    /// process did not observe it.
+    pub fn accept_step(&mut self) {
+        if !self.is_new_boot {
+            self.calendar.steady = self.calendar.steady.or(self.zero);
+        }
+        self.accept();
     }
 
     fn correction_min(&self) -> Millis {

@@ -434,3 +434,18 @@ fn a_small_set_back_slows_nothing_and_buys_no_step_forward() {
         );
     }
 }
+
+#[test]
+fn a_step_while_the_process_was_stopped_is_a_correction_unless_the_machine_rebooted() {
+    for (kept, offset) in [(Some(-HOUR), Some(-HOUR)), (None, None)] {
+        let mut clock = ClockFixture::start(Alone, 10_000, kept).clock;
+        let replicated = at(-HOUR - 1_000);
+        clock.become_leader(replicated);
+        assert!(!clock.state().accepted);
+        clock.accept_step();
+        assert!(clock.is_outdated());
+        clock.end_leadership();
+        clock.become_leader(replicated);
+        assert_eq!(clock.correct(replicated, true), offset);
+    }
+}

@@ -46,6 +46,11 @@ impl Leader {
         self.shared.clock.lock().accept();
     }
 
+    /// Like [`Self::accept_clock`], but a step that happened while the process was stopped does not age the history.
+    pub fn accept_clock_step(&self) {
+        self.shared.clock.lock().accept_step();
+    }
+
     /// Returns the clock corrections, or `None` if there has never been one. On a follower, they may be a second out of
     /// date.
     #[must_use]

@@ -195,6 +195,26 @@ pub(super) fn release_undelivered(
     }
 }
 
+/// Revokes the leases that an only worker's predecessor left. Call it before anything fires, or the dead runs would make
+/// their schedules skip a run.
+pub(super) fn revoke_abandoned(term: &mut TermContext) {
+    let Some((queue, worker)) = term.shared.settings.only_worker else {
+        return;
+    };
+    let abandoned: Vec<LeaseIdentity> = {
+        let memory = term.shared.replica.memory();
+        let queue = memory.queue_numbers.get(queue);
+        let leases = memory.leases.values();
+        leases
+            .filter(|it| Some(&it.queue) == queue && it.worker.as_str() != worker)
+            .map(|it| lease_identity(it))
+            .collect()
+    };
+    for command in revocations(term, RevokeCause::Operator, &abandoned) {
+        term.push_urgent(command, CommandOrigin::Nobody);
+    }
+}
+
 /// Builds commands that revoke the given leases, skipping those that have ended or whose final report is paced.
 fn revocations(term: &TermContext, cause: RevokeCause, leases: &[LeaseIdentity]) -> Vec<Command> {
     let memory = term.shared.replica.memory();

@@ -3,14 +3,16 @@
 //! Invariant: secrets are never substituted into the request body, so text that a job wrote cannot reveal a secret.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use reqwest::Url;
+use tokio::time::Instant;
 
 use super::address_policy::strip_brackets;
 use super::placeholders::SecretExpander;
 use super::{BUSY_HOST_DELAY, HttpHandler};
-use crate::worker::{Outcome, Work};
-use punctual_wire::{Cause, HttpCall, Warning};
+use crate::worker::{ActiveLease, Outcome, Work};
+use punctual_wire::{Cause, HttpCall, Lease, Warning, limits};
 
 /// The delivery of one message for a tenant. It remembers the secrets that it uses, so that they can be redacted.
 #[doc(hidden)]
@@ -60,6 +62,20 @@ impl Delivery<'_> {
         lease.cause = Cause::Notification;
         let sent = self.handler.call_as(work, &lease, call, &mut self.filler);
         sent.await.unwrap_or_else(|early| early)
+    }
+
+    /// Like [`Delivery::send`], for a message that is not stored as a job. `id` is its idempotency key.
+    pub async fn send_without_job(&mut self, id: &str, call: &HttpCall) -> Outcome {
+        let lease = Lease {
+            execution_id: id.to_owned(),
+            tenant: self.tenant.to_owned(),
+            attempt: 1,
+            // Only the request's own timeout should end it.
+            expires_in_ms: limits::LEASE_MS.max,
+            ..Lease::default()
+        };
+        let held = ActiveLease::new(lease, Instant::now(), None, Duration::ZERO).into();
+        self.send(&Work { held }, call).await
     }
 
     /// Like [`HttpHandler::check`], for a request that [`Delivery::send`] would send.
