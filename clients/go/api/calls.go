@@ -674,6 +674,10 @@ type Channel struct {
 	// For `email`: the password on the mail server.
 	Password *string `json:"password,omitempty"`
 
+	// With `false`, a message does not quote the response body of a failed HTTP job. Neither does it if `log_lines` is
+	// 0.
+	ResponseBody *bool `json:"response_body,omitempty"`
+
 	// Changes with each edit. Send it back to detect a concurrent edit.
 	Revision *string `json:"revision,omitempty"`
 
@@ -943,6 +947,9 @@ type CommandJob struct {
 
 	// The command's standard input. Default: empty.
 	Stdin *string `json:"stdin,omitempty"`
+
+	// Exit codes that count as success besides 0, such as 24 for rsync. Up to 32 codes, each at most 255.
+	SuccessCodes []int64 `json:"success_codes,omitempty"`
 
 	// The user to run the command as. Default: the worker's own user, if the worker allows that.
 	User *string `json:"user,omitempty"`
@@ -1719,7 +1726,8 @@ type FieldError struct {
 	// What is wrong and what to write instead.
 	Detail string `json:"detail"`
 
-	// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`.
+	// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`. `node` means the
+	// responding node.
 	Pointer string `json:"pointer"`
 }
 
@@ -2343,6 +2351,9 @@ type Member struct {
 	// Last log index known to be replicated to this node. Only the leader reports it.
 	ReplicatedIndex *int64 `json:"replicated_index"`
 
+	// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
+	Status *string `json:"status"`
+
 	// Whether the node votes in elections and counts towards the majority.
 	Voter bool `json:"voter"`
 }
@@ -2747,6 +2758,11 @@ type Operation struct {
 
 	// Why the operation is waiting. It retries automatically.
 	WaitsFor *OperationObstacle `json:"waits_for"`
+
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // OperationAction: The action that a bulk operation applies to each matching object.

@@ -536,6 +536,8 @@ export interface Channel {
   log_lines?: number | null;
   /** For `email`: the password on the mail server. */
   password?: string | null;
+  /** With `false`, a message does not quote the response body of a failed HTTP job. Neither does it if `log_lines` is 0. */
+  response_body?: boolean | null;
   /** Changes with each edit. Send it back to detect a concurrent edit. */
   revision?: string | null;
   /** For `webhook`: the name of the secret that signs the request (Standard Webhooks). */
@@ -752,6 +754,8 @@ export interface CommandJob {
   shell?: string | null;
   /** The command's standard input. Default: empty. */
   stdin?: string | null;
+  /** Exit codes that count as success besides 0, such as 24 for rsync. Up to 32 codes, each at most 255. */
+  success_codes?: number[] | null;
   /** The user to run the command as. Default: the worker's own user, if the worker allows that. */
   user?: string | null;
 }
@@ -1356,7 +1360,10 @@ export interface FieldError {
   code: string;
   /** What is wrong and what to write instead. */
   detail: string;
-  /** JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`. */
+  /**
+   * JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`. `node` means the responding
+   * node.
+   */
   pointer: string;
 }
 
@@ -1889,6 +1896,8 @@ export interface Member {
   peer: string;
   /** Last log index known to be replicated to this node. Only the leader reports it. */
   replicated_index: number | null;
+  /** `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one. */
+  status: string | null;
   /** Whether the node votes in elections and counts towards the majority. */
   voter: boolean;
 }
@@ -2196,6 +2205,12 @@ export interface Operation {
   to: Instant | null;
   /** Why the operation is waiting. It retries automatically. */
   waits_for: OperationObstacle | null;
+  /**
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
+   */
+  warnings?: Warning[];
 }
 
 /** The action that a bulk operation applies to each matching object. */

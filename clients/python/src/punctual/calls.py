@@ -510,6 +510,7 @@ Channel = TypedDict("Channel", {
     "key": "NotRequired[str | None]",
     "log_lines": "NotRequired[int | None]",
     "password": "NotRequired[str | None]",
+    "response_body": "NotRequired[bool | None]",
     "revision": "NotRequired[str | None]",
     "sign": "NotRequired[str | None]",
     "status": "NotRequired[ChannelStatus | None]",
@@ -722,6 +723,8 @@ class CommandJob(TypedDict):
     """A shell line. It runs with `/bin/sh -c`, or with the shell in the variable `SHELL` of `env`."""
     stdin: NotRequired[str | None]
     """The command's standard input. Default: empty."""
+    success_codes: NotRequired[list[int] | None]
+    """Exit codes that count as success besides 0, such as 24 for rsync. Up to 32 codes, each at most 255."""
     user: NotRequired[str | None]
     """The user to run the command as. Default: the worker's own user, if the worker allows that."""
 
@@ -1333,7 +1336,9 @@ class FieldError(TypedDict):
     detail: str
     """What is wrong and what to write instead."""
     pointer: str
-    """JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`."""
+    """JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`. `node` means the
+    responding node.
+    """
 
 
 class Figure(TypedDict):
@@ -1854,6 +1859,8 @@ class Member(TypedDict):
     """The host and port on which the node listens for other nodes."""
     replicated_index: int | None
     """Last log index known to be replicated to this node. Only the leader reports it."""
+    status: str | None
+    """`up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one."""
     voter: bool
     """Whether the node votes in elections and counts towards the majority."""
 
@@ -2150,6 +2157,7 @@ Operation = TypedDict("Operation", {
     "tenant": "str",
     "to": "Instant | None",
     "waits_for": "OperationObstacle | None",
+    "warnings": "NotRequired[list[Warning]]",
 })
 
 
