@@ -85,7 +85,7 @@ pub struct Options {
     #[arg(long)]
     pub proxy: bool,
     /// Edit schedules and queues with the shipped clients, over links that deliver requests after later ones
-    #[arg(long, conflicts_with_all = ["servers", "lasting", "workload"])]
+    #[arg(long, conflicts_with_all = ["servers", "lasting"])]
     pub reorder: bool,
     /// Run the shipped clients against a cluster with host names, TLS and load balancers, while this one fault lasts
     #[arg(long, value_name = "FAULT", conflicts_with_all = ["workload", "nemesis", "time", "seed", "servers", "break", "speed", "proxy"])]
@@ -461,6 +461,10 @@ pub async fn run(options: Options) -> ChaosResult<(Verdict, String)> {
     require(
         !options.workload.contains(&Workload::Applications),
         "use --lasting to run the applications",
+    )?;
+    require(
+        !options.reorder || options.workloads().contains(&Workload::Register),
+        "--reorder needs the workload register",
     )?;
     if options.lasting.is_none() {
         return run_to_end(options).await;

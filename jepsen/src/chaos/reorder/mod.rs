@@ -98,7 +98,7 @@ impl Register<'_> {
             .env("PUNCTUAL_SERVER", servers.join(","))
             .env("PUNCTUAL_TOKEN", TOKEN)
             .env("PUNCTUAL_BIN", cli);
-        let mut call = self.begin("edit", json!({"old": old, "new": new}));
+        let mut call = self.begin("client-edit", json!({"old": old, "new": new}));
         match (execute(&mut command).await?.trim(), rejection) {
             ("ok", _) => call.outcome = Outcome::Ok,
             (said, Some((status, found))) if said == status => {
@@ -165,5 +165,11 @@ pub(super) async fn perform(run: &ChaosRun) -> ChaosResult {
             done = play(run, client, &links) => done,
         }
     };
-    try_join_all(CLIENTS.map(one)).await.map(drop)
+    let fault = HistoryOp::new("nemesis", "", "reorder", json!({}));
+    let mut fault = run.history.begin(fault);
+    try_join_all(CLIENTS.map(one)).await?;
+    fault.outcome = Outcome::Ok;
+    fault.response = json!({"effect": "installed", "note": "the clients' links"});
+    run.history.end(fault);
+    Ok(())
 }
