@@ -298,7 +298,8 @@ fn a_command_worker_warns_if_its_token_serves_every_tenant() {
     let dir = tempfile::tempdir().expect("a directory");
     let (listen, token) = (free_address().to_string(), dir.path().join("token"));
     std::fs::write(&token, format!("punctual_{}", "0123456789abcdef".repeat(4))).expect("a file");
-    let mut serve = punctual(&["serve", "--listen", &listen, "--data-dir", "data"]);
+    let mut serve = punctual(&["serve", "--listen", &listen]);
+    serve.env("PUNCTUAL_DATA_DIR", "data");
     let site = Site {
         _node: spawn(
             serve

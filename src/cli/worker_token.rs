@@ -5,23 +5,20 @@ use std::time::Duration;
 use super::output::Output;
 use punctual_client::worker::{LeaseCalls, Settings};
 use punctual_client::{Backoff, Call, Client, Error, Method, random_id};
-use punctual_wire::Claim;
-use punctual_wire::v1::Token;
+use punctual_wire::v1::{Claim, Token};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if the server would reject the worker's claims. An unreachable server is no error, because an upgrade also
 /// restarts it.
 pub(super) async fn check(client: &Client, settings: &Settings) -> Result<(), Error> {
-    let claim = Claim {
-        worker_id: settings.worker_id.clone(),
-        queues: Some(settings.queues.clone()),
-        // No job has this kind.
-        kinds: Some(vec![random_id()]),
-        wait_ms: Some(0),
-        ..Claim::default()
-    };
-    match tokio::time::timeout(CHECK_TIMEOUT, LeaseCalls::claim(client, claim)).await {
+    let mut claim = Claim::default();
+    claim.worker_id.clone_from(&settings.worker_id);
+    claim.queues = Some(settings.queues.clone());
+    // No job has this kind.
+    claim.kinds = Some(vec![random_id()]);
+    claim.wait_ms = Some(0);
+    match tokio::time::timeout(CHECK_TIMEOUT, LeaseCalls::claim_v1(client, claim)).await {
         Ok(Err(error)) if matches!(error.status(), Some(400 | 401 | 403 | 422)) => Err(error),
         _ => Ok(()),
     }
