@@ -110,7 +110,7 @@ impl<'a> Alerts<'a> {
     pub(super) async fn watch_disk(&self) {
         let node_is = |state| self.status.until(move |it| it.node == state);
         let next_step =
-            "free at least 16 MiB on the data directory's disk, and jobs resume automatically";
+            "free at least 8 MiB on the data directory's disk, and jobs resume automatically";
         loop {
             node_is(NodeState::DiskFull).await;
             self.send("disk", Some((supervisor::DISK_FULL, next_step)));
@@ -135,7 +135,13 @@ impl<'a> Alerts<'a> {
         // With --notify-problems, the node reports a clock that it does not follow.
         let notifies = !self.args.notify_problems;
         loop {
-            if let Some(clock) = client.cluster().await.ok().and_then(|it| it.value.clock) {
+            if let Some(clock) = client
+                .v1()
+                .cluster()
+                .await
+                .ok()
+                .and_then(|it| it.value.clock)
+            {
                 let step = corrected
                     .replace(clock.corrected_ms)
                     .map_or(0, |before| clock.corrected_ms - before);

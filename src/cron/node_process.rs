@@ -21,6 +21,8 @@ use punctual_terminal::output::Output;
 pub(super) const READY: &str = "ready";
 pub(super) const TOKEN_FILE: &str = "admin-token";
 const MIB: u64 = 1 << 20;
+/// The default `disk_reserve`, and the free space with which the node resumes after a full disk.
+pub(super) const DISK_RESERVE: u64 = 8 * MIB;
 
 /// The arguments of the hidden command `embedded-node`.
 #[derive(Debug, Args)]
@@ -68,7 +70,7 @@ pub(super) fn configuration(
     }
     // The disk belongs to the jobs, so its size says nothing about the space that the node may use.
     config.file_bytes = Some(2 << 20);
-    config.disk_reserve.get_or_insert(8 * MIB);
+    config.disk_reserve.get_or_insert(DISK_RESERVE);
     for (key, bytes) in [
         (
             "store.write_buffer_bytes",

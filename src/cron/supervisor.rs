@@ -13,12 +13,12 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 use tokio::time::{sleep, timeout};
 
-use super::node_process::READY;
+use super::node_process::{DISK_RESERVE, READY};
 use super::status::{NodeState, Phase, State, Status};
 use punctual_client::Backoff;
 use punctual_config::ServeConfig;
 use punctual_node::embedded::REPORT_INTERVAL;
-use punctual_node::{DISK_FULL_STATUS, FAULT_STATUS, has_space_to_resume};
+use punctual_node::{DISK_FULL_STATUS, FAULT_STATUS, free_bytes};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
@@ -68,7 +68,9 @@ impl Supervisor {
             let may_start = async {
                 // A quota or a lack of inodes does not show as a lack of space.
                 sleep(SPACE_POLL + backoff.next(None)).await;
-                while is_full && !has_space_to_resume(&self.config.data_dir) {
+                while is_full
+                    && free_bytes(&self.config.data_dir).is_some_and(|free| free < DISK_RESERVE)
+                {
                     sleep(SPACE_POLL).await;
                 }
             };
@@ -145,7 +147,7 @@ async fn report_full_disk(config: &ServeConfig) -> io::Result<()> {
             ),
             _ => (
                 unavailable,
-                json!({"status": 503, "code": "no_leader", "retryable": true, "detail": DISK_FULL}),
+                json!({"status": 503, "code": "disk_reserve", "retryable": true, "detail": DISK_FULL}),
             ),
         };
         // An open connection would not reach the restarted node.

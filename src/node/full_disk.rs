@@ -6,7 +6,7 @@
 
 use std::fmt::Display;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -38,12 +38,6 @@ static DIRECTORY: Mutex<Option<(PathBuf, Instant)>> = Mutex::new(None);
 pub const DISK_FULL_STATUS: i32 = 75;
 pub(super) static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
 
-/// Whether a node whose disk was full may start again.
-#[must_use]
-pub fn has_space_to_resume(directory: &Path) -> bool {
-    free_bytes(directory).is_none_or(|free| free >= MIN_FREE_BYTES)
-}
-
 /// After a restart because of a full disk, blocks until there is free space. Call it before opening the data directory.
 #[allow(clippy::disallowed_methods, reason = "no runtime exists yet")]
 pub(super) fn wait(config: &ServeConfig) {
@@ -55,7 +49,7 @@ pub(super) fn wait(config: &ServeConfig) {
     let mut is_full = std::env::var_os(WAIT_ENV_VAR).is_some();
     while is_full {
         std::thread::sleep(PAUSE);
-        is_full = !has_space_to_resume(&config.data_dir);
+        is_full = free_bytes(&config.data_dir).is_some_and(|free| free < MIN_FREE_BYTES);
     }
 }
 

@@ -45,10 +45,10 @@ mod store_maintenance;
 pub use data_dir_lock::{DataDir, DataDirError};
 pub use disk::size_of_disk;
 pub use environment::environment;
-pub use full_disk::{DISK_FULL_STATUS, has_space_to_resume};
+pub use full_disk::DISK_FULL_STATUS;
 pub use http_calls::http_handler;
 pub use punctual_leader::clock::BOOT_SYNC_TIME;
-pub use resource_limits::raise_open_file_limit;
+pub use resource_limits::{free_bytes, raise_open_file_limit};
 pub use settings::own_address;
 pub use stop::FAULT_STATUS;
 

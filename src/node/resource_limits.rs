@@ -99,7 +99,7 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFileBudget> {
 }
 
 /// Bytes that this user may still write to the disk of `path`; `None` when the system does not say.
-pub(super) fn free_bytes(path: &Path) -> Option<u64> {
+pub fn free_bytes(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
     Some(platform::bytes_of(disk.blocks_available(), &disk))
 }
