@@ -231,7 +231,7 @@ def a_declared_notification_is_stored(site: Site) -> None:
 def hidden_settings_stop_an_import_that_would_lose_them(site: Site) -> None:
     site.cli("""schedule set shop.b --payload '{"directory": "/srv", "shell": "/bin/echo b"}'""")
     site.deploy(exit_code=2)
-    assert "--payloads" in site.log() and site.writes == []
+    assert "--payloads" in site.log() and site.stored("b")["payload"]["directory"] == "/srv"
     site.cli("schedule delete shop.b")
 
 

@@ -209,7 +209,7 @@ impl<'a> Schedules<'a> {
     async fn save(&self, entries: &[Entry], known: &[Known]) -> Result<(), Failure> {
         let entries: Vec<&Entry> = entries.iter().collect();
         let known: Vec<&Known> = known.iter().collect();
-        let mut changes = server::changes(&entries, &known, false, self.client).await?;
+        let mut changes = server::changes(&entries, &known, false, true, self.client).await?;
         for (change, entry) in changes.iter_mut().zip(&entries) {
             // Patches from replicas with different files must not mix.
             change.is_conditional = true;

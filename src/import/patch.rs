@@ -165,6 +165,7 @@ pub(crate) fn log_overwritten(schedule: &str, changed: &[String], output: &Outpu
 pub(crate) async fn loses_hidden_settings(
     known: &Known,
     imported: &Value,
+    apply: bool,
     client: &Client,
 ) -> Result<bool, Error> {
     if !is_redacted(known) || imported["labels"][SOURCE_LABEL.0] != SOURCE_LABEL.1 {
@@ -197,9 +198,22 @@ pub(crate) async fn loses_hidden_settings(
         .filter(|name| is_kept(format!("/payload/{name}")))
         .map(|name| (name, Value::Null))
         .collect();
-    // Any merge sorts the payload's members, which alone can count as a change.
-    Ok(probe(json!({"payload": settings}))
-        .would_change(client)
-        .await?
-        && !probe(json!({"payload": {}})).would_change(client).await?)
+    let removal = probe(json!({"payload": settings}));
+    if !removal.would_change(client).await? {
+        return Ok(false);
+    }
+    // Any merge reformats an edited payload, which counts as a change. Only a reformatted one gives a clear answer.
+    let reformat = probe(json!({"payload": {}}));
+    if !reformat.would_change(client).await? {
+        return Ok(true);
+    }
+    if !apply {
+        return Ok(false);
+    }
+    match reformat.send(false, None, client).await {
+        // The job has no payload, or saving it will fail in the same way.
+        Err(error) if matches!(error.status(), Some(409 | 422)) => Ok(false),
+        Err(error) => Err(error),
+        Ok(_) => removal.would_change(client).await,
+    }
 }

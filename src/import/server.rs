@@ -154,6 +154,7 @@ pub async fn changes<'a>(
     entries: &[&'a Entry],
     known: &[&'a Known],
     sets_wait: bool,
+    apply: bool,
     client: &Client,
 ) -> Result<Vec<Change<'a>>, Failure> {
     let by_id: BTreeMap<&str, &Known> =
@@ -173,7 +174,7 @@ pub async fn changes<'a>(
             .get(entry.renamed_from.as_deref().unwrap_or(id))
             .copied();
         let schedule = match known {
-            Some(known) if loses_hidden_settings(known, &entry.schedule, client).await? => {
+            Some(known) if loses_hidden_settings(known, &entry.schedule, apply, client).await? => {
                 return Err(Failure::usage(format!(
                     "the schedule {id} has settings that this token cannot read, so the import would remove them; use a token with --payloads"
                 )));

@@ -97,7 +97,8 @@ pub(super) async fn run(
     let outcomes = match reached {
         true => {
             let known: Vec<&Known> = earlier.values().flatten().collect();
-            let mut changes = server::changes(&entries, &known, what.sets_wait(), &client).await?;
+            let mut changes =
+                server::changes(&entries, &known, what.sets_wait(), args.apply, &client).await?;
             for change in changes.iter_mut().filter(|_| args.long_history) {
                 change.schedule["long_history"] = true.into();
             }
