@@ -115,7 +115,7 @@ impl Register<'_> {
     }
 
     async fn read(&self) -> ChaosResult {
-        let mut call = self.begin("inspect", json!({}));
+        let mut call = self.begin("client-read", json!({}));
         let object = self.run.servers.retry(&Request::get(&self.path)).await?;
         call.outcome = Outcome::Ok;
         call.response = json!({"found": object.int("payload") + object.int("max_pending")});
