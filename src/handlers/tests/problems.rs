@@ -539,11 +539,11 @@ async fn a_wait_that_the_event_problem_leaves_out_is_logged() {
     assert_eq!(site.causes().await, NONE);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_cluster_status_and_the_problems_agree_about_a_node() {
     use punctual_raft::MemberFault::{CannotConnect, DiskStalled, Silent};
-    let site = Site::with(json!({})).await;
-    site.node
+    let nodes = super::two_nodes::TwoNodeFixture::two(4).await;
+    nodes
         .cluster
         .set_peer_levels(&[punctual_base::record::LEVEL; 3]);
     for (fault, word) in [
@@ -553,11 +553,13 @@ async fn the_cluster_status_and_the_problems_agree_about_a_node() {
         (Some(CannotConnect), "cannot_reach_leader"),
     ] {
         if let Some(fault) = fault {
-            site.node.cluster.set_peer_fault(100, fault);
+            nodes.cluster.set_peer_fault(100, fault);
         }
-        let member = &site.send("GET /v1/cluster", Value::Null).await["members"][0];
+        let member = &nodes.good("GET /v1/cluster", &Value::Null).await["members"][0];
         assert_eq!(member["status"], word);
         assert_eq!(member["clock_ahead_ms"].is_null(), fault.is_some());
-        assert_eq!(site.causes().await, fault.map(|_| "away").as_slice());
+        let problems = nodes.good("GET /v1/problems", &Value::Null).await;
+        let mut items = problems["items"].as_array().unwrap().iter();
+        assert_eq!(items.any(|it| it["cause"] == "away"), fault.is_some());
     }
 }
