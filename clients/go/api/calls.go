@@ -2352,7 +2352,7 @@ type Member struct {
 	ReplicatedIndex *int64 `json:"replicated_index"`
 
 	// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
-	Status *string `json:"status"`
+	Status *string `json:"status,omitempty"`
 
 	// Whether the node votes in elections and counts towards the majority.
 	Voter bool `json:"voter"`

@@ -1897,7 +1897,7 @@ export interface Member {
   /** Last log index known to be replicated to this node. Only the leader reports it. */
   replicated_index: number | null;
   /** `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one. */
-  status: string | null;
+  status?: string | null;
   /** Whether the node votes in elections and counts towards the majority. */
   voter: boolean;
 }

@@ -99,8 +99,7 @@ impl Apply for PutStateLimits {
 #[cfg(test)]
 mod tests {
     use crate::testkit::StateFixture;
-    use punctual_model::command::Idempotency;
-    use punctual_model::command::admin::{AdminCommand, RecordMembers, StartWriteEpoch};
+    use punctual_model::command::admin::{AdminCommand, RecordMembers};
 
     #[test]
     fn each_membership_change_is_audited_once() {

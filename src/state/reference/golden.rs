@@ -393,15 +393,14 @@ fn golden_bytes_keep_their_meaning() {
     let first = [("values.txt", value, false), ("commands.txt", batch, false)];
     let values = with_newest(RELEASED_VALUES, VALUES).map(|name| (name, value, true));
     let commands = with_newest(RELEASED_COMMANDS, COMMANDS_FILE).map(|name| (name, batch, true));
+    // A level may add only commands, or only values.
+    let has_additions = ADDED.iter().any(|row| row.level > RELEASED_LEVEL);
+    let added = lines(VALUES).len() + lines(COMMANDS_FILE).len();
+    assert_eq!(added > 0, has_additions);
     for (name, reread, is_present) in first.into_iter().chain(values).chain(commands) {
         let lines = lines(name);
         let is_new = [VALUES, COMMANDS_FILE].contains(&name);
-        let has_additions = ADDED.iter().any(|row| row.level > RELEASED_LEVEL);
-        let least = if is_new {
-            usize::from(has_additions)
-        } else {
-            50
-        };
+        let least = if is_new { 0 } else { 50 };
         assert!(lines.len() >= least, "{name} has {} lines", lines.len());
         for line in lines {
             let (meaning, bytes) = reread(&line);

@@ -1859,7 +1859,7 @@ class Member(TypedDict):
     """The host and port on which the node listens for other nodes."""
     replicated_index: int | None
     """Last log index known to be replicated to this node. Only the leader reports it."""
-    status: str | None
+    status: NotRequired[str | None]
     """`up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one."""
     voter: bool
     """Whether the node votes in elections and counts towards the majority."""
