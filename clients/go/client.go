@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"os"
 	"path"
@@ -311,6 +312,10 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 		r.receipt = receipt{response.StatusCode, response.Header.Get("Idempotency-Replayed") == "true"}
 		c.nodes.responded(server, response.Header)
 		c.hasReached.Store(true)
+		// An owner that prunes a schedule names its revision, and needs no warning about itself.
+		if warning := response.Header.Get("X-Warning"); warning != "" && r.Header.Get("If-Match") == "" {
+			log.Printf("punctual: %s: %s", r.Path, warning)
+		}
 		return content, nil
 	}
 	return nil, c.failure(server, response, content)

@@ -10,6 +10,7 @@ use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::{Actor, Expect};
+use punctual_model::notification::Notify;
 use punctual_state::dry_run::DryRunState;
 use punctual_validate::convert::trace;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -175,6 +176,23 @@ impl Call {
                 format!("the token does not have access to the queue {queue}"),
             )),
         }
+    }
+
+    /// Checks that the caller may add a job's notifications to their queue.
+    ///
+    /// # Errors
+    /// `queue_not_allowed`.
+    pub fn check_notify_queue(&self, notify: &Notify) -> Result<(), Error> {
+        let queue = notify.queue.as_str();
+        // The nodes themselves deliver to channels, so these notifications reach none of the default queue's workers.
+        let is_for_channels = queue == "default" && !notify.has_own_destination();
+        if is_for_channels || self.rights.allows_queue(queue) {
+            return Ok(());
+        }
+        let detail = format!(
+            "the token does not have access to the queue {queue}, which would hold the notifications; set notify.queue (--notify-queue) to one of its queues"
+        );
+        Err(Error::new(Code::QueueNotAllowed, detail))
     }
 
     /// The schedule named in the URL path.

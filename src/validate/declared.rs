@@ -146,8 +146,12 @@ impl Owner {
             }
         };
         let (fields, place) = (field_names(&changed)?, self.place());
+        let risk = match changed.iter().any(|field| field == "/queue") {
+            true => ", or fail then if its token cannot access the new queue",
+            false => "",
+        };
         Some(format!(
-            "will overwrite {fields} {when}; lasting changes belong in {place}"
+            "will overwrite {fields} {when}{risk}; lasting changes belong in {place}"
         ))
     }
 }

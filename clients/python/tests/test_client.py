@@ -242,3 +242,11 @@ def test_a_request_for_a_secret_goes_only_to_a_node_that_responds(mock):
     dead, live = mock(lambda _: None), mock(lambda _: (201, {"secret": "s"}))
     assert punctual.Client([dead.url, live.url]).call("POST", "/v1/tokens", {}) == {"secret": "s"}
     assert "/v1/tokens" not in [request.path for request in dead.requests]
+
+
+def test_deleting_a_declared_schedule_logs_its_owner(client, caplog):
+    for is_by_owner in (True, False):
+        body = {"rule": {"every": "1h"}, "labels": {"punctual.app": "shop"}}
+        revision = client.put_schedule("default", "shop.deleted", body)["revision"]
+        client.delete_schedule("default", "shop.deleted", if_match=revision if is_by_owner else None)
+        assert ('the app "shop"' in caplog.text) != is_by_owner

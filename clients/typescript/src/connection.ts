@@ -124,6 +124,9 @@ export class Connection {
           response.status,
           request.headers["idempotency-key"] && response.header("idempotency-replayed"),
         );
+        // An owner that prunes a schedule names its revision, and needs no warning about itself.
+        const warning = method === "DELETE" && !request.headers["if-match"] && response.header("x-warning");
+        if (warning) console.warn(`punctual: ${target}: ${warning}`);
         const leader = response.header("x-leader");
         if (leader) this.#failover.hasSeveralNodes = true;
         if (leader && this.#followsLeader) this.#follow(leader, response.header("x-leader-id"), origin);

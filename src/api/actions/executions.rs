@@ -67,7 +67,7 @@ pub fn submission(
     }
     call.check_queue(&command.queue)?;
     if let Some(notify) = &command.template.notify {
-        call.check_queue(&notify.queue)?;
+        call.check_notify_queue(notify)?;
     }
     if let Some(unique) = &mut command.unique
         && matches!(

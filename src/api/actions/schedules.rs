@@ -212,7 +212,7 @@ fn check_move(
 pub(super) fn check_queues(call: &Call, definition: &ValidatedSchedule) -> Result<(), Error> {
     call.check_queue(&definition.queue)?;
     if let Some(notify) = &definition.spec.template.notify {
-        call.check_queue(&notify.queue)?;
+        call.check_notify_queue(notify)?;
     }
     Ok(())
 }

@@ -372,3 +372,29 @@ async fn tokens_are_still_checked_when_authentication_is_optional() {
         .await
         .must(401);
 }
+
+#[tokio::test]
+async fn a_token_for_some_queues_can_notify_a_channel_but_no_other_queues_workers() {
+    let (node, root) = guarded().await;
+    let channel = r#"{"type": "webhook", "url": "https://example.com/"}"#;
+    ask(&node, &root, "PUT", "/v1/tenants/a-1/channels/ops", channel)
+        .await
+        .must(201);
+    let token = r#"{"token": "app", "roles": ["producer"], "queues": ["app"]}"#;
+    let token = created(&node, &root, token).await;
+    for (notify, status) in [
+        (r#""channels": ["ops"]"#, 201),
+        (r#""channels": ["ops"], "queue": "other""#, 403),
+        (r#""channels": ["ops"], "kind": "command""#, 403),
+        (r#""on": ["failed"]"#, 403),
+    ] {
+        for (noun, rule) in [
+            ("executions", ""),
+            ("schedules", r#""rule": {"every": "1h"},"#),
+        ] {
+            let body = format!(r#"{{{rule} "kind": "k", "queue": "app", "notify": {{{notify}}}}}"#);
+            let path = format!("/v1/tenants/a-1/{noun}");
+            ask(&node, &token, "POST", &path, &body).await.must(status);
+        }
+    }
+}

@@ -6,6 +6,7 @@ Nothing here waits for I/O. `_repeat` makes retries safe.
 from __future__ import annotations
 
 import json
+import logging
 import os
 import random
 import re
@@ -161,6 +162,8 @@ class Request:
         self._nodes, self._method = client._nodes, method
         self.line, self._path, self._field = _endpoint(method, target)
         self.repeat = repeat_of(method, target)
+        # An owner that prunes a schedule names its revision, and needs no warning about itself.
+        self._logs_warning = method == "DELETE" and "If-Match" not in headers
         head = "" if "Accept" in headers else "Accept: application/json\r\n"
         if "User-Agent" not in headers:
             head += "User-Agent: punctual-python\r\n"
@@ -207,6 +210,8 @@ class Request:
         if status < 300 and self._is_expected(status, value):
             leader = response.headers.get("x-leader")
             self._nodes.responded(server, leader, leader and response.headers.get("x-leader-id"))
+            if self._logs_warning and (warning := response.headers.get("x-warning")):
+                logging.getLogger("punctual").warning("%s: %s", self._path, warning)
             is_existing = status == 200 and self._method == "POST" and self._path.endswith("/executions")
             return Existing(value) if is_existing else value
         is_problem = status >= 400 and isinstance(value, dict) and "code" in value
