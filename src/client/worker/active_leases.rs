@@ -10,7 +10,7 @@
 //!    the attempt by its own clock, and the worker follows with the latency of the fastest response so far.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -99,6 +99,8 @@ pub(super) struct ActiveLease {
     timeout_warning: Duration,
     state: watch::Sender<ActiveLeaseState>,
     log: Mutex<LogBuffer>,
+    /// For a long lease whose job has ended: the outcome, encoded for the lease file.
+    pub(super) outcome: OnceLock<Vec<u8>>,
 }
 
 /// A job's parents, batch, host, required user and trace state.
@@ -168,6 +170,7 @@ impl ActiveLease {
             timeout_warning: limit.unwrap_or_default() / 10,
             state: watch::Sender::new(state),
             log: Mutex::default(),
+            outcome: OnceLock::new(),
         }
     }
 
@@ -180,6 +183,10 @@ impl ActiveLease {
             s.renew_at = Instant::now();
             s.unconfirmed_until = Some(s.renew_at + length_of(&self.lease));
         });
+    }
+
+    pub(super) fn is_long(&self) -> bool {
+        self.renewed_like < Duration::MAX
     }
 
     pub(super) const fn lease(&self) -> &Lease {
@@ -505,7 +512,7 @@ pub(super) struct LeaseTable {
     /// Wakes the task that sends logs.
     pub(super) logged: Arc<Notify>,
     /// Wakes the task that writes the lease file.
-    pub(super) inserted: Notify,
+    pub(super) unrecorded: Notify,
     pub(super) health: Arc<Health>,
 }
 
@@ -517,7 +524,7 @@ impl LeaseTable {
             return false;
         }
         leases.insert(held.reference().clone(), held);
-        self.inserted.notify_one();
+        self.unrecorded.notify_one();
         self.changed.notify_one();
         true
     }

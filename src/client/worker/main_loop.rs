@@ -167,9 +167,9 @@ pub(super) async fn run<H: Handler>(
     };
     while !it.is_done() {
         if it.running == 0 && it.exit_at.is_some_and(|at| at <= Instant::now()) {
-            // Signing off would run the finished jobs again. The next worker ends their leases instead.
+            // Signing off would run the finished jobs again. The next worker finds them in the lease file.
             tracing::error!(
-                "the worker was stopped before it could report the outcomes of its jobs"
+                "the worker was stopped before it could report the outcomes of its jobs; start it again to report them"
             );
             it.summary.lost += it.table.all().len() as u64;
             return Ok(it.summary);
@@ -443,6 +443,8 @@ impl<H: Handler> WorkerLoop<H> {
     fn on_ended(&mut self, ended: FinishedAttempt) {
         self.running = self.running.saturating_sub(1);
         self.prefetch.job_ended(&ended.held, ended.took);
+        // Leave time to record or report this outcome.
+        self.exit_at = self.exit_at.map(|at| at.max(Instant::now() + LAST_POLL));
         let held = ended.held;
         match ended.outcome {
             Some(outcome) => {

@@ -90,6 +90,7 @@ impl ReportQueue {
     pub(super) fn push(&mut self, held: &ActiveLease, outcome: Outcome) {
         let item = item(held.reference(), outcome);
         let logs = held.log().close(held.reference());
+        super::outage::record_outcome(held, &item, &logs);
         self.waiting.push_back(PendingReport {
             bytes: item.result.text().len()
                 + item.error.as_ref().map_or(0, error_bytes)

@@ -1,6 +1,8 @@
 //! Supports workers on Linux and macOS. There is no `/proc` on macOS or in a bare chroot, so nothing here requires it.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use nix::unistd::{Pid, User};
@@ -16,6 +18,16 @@ pub(crate) fn stop_signals() -> io::Result<(Signal, Signal)> {
         signal(SignalKind::terminate())?,
         signal(SignalKind::interrupt())?,
     ))
+}
+
+/// Creates a file that only its owner can read.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
 }
 
 pub(crate) fn host_name() -> Option<String> {

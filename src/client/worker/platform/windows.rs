@@ -23,3 +23,8 @@ pub(crate) fn host_name() -> Option<String> {
 pub(crate) fn boot_id() -> Option<String> {
     None
 }
+
+/// Creates a file, which inherits its directory's permissions.
+pub(crate) fn create_private(path: &std::path::Path) -> std::io::Result<std::fs::File> {
+    std::fs::File::create(path)
+}
