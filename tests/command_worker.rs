@@ -14,7 +14,7 @@ use crate::killed_worker::until;
 use crate::processes::{Process, free_address, punctual};
 
 struct Site {
-    _node: Process,
+    node: Process,
     url: String,
     dir: tempfile::TempDir,
 }
@@ -53,7 +53,7 @@ impl Site {
         ]);
         let node = spawn(serve.arg("--data-dir").arg(dir.path().join("data")));
         Self {
-            _node: node,
+            node,
             url: format!("http://{listen}"),
             dir,
         }
@@ -268,7 +268,7 @@ fn a_replaced_worker_finishes_its_job_until_the_service_stops() {
     site.submit("long", &json!({"shell": format!("echo $$ > long; {WAIT}")}));
     let old = spawn(&mut site.command(&line));
     let long = site.read("long");
-    let replace = |option| {
+    let replace = |option: &str| {
         let mut command = site.command(&format!("worker replace {} --", old.0.id()));
         command
             .arg(env!("CARGO_BIN_EXE_punctual"))
@@ -281,6 +281,7 @@ fn a_replaced_worker_finishes_its_job_until_the_service_stops() {
             .success()
     };
     assert!(!replace("--lease=1ms"));
+    assert!(!replace(&format!("--server=http://{}", free_address())));
     assert!(replace("--quiet"));
     site.submit("next", &json!({"shell": "echo $PPID > next"}));
     let new = site.read("next");
@@ -301,7 +302,7 @@ fn a_command_worker_warns_if_its_token_serves_every_tenant() {
     let mut serve = punctual(&["serve", "--listen", &listen]);
     serve.env("PUNCTUAL_DATA_DIR", "data");
     let site = Site {
-        _node: spawn(
+        node: spawn(
             serve
                 .env("PUNCTUAL_ADMIN_TOKEN_FILE", &token)
                 .current_dir(&dir),
@@ -324,4 +325,52 @@ fn a_command_worker_warns_if_its_token_serves_every_tenant() {
             .ok()?
             .find("wide serves every tenant")
     });
+}
+
+#[test]
+fn a_worker_can_be_replaced_while_its_own_server_is_down() {
+    let url = format!("http://{}", free_address());
+    let worker = ["worker", "-q", "q", "--", "true"];
+    let old = spawn(punctual(&["--server", &url]).args(worker));
+    let mut command = punctual(&["worker", "replace", &old.0.id().to_string(), "--"]);
+    command
+        .arg(env!("CARGO_BIN_EXE_punctual"))
+        .args(worker)
+        .env("PUNCTUAL_SERVER", &url);
+    let mut replace = spawn(command.stderr(Stdio::piped()));
+    let errors = BufReader::new(replace.0.stderr.take().expect("a pipe"));
+    assert!(replace.0.wait().expect("a status").success());
+    let new = errors
+        .lines()
+        .map_while(Result::ok)
+        .find_map(|line| Some(line.split_once("process ")?.1.split_once(' ')?.0.to_owned()));
+    signal(&new.expect("a process id"), Signal::SIGKILL);
+}
+
+#[test]
+fn the_next_worker_reports_a_job_that_finished_during_an_outage() {
+    let mut site = Site::start();
+    site.submit(
+        "job",
+        &json!({"shell": format!("echo ran >> runs; {WAIT}; echo farewell")}),
+    );
+    let first = spawn(site.command(WORKER).arg("--survive-outage=30m"));
+    site.read("runs");
+    site.node.0.kill().expect("a signal");
+    site.node.0.wait().expect("an exit");
+    site.write("go", "");
+    until("the recorded outcome", || {
+        let only_entry = |path| Some(std::fs::read_dir(path).ok()?.next()?.ok()?.path());
+        let file = only_entry(only_entry(site.dir.path().join("state"))?)?;
+        let text = std::fs::read_to_string(file).ok()?;
+        text.ends_with("]]").then_some(())
+    });
+    drop(first);
+    let listen = site.url.trim_start_matches("http://");
+    let mut serve = punctual(&["serve", "--dev", "--listen", listen, "--log-level=error"]);
+    let _node = spawn(serve.arg("--data-dir").arg(site.dir.path().join("data")));
+    let _second = spawn(site.command(WORKER).arg("--survive-outage=30m"));
+    site.shows("execution get job", "succeeded");
+    site.shows("execution logs job", "farewell");
+    assert_eq!(site.read("runs"), "ran");
 }

@@ -19,6 +19,8 @@ pub(super) use punctual_terminal::input::span;
 use punctual_wire::v1::Token;
 use punctual_wire::{Instant, Pause, Span};
 
+pub(super) const DEFAULT_SERVER: &str = "http://127.0.0.1:7070";
+
 /// Punctual is a distributed scheduler for cron jobs, delayed jobs and background tasks.
 #[derive(Debug, Parser)]
 #[command(
@@ -70,7 +72,7 @@ pub(super) struct Connection {
         long,
         global = true,
         env = "PUNCTUAL_SERVER",
-        default_value = "http://127.0.0.1:7070",
+        default_value = DEFAULT_SERVER,
         value_name = "URL",
         help_heading = "Server"
     )]

@@ -38,3 +38,17 @@ pub(super) fn start_time(pid: Pid) -> Option<String> {
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18).map(str::to_owned)
 }
+
+/// The value that a process got for an option, from its command line or else from its environment.
+pub(super) fn option_of(pid: Pid, flag: &str, variable: &str) -> Option<String> {
+    let read = |file: &str| {
+        let bytes = std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    let value = |list: &str, name: &str| {
+        let mut words = list.split('\0').take_while(|word| *word != "--");
+        words.find_map(|word| Some(word.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
+    };
+    let arguments = read("cmdline").replace(&format!("\0{flag}\0"), &format!("\0{flag}="));
+    value(&arguments, flag).or_else(|| value(&read("environ"), variable))
+}

@@ -384,7 +384,7 @@ pub(super) async fn run(
     let signals = on_signals(shutdown.clone(), !args.quiet, output.for_worker())?;
     let work = async {
         if is_replacement() {
-            worker_token::check(&client, &settings).await?;
+            worker_token::check(&client, &settings, &connection.server).await?;
         }
         if args.http {
             let worker = Worker::new(settings, client, args.http_handler(connection, watch)?);

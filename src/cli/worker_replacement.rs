@@ -19,16 +19,17 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::signal::unix::SignalKind;
 
+use super::args::DEFAULT_SERVER;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use super::platform::{handles, start_time, systemd};
+use super::platform::{handles, option_of, start_time, systemd};
 use super::worker_signals::listen;
 use punctual_client::worker::Shutdown;
 
 /// Tells a worker that it is replaced. The usual signals already have a meaning, or are documented as ignored.
 const REPLACED: Signal = Signal::SIGVTALRM;
-/// Set for a worker that replaces another.
+/// Set for a worker that replaces another. Its value is the old worker's `--server`.
 const IS_REPLACEMENT: &str = "PUNCTUAL_IS_REPLACEMENT";
 /// Starts a program as an orphan, which the service manager adopts.
 const DETACH: &str = r#"exec 3<&0; "$@" <&3 3<&- &"#;
@@ -77,10 +78,11 @@ pub(super) async fn run(args: &ReplaceArgs, output: &Output) -> Result<Code, Fai
 fn replace(old: Pid, command: &[OsString]) -> io::Result<u32> {
     let (mut socket, other_end) = UnixStream::pair()?;
     socket.set_read_timeout(Some(START_TIMEOUT))?;
+    let server = option_of(old, "--server", "PUNCTUAL_SERVER");
     std::process::Command::new("/bin/sh")
         .args(["-c", DETACH, "sh"])
         .args(command)
-        .env(IS_REPLACEMENT, "1")
+        .env(IS_REPLACEMENT, server.as_deref().unwrap_or(DEFAULT_SERVER))
         .env_remove("MAINPID")
         .stdin(OwnedFd::from(other_end))
         .status()?;
@@ -124,6 +126,18 @@ pub(super) fn is_replacement() -> bool {
     // A job can inherit the variable, but not the socket.
     std::env::var_os(IS_REPLACEMENT).is_some()
         && input_socket().is_ok_and(|it| it.local_addr().is_ok())
+}
+
+/// Whether the worker that this one replaces uses one of these comma-separated addresses too.
+pub(super) fn old_worker_uses(servers: &str) -> bool {
+    let addresses = |list: &str| -> Vec<String> {
+        list.split(',')
+            .map(|it| it.trim().trim_end_matches('/').to_owned())
+            .collect()
+    };
+    let old = std::env::var_os(IS_REPLACEMENT).unwrap_or_default();
+    let old = addresses(&old.to_string_lossy());
+    addresses(servers).iter().any(|it| old.contains(it))
 }
 
 fn input_socket() -> io::Result<UnixStream> {

@@ -2,26 +2,52 @@
 
 use std::time::Duration;
 
+use super::failure::Failure;
 use super::output::Output;
+use super::worker_replacement::old_worker_uses;
 use punctual_client::worker::{LeaseCalls, Settings};
-use punctual_client::{Backoff, Call, Client, Error, Method, random_id};
+use punctual_client::{Backoff, Call, Client, Method, random_id};
 use punctual_wire::v1::{Claim, Token};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const NEW_ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Fails if the server would reject the worker's claims. An unreachable server is no error, because an upgrade also
-/// restarts it.
-pub(super) async fn check(client: &Client, settings: &Settings) -> Result<(), Error> {
+/// Fails if the server would reject the worker's claims. The server may be unreachable only if the old worker uses it
+/// too, because an upgrade also restarts the server.
+pub(super) async fn check(
+    client: &Client,
+    settings: &Settings,
+    servers: &str,
+) -> Result<(), Failure> {
     let mut claim = Claim::default();
     claim.worker_id.clone_from(&settings.worker_id);
     claim.queues = Some(settings.queues.clone());
     // No job has this kind.
     claim.kinds = Some(vec![random_id()]);
     claim.wait_ms = Some(0);
-    match tokio::time::timeout(CHECK_TIMEOUT, LeaseCalls::claim_v1(client, claim)).await {
-        Ok(Err(error)) if matches!(error.status(), Some(400 | 401 | 403 | 422)) => Err(error),
-        _ => Ok(()),
+    let is_known = old_worker_uses(servers);
+    let limit = if is_known {
+        CHECK_TIMEOUT
+    } else {
+        NEW_ADDRESS_TIMEOUT
+    };
+    let mut cause = String::new();
+    // The client moves to its next address after a failure.
+    for _ in servers.split(',') {
+        cause = match tokio::time::timeout(limit, LeaseCalls::claim_v1(client, claim.clone())).await
+        {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) if matches!(error.status(), Some(400 | 401 | 403 | 422)) => {
+                return Err(error.into());
+            }
+            _ if is_known => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the request timed out".into(),
+        };
     }
+    Err(Failure::other(format!(
+        "the new server address does not work: {cause}; correct --server or PUNCTUAL_SERVER, or start that server first"
+    )))
 }
 
 /// Waits for the server, and warns if the token lets every tenant run commands on this machine.
