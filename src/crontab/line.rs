@@ -67,6 +67,12 @@ pub(super) struct JobComment<'a> {
 }
 
 impl<'a> JobComment<'a> {
+    /// Whether a line starts like such a comment, but not with a known setting.
+    pub(super) fn is_unknown(text: &'a str) -> bool {
+        let comment = text.trim_start().strip_prefix('#').unwrap_or_default();
+        comment.trim_start().starts_with("punctual:") && Self::read(text).is_none()
+    }
+
     pub(super) fn read(text: &'a str) -> Option<Self> {
         let after = |text: &'a str, start: &str| text.trim_start().strip_prefix(start);
         let value = |text, key| Some(after(after(text, key)?, "=")?.trim());

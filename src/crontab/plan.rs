@@ -247,6 +247,11 @@ impl<'a> CrontabParser<'a> {
         let mut names: BTreeMap<usize, JobComment<'_>> = (1..=texts.len())
             .filter_map(|line| Some((line + 1, JobComment::read(text_of(line)?)?)))
             .collect();
+        let unknown =
+            (1..=texts.len()).filter(|line| text_of(*line).is_some_and(JobComment::is_unknown));
+        self.plan
+            .warnings
+            .extend(unknown.map(|line| (line, warnings::UNKNOWN_SETTING.to_owned())));
         let mut used = BTreeMap::new();
         for mut job in std::mem::take(&mut self.plan.jobs) {
             let comment = names.remove(&job.line).unwrap_or_default();

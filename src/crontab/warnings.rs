@@ -5,6 +5,7 @@ use super::{Flavour, Plan};
 
 pub(super) const UNEXPANDED: &str =
     "$NAME in a setting is not expanded; cron does not expand it either";
+pub(super) const UNKNOWN_SETTING: &str = "the comment is ignored, because it has an unknown setting; write name=NAME or success-codes=1,24";
 pub(super) const BAD_SHELL: &str = "SHELL= must be the path of a program without arguments; as it is, cron cannot start any of the commands below it";
 
 /// Checks a variable of supercronic, which keeps trailing blanks, and looks for the shell in `PATH`.

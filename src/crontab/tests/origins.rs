@@ -132,3 +132,20 @@ fn a_comment_can_list_success_codes() {
         assert!(with(settings).refusals[0].reason.contains("exit codes"));
     }
 }
+
+#[test]
+fn a_comment_with_an_unknown_setting_gives_a_warning() {
+    for (comment, warnings) in [
+        ("# punctual: success_codes=3", 1),
+        (" #punctual: retries=3 name=a", 1),
+        ("# punctual: name=a", 0),
+        ("# see punctual: a=b", 0),
+    ] {
+        let plan = read(&format!("{comment}\n@daily /x\n"));
+        assert_eq!(
+            (plan.jobs.len(), plan.warnings.len()),
+            (1, warnings),
+            "{comment}"
+        );
+    }
+}
