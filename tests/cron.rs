@@ -20,6 +20,7 @@ use crate::processes::{Process, TIMEOUT, free_address, punctual};
 struct Machine {
     directory: tempfile::TempDir,
     listen: String,
+    disk_reserve: Option<&'static str>,
 }
 
 fn job(name: &str, command: &str) -> String {
@@ -35,6 +36,7 @@ impl Machine {
         Self {
             directory: tempfile::tempdir().expect("a directory"),
             listen: free_address().to_string(),
+            disk_reserve: None,
         }
     }
 
@@ -73,6 +75,7 @@ impl Machine {
                 ("TZ", "UTC"),
                 ("PUNCTUAL_INSECURE_NO_AUTH", "true"),
             ])
+            .envs(self.disk_reserve.map(|it| ("PUNCTUAL_DISK_RESERVE", it)))
             .stdout(log.try_clone().expect("a file"))
             .stderr(log);
         self.printing(ready, || {
@@ -352,4 +355,18 @@ fn the_test_flag_warns_about_rules_and_user_columns() {
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success(), "{errors}");
     assert_eq!(errors.matches("tab line 1: warning").count(), 2, "{errors}");
+}
+
+#[test]
+fn an_edited_command_runs_on_a_low_disk() {
+    let mut machine = Machine::new();
+    machine.write("tab", "* * * * * * * true\n0 0 1 1 * false\n");
+    let mut first = machine.embedded("");
+    terminate(&first);
+    first.0.wait().expect("an exit");
+    machine.disk_reserve = Some("1024GiB");
+    machine.write("tab", "* * * * * * * echo >> edited\n");
+    let _second = machine.embedded("");
+    machine.until("run", || !machine.read("edited").is_empty());
+    assert_eq!(machine.names().len(), 1);
 }

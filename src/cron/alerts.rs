@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use super::clock_steps::is_small_forward_step;
 use super::status::{NodeState, Status};
 use super::{CronArgs, node_process, notify, supervisor};
 use punctual_base::rt::SystemClock;
@@ -174,6 +175,7 @@ impl<'a> Alerts<'a> {
 
     fn followed_step(&self, step_ms: i64) {
         let effect = match step_ms > 0 {
+            true if is_small_forward_step(step_ms) => "jobs with a fixed time in between run now",
             true => "the times in between are skipped",
             false => "times that have already run are not repeated",
         };

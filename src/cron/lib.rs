@@ -31,6 +31,7 @@ use punctual_terminal::output::Output;
 use punctual_validate::convert::command_job::CRONTAB_LABEL as WORKER_LABEL;
 
 mod alerts;
+mod clock_steps;
 mod embedded_node;
 mod file;
 mod jobs;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::clock_steps::{ClockSteps, has_fixed_times};
 use super::jobs::{Loaded, title};
 use punctual_base::time::Timestamp;
 use punctual_client::{Client, Error, ListFilter};
@@ -20,7 +21,7 @@ use punctual_wire::{ExecutionState, Totals};
 const POLL_MIN: Duration = Duration::from_secs(5);
 const POLL_MAX: Duration = Duration::from_secs(60);
 const REST_FACTOR: u32 = 30;
-const MISFIRE: &str = "misfire";
+pub(super) const MISFIRE: &str = "misfire";
 
 pub(super) struct MissedRuns<'a> {
     pub(super) client: &'a Client,
@@ -30,6 +31,8 @@ pub(super) struct MissedRuns<'a> {
     pub(super) started_at: Timestamp,
     /// Each schedule's totals at the last poll.
     pub(super) reported: BTreeMap<String, Totals>,
+    /// Present with `--follow-clock`.
+    pub(super) clock_steps: Option<ClockSteps>,
 }
 
 impl MissedRuns<'_> {
@@ -56,6 +59,10 @@ impl MissedRuns<'_> {
             .retain(|id, _| self.loaded.lock().jobs.contains_key(id));
         loop {
             let page = self.client.v1().list_schedules(&filter).await?.value;
+            // Read the clock second, so that the step behind each skip on the page is known.
+            if let Some(steps) = &mut self.clock_steps {
+                steps.poll(self.client).await?;
+            }
             for (id, status) in page
                 .items
                 .into_iter()
@@ -64,10 +71,17 @@ impl MissedRuns<'_> {
                 let Some(job) = self.loaded.lock().jobs.get(&id).map(title) else {
                     continue;
                 };
-                let before = match self.reported.get(&id) {
+                let mut before = match self.reported.get(&id) {
                     Some(before) => before.clone(),
                     None => self.totals_at_start(&id, &status).await?,
                 };
+                let misfires = |totals: &Totals| totals.skipped.get(MISFIRE).copied().unwrap_or(0);
+                if misfires(&status.totals) > misfires(&before) && self.catch_up(&id).await {
+                    self.output.note(&format!(
+                        "{job} runs now, because a clock step skipped its time"
+                    ));
+                    *before.skipped.entry(MISFIRE.into()).or_default() += 1;
+                }
                 self.report(&job, &before, &status).await;
                 self.reported.insert(id, status.totals);
             }
@@ -75,6 +89,20 @@ impl MissedRuns<'_> {
             if filter.cursor.is_none() {
                 return Ok(());
             }
+        }
+    }
+
+    /// Returns whether a run now makes up for a skipped one. After an error, the run is reported as skipped.
+    async fn catch_up(&self, id: &str) -> bool {
+        let is_fixed = self
+            .loaded
+            .lock()
+            .jobs
+            .get(id)
+            .is_some_and(|job| has_fixed_times(&job.cron));
+        match &self.clock_steps {
+            Some(steps) if is_fixed => steps.catch_up(id, self.client).await.unwrap_or(false),
+            _ => false,
         }
     }
 
@@ -119,7 +147,9 @@ impl MissedRuns<'_> {
         let now = &status.totals;
         for (reason, total) in &now.skipped {
             let why = match reason.as_str() {
-                "overlap" => "its previous run has not ended",
+                "overlap" => {
+                    "an earlier run was still running, or several came due at once after a delay"
+                }
                 MISFIRE => "their time passed during an outage, a suspension or a clock step",
                 other => other,
             };

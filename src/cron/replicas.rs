@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::jobs::{Loaded, stored_payload};
+use super::status::Status;
 use super::sync::Occasion;
 use punctual_base::time::Millis;
 use punctual_client::worker::LeaseCalls;
@@ -134,6 +135,7 @@ pub(super) struct VersionedClient {
     /// Without replicas, nobody can take a job over. The worker then never gives a lease up by itself, however long it was
     /// suspended.
     pub(super) is_only_worker: bool,
+    pub(super) status: Status,
 }
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
@@ -146,6 +148,7 @@ impl LeaseCalls for VersionedClient {
             .get_or_insert_default()
             .insert(VERSION_LABEL.into(), version);
         Box::pin(async move {
+            self.status.disk_has_space().await;
             let mut result = self.client.claim_v1(claim).await?;
             for lease in result.leases.iter_mut().filter(|_| self.is_only_worker) {
                 lease.lease_ms = Millis::days(365).0;
@@ -167,7 +170,10 @@ impl LeaseCalls for VersionedClient {
         body: RenewLeases,
         limit: Duration,
     ) -> Response<'_, (ReportResults, Vec<Warning>)> {
-        LeaseCalls::renew_with_warnings(&self.client, body, limit)
+        Box::pin(async move {
+            self.status.disk_has_space().await;
+            LeaseCalls::renew_with_warnings(&self.client, body, limit).await
+        })
     }
 
     fn report(&self, body: ReportLeases) -> Response<'_, ReportResults> {
@@ -179,7 +185,10 @@ impl LeaseCalls for VersionedClient {
         body: ReportLeases,
         logs: Vec<LogItem>,
     ) -> Response<'_, ReportResults> {
-        LeaseCalls::report_with_logs(&self.client, body, logs)
+        Box::pin(async move {
+            self.status.disk_has_space().await;
+            LeaseCalls::report_with_logs(&self.client, body, logs).await
+        })
     }
 
     fn append_logs(&self, body: AppendLogs) -> Response<'_, AppendLogsResult> {

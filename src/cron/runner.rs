@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 
+use super::clock_steps::ClockSteps;
 use super::file::CrontabFile;
 use super::jobs::{Loaded, LocalJobs, title};
 use super::missed_runs::MissedRuns;
@@ -76,6 +77,7 @@ impl Runner<'_> {
             client: client.clone(),
             loaded: schedules.loaded(),
             is_only_worker: data_dir.is_some(),
+            status: status.clone(),
         };
         let mut worker = Worker::new(self.settings(client), calls, handler).without_prefetch();
         if let Some(directory) = data_dir {
@@ -88,6 +90,7 @@ impl Runner<'_> {
             loaded: schedules.loaded(),
             started_at: self.started_at,
             reported: BTreeMap::new(),
+            clock_steps: args.follow_clock.then(ClockSteps::default),
         };
         status.update(|it| it.phase = Phase::Working);
         let following = async {

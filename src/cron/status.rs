@@ -47,6 +47,11 @@ impl Status {
         part(&self.0.borrow())
     }
 
+    /// Waits while a full disk keeps the embedded node down. Each failed request would repeat that in the log.
+    pub(super) async fn disk_has_space(&self) {
+        self.until(|it| it.node != NodeState::DiskFull).await;
+    }
+
     pub(super) async fn until(&self, is_reached: impl FnMut(&State) -> bool) {
         let _has_a_sender = self.0.subscribe().wait_for(is_reached).await.is_ok();
     }

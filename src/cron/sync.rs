@@ -1,5 +1,6 @@
 //! Keeps the server's schedules equal to the crontab, as `import crontab --prune --apply` would.
 
+use std::collections::btree_map::Entry::Vacant;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::signal::unix::Signal;
 use super::file::CrontabFile;
 use super::jobs::{Loaded, stored_payload};
 use super::replicas::{self, Rollout};
-use super::status::Status;
+use super::status::{NodeState, Status};
 use super::{CronArgs, WORKER_LABEL, notify, until_available};
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Known, Plan};
@@ -81,7 +82,11 @@ impl<'a> Schedules<'a> {
                     return self.sync(&accepted, occasion).await;
                 }
                 file.reload(output)?;
-                until_available(output, async || self.sync(file.plan(), occasion).await).await?;
+                let save = async || {
+                    self.status.disk_has_space().await;
+                    self.sync(file.plan(), occasion).await
+                };
+                until_available(output, save).await?;
                 accepted.clone_from(file.plan());
                 Ok(())
             };
@@ -92,6 +97,9 @@ impl<'a> Schedules<'a> {
                     .err()
                     .and_then(|it| it.lines().into_iter().next());
                 self.status.update(|it| it.rejected_file = first_error);
+            } else if self.status.read(|it| it.node == NodeState::DiskFull) {
+                // The full disk has its own warning.
+                continue;
             }
             if let Err(failure) = done {
                 output.failure(&failure);
@@ -166,6 +174,10 @@ impl<'a> Schedules<'a> {
                 let old_name = |job: &crontab::Job| Some((job.renamed_from.clone()?, job.clone()));
                 let renamed: Vec<_> = new.jobs.values().filter_map(old_name).collect();
                 new.jobs.extend(renamed);
+                // An older replica would go on running the removed command.
+                if self.args.name.is_none() {
+                    keep_edited_lines(&mut new, &known);
+                }
             }
             self.prune(&known, &new).await?;
             let is_any_stored = known
@@ -179,7 +191,7 @@ impl<'a> Schedules<'a> {
                 None => self.output.note(&format!("loaded {} job(s) from {file}", entries.len())),
                 Some(_) if is_retry => {}
                 Some(error) => self.output.note(&format!(
-                    "warning: loaded {file}, but its new jobs do not run until there is more disk space: {error}"
+                    "warning: loaded {file}, but new jobs and new times wait until there is more disk space: {error}"
                 )),
             }
         } else if occasion == Occasion::Start {
@@ -231,5 +243,23 @@ impl<'a> Schedules<'a> {
             }
         }
         Ok(())
+    }
+}
+
+/// Lets each unsaved, unnamed line run under the schedule of a removed line with the same times. Editing such a line's
+/// command changes its id, so a low disk would otherwise stop the job.
+fn keep_edited_lines(new: &mut Loaded, known: &[Known]) {
+    let mut unsaved = new.jobs.clone();
+    unsaved.retain(|_, job| job.given_name.is_none() && !job.at_reboot);
+    for stored in known {
+        unsaved.remove(&stored.schedule_id);
+    }
+    let mut unsaved: Vec<_> = unsaved.into_values().collect();
+    for stored in known {
+        if let Vacant(removed) = new.jobs.entry(stored.schedule_id.clone())
+            && let Some(at) = unsaved.iter().position(|job| job.cron == stored.cron)
+        {
+            removed.insert(unsaved.swap_remove(at));
+        }
     }
 }
