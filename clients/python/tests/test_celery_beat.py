@@ -12,7 +12,16 @@ from celery.beat import ScheduleEntry
 from conftest import PATIENCE, until
 
 import punctual
-from punctual.celery import FailoverScheduler, Scheduler, Unsupported, _beat_failover, _beat_lease, _messages, _schedules
+from punctual.celery import (
+    FailoverScheduler,
+    Scheduler,
+    Unsupported,
+    _beat_failover,
+    _beat_lease,
+    _check,
+    _messages,
+    _schedules,
+)
 
 pytestmark = pytest.mark.celery
 ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Sydney"]
@@ -202,6 +211,18 @@ def test_only_the_holder_of_the_lease_runs_its_scheduler(site, monkeypatch):
         tick_until(lambda: len(created) == 3, first)
     until(lambda: not lease_jobs("ready,leased"))
     assert site.jobs() == []
+
+
+def test_beat_and_check_warn_that_the_lease_takes_a_slot(site, monkeypatch, caplog):
+    monkeypatch.setattr(_beat_lease, "_POLL_SECONDS", 0.1)
+    site.configure(beat_scheduler="punctual.celery:FailoverScheduler", punctual_beat_scheduler=beat.Scheduler)
+    assert [verdict for verdict, text in _check.beat(site.app) if "max_leased" in text] == ["differs"]
+    with contextlib.closing(FailoverScheduler(site.app)) as replica:
+        until(lambda: (replica.tick(), replica._active)[1])
+        site.client.put_tenant(site.tenant, {"max_leased": 1})
+        until(lambda: "has max_leased = 1" in caplog.text)
+        replica._lease._warn_about_limit()
+    assert caplog.text.count("has max_leased") == 1
 
 
 @pytest.mark.parametrize("is_outage", [True, False])

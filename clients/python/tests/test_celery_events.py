@@ -3,11 +3,12 @@
 import contextlib
 import secrets
 import socket
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from conftest import until
 
-from punctual.celery import _config, _events, _messages
+from punctual.celery import _config, _control, _events, _messages
 
 pytestmark = pytest.mark.celery
 
@@ -97,3 +98,86 @@ def test_a_dead_listener_gets_a_few_batches_that_expire(site, monkeypatch):
     send_from_new_processes()
     assert batches(site) == site.jobs() == []
     assert site.tenant not in str(site.client.call("GET", "/v1/problems"))
+
+
+@pytest.mark.parametrize(
+    ("limits", "count", "delay", "warning"),
+    [
+        ({"open_executions_max": 3}, 0, 0, "are not sent"),
+        ({"open_executions_max": 4}, 1, 0, "can arrive late"),
+        ({"open_executions_max": 40}, 4, 0, None),
+        ({"rate": {"count": 19, "per": "1m"}}, 0, 0, "are not sent"),
+        ({"rate": {"count": 1, "per": "1s"}}, 1, 10, "can arrive late"),
+        ({"rate": {"count": 100, "per": "1s"}, "open_executions_max": 20}, 2, 0.2, "can arrive late"),
+    ],
+)
+def test_all_events_together_use_a_small_share_of_the_limits(site, monkeypatch, caplog, limits, count, delay, warning):
+    monkeypatch.setattr(_events, "_EXPIRY", "1h")
+    site.client.put_tenant(site.tenant, limits)
+    began, slack = datetime.now(timezone.utc), timedelta(milliseconds=100)
+    for sender in [_events._Sender(_config.cluster(site.url), "celeryev") for _ in range(2)] * 2:
+        sender._listeners = lambda: ["frozen", "dead"]
+        sender.new.append({})
+        sender.flush(is_last=True)
+    assert len(batches(site)) == count
+    for job in batches(site):
+        submitted_at = _messages.instant(job["due_at"]) - timedelta(seconds=delay)
+        assert began - slack <= submitted_at <= datetime.now(timezone.utc) + slack
+    assert [warning in text for text in caplog.messages if site.tenant in text] == ([True] * 2 if warning else [])
+
+
+def test_listeners_take_turns_in_a_small_quota(site, monkeypatch):
+    monkeypatch.setattr(_events, "_EXPIRY", "1h")
+    site.client.put_tenant(site.tenant, {"open_executions_max": 4})
+    sender = _events._Sender(_config.cluster(site.url), "celeryev")
+    sender._listeners = lambda: ["a", "b"]
+    for mailbox in "abab":
+        sender.new.append({})
+        sender.flush()
+        [job] = batches(site)
+        assert job["requires"][_control.MAILBOX] == mailbox
+        site.client.cancel_execution(site.tenant, job["execution_id"], {})
+
+
+def test_a_new_quota_waits_for_earlier_batches(site, monkeypatch):
+    monkeypatch.setattr(_events, "_EXPIRY", "1h")
+    sender = _events._Sender(_config.cluster(site.url), "celeryev")
+    sender._listeners = lambda: ["frozen"]
+    for limits in ({}, {"open_executions_max": 4}):
+        site.client.put_tenant(site.tenant, limits)
+        sender.search_at = 0
+        sender.new.append({})
+        sender.flush()
+        assert len(batches(site)) == 1
+
+
+def test_enable_events_leaves_no_history_and_is_not_repeated_under_a_rate(site, monkeypatch):
+    def submit_and_receive(cluster, fields, message):
+        sent.append(fields["requires"][_control.MAILBOX])
+        execution_id = submit(cluster, fields, message)
+        if sent[-1] == "live":
+            claim = {"worker_id": site.tenant, "queues": [_control.QUEUE], "labels": fields["requires"], "max": 1}
+            claim |= {"request_id": secrets.token_hex(16), "wait_ms": 20_000}
+            assert site.client.call("POST", "/v1/leases:claim", claim, None, _events.AUTO_COMPLETE)["leases"]
+        return execution_id
+
+    def recipients():
+        sent.clear()
+        site.app.control.enable_events()
+        return sent
+
+    sent, submit, both = [], _messages.submit, ["live", "dead"]
+    monkeypatch.setattr(_messages, "submit", submit_and_receive)
+    monkeypatch.setattr(_control, "_DELIVERY_SECONDS", 0)
+    monkeypatch.setattr(_control, "_listeners", lambda *_: [{_control.MAILBOX: one} for one in both])
+    site.client.put_tenant(site.tenant, {"rate": {"count": 1_000, "per": "1s"}})
+    for _ in range(2):
+        assert recipients() == both
+    assert site.jobs(queue=_control.QUEUE) == []
+    with listening(site):
+        assert recipients() == both
+        assert recipients() == ["dead"]
+        site.app.control.disable_events()
+        assert recipients() == both
+        site.client.put_tenant(site.tenant, {})
+        assert recipients() == both

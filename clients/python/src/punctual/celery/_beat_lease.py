@@ -15,7 +15,7 @@ from typing import Any
 
 from ..errors import Error, Refused
 from ..worker import _new_worker_id
-from . import _control, _messages
+from . import _check, _control, _messages
 from ._config import Cluster
 from ._receiver import COMPLETE, reference
 
@@ -34,6 +34,7 @@ class Lease:
         self._held: dict[str, Any] | None = None
         self._was_vacant = True
         self._replace_at = 0.0
+        self._max_leased: int | None = None
         # The term's number, and when the term ends unless the lease is renewed.
         self._term = 0, 0.0
         self._asked_at = monotonic()
@@ -80,6 +81,14 @@ class Lease:
             with self._replacing:
                 self._give_up()
                 self._acquire(self._term[0])
+        if self._held:
+            with contextlib.suppress(Error):  # the lease does not depend on it
+                self._warn_about_limit()
+
+    def _warn_about_limit(self) -> None:
+        before, self._max_leased = self._max_leased, self._cluster.limits().get("max_leased")
+        if self._max_leased not in (None, before):
+            log.warning("the tenant %s has max_leased = %d: %s", self._cluster.tenant, self._max_leased, _check.LEASE_SLOT)
 
     def _is_vacant(self) -> bool:
         try:

@@ -31,6 +31,10 @@ DATABASE_ENTRIES = (
     f'to keep them, set beat_scheduler = "{_FAILOVER}" and punctual_beat_scheduler = "django" '
     "(in Django's settings, CELERY_BEAT_SCHEDULER and CELERY_PUNCTUAL_BEAT_SCHEDULER)"
 )
+LEASE_SLOT = (
+    "beat's lease takes one of the tenant's max_leased slots, so with a limit of 1 no other job runs; "
+    "allow one slot for it, or limit your tasks' queues instead"
+)
 # The settings that behave differently if they are set.
 _DIFFERENCES = {
     "worker_disable_prefetch": "Celery supports it only on Redis; set worker_prefetch_multiplier = 1",
@@ -166,6 +170,7 @@ def _failover(app: Any) -> Findings:
     except _config.Unsupported as error:
         yield REFUSED, str(error)
     yield DIFFERS, "when a standby takes over, a task can be repeated or missed"
+    yield DIFFERS, LEASE_SLOT
 
 
 def _entries(app: Any) -> Findings:

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from .. import _settings
+from ..calls import Tenant
 from ..client import Client
 from ..errors import Error, Unavailable
 
@@ -86,6 +87,11 @@ class Cluster:
 
     def new_client(self) -> Client:
         return Client(self._servers, token=self._token, timeout=self._timeout, ssl_context=self._tls)
+
+    def limits(self) -> Tenant:
+        path, query = f"/v1/tenants/{self.tenant}", {"consistency": "stale"}
+        tenant: Tenant = self.client.call("GET", path, query=query, once_within=self.try_seconds)
+        return tenant
 
     def verify(self) -> None:
         """Raises unless a node responds and accepts the token for the tenant. It needs no leader, and does not wait."""

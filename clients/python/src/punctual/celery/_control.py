@@ -37,11 +37,15 @@ TRANSIENT = {**UNLISTED, "punctual.transient": "true"}
 _DELIVERY_SECONDS = 3.0
 # The timeouts apply only if the sender dies before it can cancel the job.
 _COMMAND = {"queue": QUEUE, "kind": QUEUE, "labels": UNLISTED, "timeouts": {"start": "1m"}}
+# Flower sends `enable_events` every five seconds. Other commands stay in the history.
+_ENABLE_EVENTS = {**_COMMAND, "labels": TRANSIENT}
 _REPLY = {**_COMMAND, "labels": TRANSIENT, "timeouts": {"start": "5s"}}
 # The server lists dead workers too. A live one claims several times within this time.
 _SILENCE_MAX = timedelta(seconds=10)
 # The ticket of the thread's last command. It is the mailbox for the replies, so late ones cannot reach the next command.
 _asked = threading.local()
+#: For each cluster where this process listens to events: the mailboxes that have received its `enable_events`.
+events_enabled: dict[Cluster, set[str]] = {}
 
 
 class OverLimit(Error):
@@ -80,16 +84,31 @@ def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
             _revoke(cluster, task_id, reason)
     nodes = set(map(_config.label, command.get("destination") or ()))
     mailboxes = [labels[MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
+    if command["method"] == "enable_events" and not (nodes or command.get("pattern") or "reply_to" in command):
+        return _enable_events(cluster, mailboxes, message)
+    if command["method"] == "disable_events":
+        events_enabled.get(cluster, set()).clear()
     # A task that is sent after a command must not overtake it. A caller that collects replies waits anyway.
     _send(cluster, mailboxes, message, _COMMAND, waits="reply_to" not in command)
+
+
+def _enable_events(cluster: Cluster, mailboxes: Sequence[str], message: Message) -> None:
+    """A listener does not repeat this command in a tenant with a rate limit, where each copy would displace a task."""
+    enabled = events_enabled.get(cluster, set())
+    enabled.intersection_update(mailboxes if enabled and cluster.limits().get("rate") else ())
+    enabled.update(_send(cluster, [one for one in mailboxes if one not in enabled], message, _ENABLE_EVENTS, waits=True))
 
 
 def reply(cluster: Cluster, message: Message) -> None:
     _send(cluster, [message["headers"]["ticket"]], message, _REPLY)
 
 
-def _send(cluster: Cluster, mailboxes: Sequence[str], message: Message, fields: dict[str, Any], waits: bool = False) -> None:
+def _send(
+    cluster: Cluster, mailboxes: Sequence[str], message: Message, fields: dict[str, Any], waits: bool = False
+) -> list[str]:
+    """With `waits`, returns the mailboxes that have received the message."""
     sent: list[str] = []
+    delivered: list[str] = []
     try:
         for mailbox in mailboxes:
             requires = {**cluster.labels, MAILBOX: mailbox}
@@ -100,21 +119,32 @@ def _send(cluster: Cluster, mailboxes: Sequence[str], message: Message, fields: 
         raise OverLimit(f"cannot send a control message: {error}") from error
     finally:
         if waits:
-            _cancel_undelivered(cluster, sent)
+            delivered = _cancel_undelivered(cluster, sent)
         elif sent:
             threading.Thread(target=_cancel_undelivered, args=(cluster, sent), daemon=False, name="punctual-control").start()
+    return [mailbox for mailbox, execution_id in zip(mailboxes, sent) if execution_id in delivered]
 
 
-def _cancel_undelivered(cluster: Cluster, sent: Sequence[str]) -> None:
-    client, until = cluster.client, monotonic() + _DELIVERY_SECONDS
+def _cancel_undelivered(cluster: Cluster, sent: Sequence[str]) -> list[str]:
+    """Returns the jobs that were delivered."""
+    until = monotonic() + _DELIVERY_SECONDS
     with contextlib.suppress(Error):
-        for execution_id in sent:
-            wait_ms = max(int((until - monotonic()) * 1000), 0)
-            job = client.get_execution(cluster.tenant, execution_id, wait_ms=wait_ms)
-            if not job["finished_at"]:
-                if job["waiting_for"] not in (None, "a worker"):
-                    log.warning("a control message is dropped, because it has to wait for %s", job["waiting_for"])
-                client.cancel_execution(cluster.tenant, execution_id, {"reason": "the recipient has gone"})
+        return [execution_id for execution_id in sent if _await_or_cancel(cluster, execution_id, until)]
+    return []
+
+
+def _await_or_cancel(cluster: Cluster, execution_id: str, until: float) -> bool:
+    try:
+        job = cluster.client.get_execution(cluster.tenant, execution_id, wait_ms=max(int((until - monotonic()) * 1000), 0))
+        if not job["finished_at"]:
+            if job["waiting_for"] not in (None, "a worker"):
+                log.warning("a control message is dropped, because it has to wait for %s", job["waiting_for"])
+            cluster.client.cancel_execution(cluster.tenant, execution_id, {"reason": "the recipient has gone"})
+    except Refused as error:
+        if error.status != 404:
+            raise
+        return True  # a transient job is deleted when it ends
+    return job["state"] == "succeeded"
 
 
 def _revoke(cluster: Cluster, task_id: str, reason: str) -> None:

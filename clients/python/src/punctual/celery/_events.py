@@ -17,10 +17,12 @@ import time
 import zlib
 from collections import deque
 from itertools import islice, takewhile
-from typing import Any, Callable
+from typing import Any, Callable, NamedTuple
 
 from kombu.utils import json as kombu_json
 
+from .._validation import millis
+from ..calls import Tenant
 from ..client import Backoff, pages
 from ..errors import Error, Refused
 from ..job import _instant
@@ -44,6 +46,33 @@ _EXPIRY = "10s"
 _KEYS = 4
 # The server lists workers by id. This character sorts first, so senders read only the start of the list.
 _ID_PREFIX = "!"
+# Events may use one part in this many of a tenant's quota and rate.
+_PARTS = 10
+# In a smaller quota, even one job would be a large share.
+_QUOTA_MIN = 4
+# With a longer delay, a batch could outlast its listener by more than a minute.
+_DELAY_SECONDS_MAX = 30
+
+
+class _Share(NamedTuple):
+    """The part of a tenant's limits that events may use. The server enforces it for all senders and listeners together."""
+
+    #: The number of unique keys, and so of open jobs. None if the tenant has no limits.
+    keys: int | None = None
+    #: Each job holds its key for this long before it is due, which limits the rate.
+    delay_ms: int = 0
+
+
+def _share(tenant: Tenant, listeners: int) -> _Share:
+    keys = None
+    if (quota := tenant.get("open_executions_max")) is not None:
+        keys = max(quota // _PARTS, 1) if quota >= _QUOTA_MIN else 0
+    if not (rate := tenant.get("rate")):
+        return _Share(keys)
+    gap_ms = (millis(rate["per"]) or 1) * _PARTS / rate["count"]
+    in_rate = max(int(_BATCH_SECONDS * 1000 / gap_ms), 1) if gap_ms <= _DELAY_SECONDS_MAX * 1000 else 0
+    keys = in_rate if keys is None else min(keys, in_rate)
+    return _Share(keys, round(gap_ms * min(keys, _KEYS * listeners)))
 
 
 class _Outbox:
@@ -52,6 +81,8 @@ class _Outbox:
     def __init__(self) -> None:
         self.messages: deque[Message] = deque(maxlen=BUFFER_MAX)
         self.batch: dict[str, str] | None = None
+        # Listeners that share a key take turns.
+        self.sent_at = 0.0
 
     def pack(self) -> bool:
         """Returns whether there is a batch to send."""
@@ -78,6 +109,7 @@ class _Sender:
         self._outboxes: dict[str, _Outbox] = {}
         # One key for all of a sender's batches keeps them in order.
         self._key = secrets.randbelow(_KEYS)
+        self._share, self._resume_at = _Share(), 0.0
         self._lock = threading.Lock()
         self.new: deque[Message] = deque(maxlen=BUFFER_MAX)
         self.search_at = 0.0
@@ -100,16 +132,33 @@ class _Sender:
             count = len(self.new)
             if is_last or self.search_at <= time.monotonic():
                 self.search_at = time.monotonic() + _SEARCH_SECONDS
-                self._outboxes = {mailbox: self._outboxes.get(mailbox) or _Outbox() for mailbox in self._listeners()}
+                self._search()
             elif not self._outboxes:
                 return  # the next search may find a listener that has already started
             messages = [self.new.popleft() for _ in range(count)]
             for outbox in self._outboxes.values():
                 outbox.messages.extend(messages)
-            for mailbox, outbox in self._outboxes.items():
+            if time.monotonic() < self._resume_at and not is_last:
+                return
+            for mailbox, outbox in sorted(self._outboxes.items(), key=lambda item: item[1].sent_at):
                 for key in range(_KEYS) if is_last else [self._key]:
                     if outbox.pack() and self._submit(mailbox, key, outbox.batch):
-                        outbox.batch = None
+                        outbox.batch, outbox.sent_at = None, time.monotonic()
+
+    def _search(self) -> None:
+        if mailboxes := self._listeners():
+            before, self._share = self._share, _share(self._cluster.limits(), len(mailboxes))
+            if self._outboxes and self._share.keys != before.keys:
+                # Batches under the previous keys must expire first, or they would add to the share.
+                self._resume_at = time.monotonic() + (before.delay_ms + (millis(_EXPIRY) or 0)) / 1000 + _BATCH_SECONDS
+            if (keys := self._share.keys) is not None and keys < _KEYS and keys != before.keys:
+                log.warning(
+                    "Celery's events %s, because they may use only a small share of the rate and open_executions_max of "
+                    "the tenant %s; raise these limits, or limit your tasks' queues instead",
+                    "can arrive late, and workers can appear offline" if keys else "are not sent",
+                    self._cluster.tenant,
+                )
+        self._outboxes = {one: self._outboxes.get(one) or _Outbox() for one in mailboxes if self._share.keys != 0}
 
     def _listeners(self) -> list[str]:
         def list_workers(**query: Any) -> Any:
@@ -121,11 +170,12 @@ class _Sender:
         return [labels[_control.MAILBOX] for labels in live if self._labels.items() <= labels.items()]
 
     def _submit(self, mailbox: str, key: int, batch: Any) -> bool:
-        cluster = self._cluster
+        cluster, (keys, delay_ms) = self._cluster, self._share
+        slot = (zlib.crc32(mailbox.encode()) + key) % keys if keys else f"{mailbox}/{key}"
         job = {
             "queue": _control.QUEUE, "kind": KIND, "labels": _control.TRANSIENT, "timeouts": {"start": _EXPIRY},
-            "requires": {**cluster.labels, _control.MAILBOX: mailbox}, "unique": {"key": f"{KIND}/{mailbox}/{key}"},
-            "payload": batch,
+            "requires": {**cluster.labels, _control.MAILBOX: mailbox}, "unique": {"key": f"{KIND}/{slot}"},
+            "payload": batch, **({"delay": f"{delay_ms}ms"} if delay_ms else {}),
         }  # fmt: skip
         path, headers = f"/v1/tenants/{cluster.tenant}/executions", {"Prefer": "return=minimal"}
         try:
@@ -184,6 +234,7 @@ class Listener:
         # A batch arrives again if its submission was repeated, or our report was late.
         self._seen: deque[str] = deque(maxlen=1_000)
         self._is_closed = False
+        _control.events_enabled[cluster] = set()
         # From here on, senders can find this listener.
         self._receive(wait_ms=0)
         threading.Thread(target=self._run, daemon=True, name="punctual-listen").start()
