@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::failure::Failure;
-use super::output::{ColorMode, OutputFormat};
-use super::{
-    audit, backup, calendar, channel, circuit_breaker, cluster, concurrency_key, execution, exit,
-    forecast, import, job_kind, login, operation, preview, queue, schedule, tenant, throttle,
-    token, tzdata, workers,
-};
+use crate::access::{audit, login, tenant, token};
+use crate::everyday::{channel, execution, preview, queue, schedule};
+use crate::exit;
+use crate::failure::Failure;
+use crate::limits::{circuit_breaker, concurrency_key, job_kind, operation, throttle};
+use crate::output::{ColorMode, OutputFormat};
+use crate::scheduling::{calendar, forecast, import, tzdata};
+use crate::servers::{backup, cluster};
+use crate::worker;
 use punctual_base::time::{Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
 pub(super) use punctual_terminal::input::span;
@@ -253,16 +255,16 @@ pub(super) enum CliCommand {
     Status,
     /// List and acknowledge problems.
     #[command(subcommand)]
-    Problem(super::problem::ProblemCommand),
+    Problem(crate::everyday::problem::ProblemCommand),
     /// Run a server node.
-    Serve(Box<super::serve::ServeArgs>),
+    Serve(Box<crate::servers::serve::ServeArgs>),
     /// Run a crontab, with history, logs, alerts and the console. It needs no server or configuration.
     Cron(Box<punctual_cron::CronArgs>),
     /// Measure a cluster's throughput and latency.
-    Bench(super::bench::BenchArgs),
+    Bench(crate::servers::bench::BenchArgs),
     /// Check or print a node's configuration.
     #[command(subcommand)]
-    Config(super::config::ConfigCommand),
+    Config(crate::servers::config::ConfigCommand),
     /// Create, inspect and trigger schedules.
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
@@ -270,18 +272,18 @@ pub(super) enum CliCommand {
     #[command(subcommand)]
     Execution(execution::ExecutionCommand),
     #[command(flatten)]
-    Shortcut(super::shortcuts::Shortcut),
+    Shortcut(crate::everyday::shortcuts::Shortcut),
     /// Track a group of jobs as a whole, and run another job when all have ended.
     #[command(subcommand)]
-    Batch(super::batch::BatchCommand),
+    Batch(crate::everyday::batch::BatchCommand),
     /// List and retire the hosts on which schedules with --each host run.
     #[command(subcommand)]
-    Host(super::host::HostCommand),
+    Host(crate::scheduling::host::HostCommand),
     /// Replay, cancel, pause or delete many objects at once.
     #[command(subcommand)]
     Operation(operation::OperationCommand),
     #[command(flatten)]
-    Control(super::control::ControlCommand),
+    Control(crate::control::ControlCommand),
     /// Manage queues.
     #[command(subcommand)]
     Queue(queue::QueueCommand),
@@ -302,10 +304,10 @@ pub(super) enum CliCommand {
     Tenant(tenant::TenantCommand),
     /// Run a worker, or list and drain workers.
     #[command(alias = "workers")]
-    Worker(Box<workers::WorkerArgs>),
+    Worker(Box<worker::commands::WorkerArgs>),
     /// Manage external schedulers: pg_cron, a host's cron or an HTTP service.
     #[command(subcommand)]
-    Provider(super::provider::ProviderCommand),
+    Provider(crate::control::run_provider::ProviderCommand),
     /// Sign in with single sign-on. Later commands for the same server use the saved token.
     Login(login::LoginArgs),
     /// Revoke and forget the token that `login` saved.
@@ -318,7 +320,7 @@ pub(super) enum CliCommand {
     Audit(audit::AuditCommand),
     /// Enable and read the change feed.
     #[command(subcommand)]
-    Feed(super::feed::FeedCommand),
+    Feed(crate::access::feed::FeedCommand),
     /// Show the cluster's status and manage its nodes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -343,7 +345,7 @@ pub(super) enum CliCommand {
     Import(import::ImportCommand),
     /// Verify a stopped node's data directory.
     #[command(subcommand)]
-    Store(super::store::StoreCommand),
+    Store(crate::servers::store::StoreCommand),
     /// Print a shell completion script.
     Completions {
         /// Shell to complete for. Load the script with: source <(punctual completions bash)
@@ -437,7 +439,7 @@ impl PauseArgs {
 pub(super) fn past(text: &str) -> Result<Instant, String> {
     past_at(
         text,
-        crate::server_time::now(),
+        crate::flags::server_time::now(),
         &jiff::tz::TimeZone::system(),
     )
     .ok_or_else(|| {
@@ -450,7 +452,7 @@ pub(super) fn past(text: &str) -> Result<Instant, String> {
 pub(super) fn future(text: &str) -> Result<Instant, String> {
     future_at(
         text,
-        crate::server_time::now(),
+        crate::flags::server_time::now(),
         &jiff::tz::TimeZone::system(),
     )
     .ok_or_else(|| {

@@ -25,77 +25,34 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
+mod access;
 mod args;
-mod audit;
-mod backup;
-mod batch;
-mod bench;
-mod calendar;
-mod channel;
-mod circuit_breaker;
-mod cluster;
-mod command_job;
-mod compare;
-mod completions;
-mod concurrency_key;
-mod config;
-mod conformance;
 mod control;
-mod dead_letters;
-mod execution;
-mod explain;
-mod feed;
-mod field_diff;
-mod forecast;
-mod guesses;
+mod display;
+mod everyday;
+mod flags;
 mod help;
-mod host;
-mod http_job;
-mod import;
-mod job_kind;
-mod logging;
-mod login;
-mod logs;
-mod newer_server;
-mod notify;
-mod operation;
-mod paging;
+mod limits;
 mod platform;
-mod preview;
-mod problem;
-mod progress;
-mod provider;
-mod queue;
-mod request_body;
-mod retry;
-mod rules_and_times;
-mod run_crontab;
-mod run_worker;
-mod schedule;
-mod serve;
-mod server_time;
-mod settings;
-mod shortcuts;
-mod status;
-mod stop;
-mod store;
-mod tenant;
-mod throttle;
-mod time_limit;
-mod token;
-mod tzdata;
-mod worker_replacement;
-mod worker_signals;
-mod worker_token;
-mod workers;
+mod scheduling;
+mod servers;
+mod worker;
 
+use access::{audit, feed, login, tenant, token};
 pub use args::Arguments;
 use args::{CliCommand, Connection};
+use display::newer_server;
+use everyday::{batch, channel, execution, preview, problem, queue, schedule, shortcuts, status};
 use failure::Failure;
+use flags::{command_job, server_time};
+use help::{completions, guesses};
+use limits::{circuit_breaker, concurrency_key, job_kind, operation, throttle};
 use output::Output;
 use punctual_client::worker::process::exec_as;
 pub use punctual_terminal::exit;
 use punctual_terminal::{background_output, failure, output};
+use scheduling::{calendar, forecast, host, import, run_crontab, tzdata};
+use servers::{backup, bench, cluster, config, serve, store};
 
 /// The read-only subcommands, which may be used with `--watch`.
 const READS: &[&str] = &[
@@ -258,8 +215,10 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         CliCommand::Config(verb) => config::run(&verb, output),
         CliCommand::Store(verb) => store::run(&verb, &connection, output),
         CliCommand::Backup(verb) => block_on(backup::run(verb, &connection, output)),
-        CliCommand::Worker(words) => block_on(workers::run(*words, &connection, output)),
-        CliCommand::Provider(verb) => block_on(provider::run(verb, &connection, output)),
+        CliCommand::Worker(words) => block_on(worker::commands::run(*words, &connection, output)),
+        CliCommand::Provider(verb) => {
+            block_on(control::run_provider::run(verb, &connection, output))
+        }
         CliCommand::ExecAs { user, command } => {
             match exec_as(&user, &command).map_err(Failure::other)? {}
         }

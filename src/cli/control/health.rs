@@ -7,11 +7,11 @@ use super::apply_progress::WaitArgs;
 use super::plan_output::{self, PlanFormat};
 use super::repair::{self, RepairTargets};
 use super::{apply_if_allowed, with_plan_exit_code};
+use crate::display::paging::{self, PageArgs};
 use crate::exit::Code;
 use crate::failure::Failure;
+use crate::flags::rules_and_times::{age, format_time as time};
 use crate::output::Output;
-use crate::paging::{self, PageArgs};
-use crate::rules_and_times::{age, format_time as time};
 use punctual_client::{AuditFilter, Client, DriftFilter};
 use punctual_wire::v1::{AuditRecord, ResourceHealth};
 use punctual_wire::{
@@ -316,7 +316,7 @@ impl ResourceNameArg {
                 it.at.to_string(),
                 it.actor.clone(),
                 it.action.clone(),
-                crate::audit::explanation(it),
+                crate::access::audit::explanation(it),
             ]
         };
         paging::list(page, output, &["AT", "WHO", "WHAT", "DETAIL"], fetch, row).await?;

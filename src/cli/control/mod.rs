@@ -15,15 +15,16 @@ mod outdated_runs;
 mod plan_output;
 pub(super) mod providers;
 mod repair;
+pub(crate) mod run_provider;
 mod unhealthy_resources;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::exit::Code;
-use super::failure::Failure;
-use super::output::Output;
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
 use apply_progress::{ExitCodeScope, WaitArgs};
 use manifest_files::Manifests;
 use plan_output::PlanFormat;

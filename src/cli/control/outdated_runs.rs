@@ -1,7 +1,7 @@
 //! Names the open runs that still have the definition from before an applied plan.
 
+use crate::flags::settings::path;
 use crate::output::Output;
-use crate::settings::path;
 use punctual_client::{Call, Client, Method};
 use punctual_wire::ChangeAction;
 use punctual_wire::v1::{Plan, Schedule};

@@ -9,11 +9,11 @@ use clap::Subcommand;
 use super::lists::fetch_all;
 use super::manifest_files::checker;
 use crate::args::{PauseArgs, ResumeArgs};
+use crate::display::paging::{self, PageArgs};
 use crate::exit::Code;
 use crate::failure::Failure;
+use crate::flags::rules_and_times::age;
 use crate::output::Output;
-use crate::paging::{self, PageArgs};
-use crate::rules_and_times::age;
 use punctual_client::Client;
 use punctual_wire::{Manifest, ProviderInstance, ResourceKind, limits};
 

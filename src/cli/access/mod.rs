@@ -1,0 +1,7 @@
+//! Implements the commands that the help lists under "Tenants and access".
+
+pub(crate) mod audit;
+pub(crate) mod feed;
+pub(crate) mod login;
+pub(crate) mod tenant;
+pub(crate) mod token;

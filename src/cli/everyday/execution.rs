@@ -1,0 +1,336 @@
+//! Implements `punctual execution`, which submits, inspects, cancels and retries jobs.
+
+mod job_args;
+mod list;
+mod show;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+pub(crate) use self::job_args::JobArgs;
+use self::show::show;
+use crate::args::span;
+use crate::everyday::dead_letters;
+use crate::everyday::explain;
+use crate::everyday::logs;
+use crate::everyday::retry;
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use punctual_client::{Answer, Client};
+use punctual_wire::v1::Execution;
+use punctual_wire::{
+    Cancel, CancelMode, Cancelled, DeadLetterChoice, ExecutionState, Instant, Replay, Reschedule,
+    Span,
+};
+
+/// The timeout when `--wait` is given without a value.
+pub(crate) const WAIT: &str = "5m";
+
+/// The subcommands of `punctual execution`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ExecutionCommand {
+    /// Submit a one-off job to run now or later.
+    Submit(Box<SubmitArgs>),
+    /// List executions: unfinished ones first, then finished ones.
+    List(Box<list::ListExecutionsArgs>),
+    /// Show an execution and its attempts.
+    Get {
+        /// Execution id.
+        execution: String,
+        /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
+        #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
+              default_missing_value = WAIT, value_parser = span)]
+        wait: Option<Duration>,
+    },
+    /// Print an execution's log.
+    Logs {
+        /// Execution id.
+        execution: String,
+        #[command(flatten)]
+        args: logs::LogArgs,
+    },
+    /// Count dead letters (permanently failed executions), grouped by error.
+    DeadLetters,
+    /// Explain why an execution has not started.
+    Explain {
+        /// Execution id.
+        execution: String,
+    },
+    /// Cancel an execution.
+    Cancel {
+        /// Execution id.
+        execution: String,
+        /// If it is running, revoke the lease immediately instead of asking the worker to stop.
+        #[arg(long)]
+        now: bool,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Run a dead letter again with the same payload and settings.
+    Replay {
+        /// Execution id.
+        execution: String,
+        /// Also replay an execution that succeeded, was cancelled, expired or was already replayed. Ignores a failed dependency.
+        #[arg(long)]
+        force: bool,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Run dead letters again, or start delayed and backing-off executions now.
+    Retry(Box<retry::RetryArgs>),
+    /// Change when an execution or its next attempt is due.
+    #[command(group = clap::ArgGroup::new("when").required(true))]
+    Reschedule {
+        /// Execution id.
+        execution: String,
+        /// Run at this timestamp.
+        #[arg(long, value_name = "TIME", group = "when")]
+        due_at: Option<Instant>,
+        /// Run after this delay, such as 10m.
+        #[arg(long, value_name = "DURATION", group = "when")]
+        delay: Option<Span>,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Delete dead letters permanently.
+    Discard {
+        /// Execution ids.
+        #[arg(required = true, value_name = "EXECUTION")]
+        executions: Vec<String>,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+}
+
+/// The arguments of `punctual execution submit`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "command", "argv", "file", "post", "get", "call"]))]
+#[command(after_help = "\
+Examples:
+  punctual execution submit --kind mail --queue mail --payload '{\"to\": \"ann@example.com\"}'
+  punctual execution submit --kind report --queue reports --delay 2h --unique-key monthly
+  punctual execution submit --post https://example.com/hook --body '{\"a\": 1}' --wait")]
+pub(crate) struct SubmitArgs {
+    #[command(flatten)]
+    job: JobArgs,
+    /// If an execution with the same unique key is still waiting, replace it. If one is running, run after it.
+    #[arg(long, requires = "unique_key", conflicts_with = "on_conflict")]
+    keep_latest: bool,
+    /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
+          default_missing_value = WAIT, value_parser = span)]
+    wait: Option<Duration>,
+    /// Show what would change without changing it.
+    #[arg(long, conflicts_with = "wait")]
+    dry_run: bool,
+}
+
+pub(crate) async fn run(
+    verb: ExecutionCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    match verb {
+        ExecutionCommand::Submit(submit) => self::submit(*submit, client, output).await,
+        ExecutionCommand::List(list) => list::run(*list, client, output).await.map(|()| Code::Ok),
+        ExecutionCommand::Get { execution, wait } => match wait {
+            Some(wait) => wait_for(&execution, wait, client, output).await,
+            None => get(&execution, client, output).await,
+        },
+        ExecutionCommand::Logs { execution, args } => {
+            logs::of_execution(&execution, args, client, output).await
+        }
+        ExecutionCommand::DeadLetters => dead_letters::run(client, output).await,
+        ExecutionCommand::Explain { execution } => {
+            let answer = client.explain_execution(&execution).await?;
+            output.response(&answer, |e| explain::show(e, output));
+            Ok(Code::Ok)
+        }
+        ExecutionCommand::Cancel {
+            execution,
+            now,
+            reason,
+        } => {
+            let mode = now.then_some(CancelMode::Now);
+            cancel(&execution, &Cancel { mode, reason }, client, output).await
+        }
+        ExecutionCommand::Replay {
+            execution,
+            force,
+            reason,
+        } => {
+            let force = Some(force);
+            replay(&execution, &Replay { force, reason }, client, output).await
+        }
+        ExecutionCommand::Retry(which) => retry::run(*which, client, output).await,
+        ExecutionCommand::Reschedule {
+            execution,
+            due_at,
+            delay,
+            reason,
+        } => {
+            let body = Reschedule {
+                due_at,
+                delay,
+                reason,
+            };
+            let answer = client.v1().reschedule_execution(&execution, &body).await?;
+            output.response(&answer, |e| show_moved(e, output));
+            Ok(Code::Ok)
+        }
+        ExecutionCommand::Discard { executions, reason } => {
+            discard(executions, reason, client, output).await
+        }
+    }
+}
+
+/// Prints an execution. If it is waiting, also fetches the reason from the leader, which alone knows it for certain.
+async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let mut answer = client.v1().get_execution(execution, Duration::ZERO).await?;
+    if answer.value.waiting_for.is_some() && !output.is_json() {
+        // Older servers lack this endpoint. In that case, show the execution's own short `waiting_for` text.
+        let explained = client.explain_execution(execution).await.ok();
+        let condition = explained.and_then(|explained| explained.value.waiting_for);
+        answer.value.waiting_for = condition
+            .as_ref()
+            .map(explain::sentence)
+            .or(answer.value.waiting_for);
+    }
+    output.response(&answer, |e| show(e, output));
+    Ok(Code::Ok)
+}
+
+async fn cancel(
+    execution: &str,
+    body: &Cancel,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let answer = client.cancel_execution(execution, body).await?;
+    output.response(&answer, |r| {
+        let what = match r.outcome {
+            Cancelled::Cancelled => "is cancelled",
+            Cancelled::Requested => "is running; its worker will be asked to stop",
+            Cancelled::AlreadyFinal => "had already finished",
+        };
+        output.line(&format!("{execution} {what} ({})", r.state.as_str()));
+    });
+    Ok(Code::Ok)
+}
+
+pub(crate) async fn replay(
+    execution: &str,
+    body: &Replay,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let answer = client.v1().replay_execution(execution, body).await?;
+    let what = match answer.outcome.as_deref() {
+        Some("existing") => "was already replayed as",
+        _ => "runs again as",
+    };
+    output.response(&answer, |e| {
+        let state = e.state.as_str();
+        output.line(&format!("{execution} {what} {} ({state})", e.execution_id));
+    });
+    Ok(Code::Ok)
+}
+
+pub(crate) fn show_moved(e: &Execution, output: &Output) {
+    let (id, state) = (&e.execution_id, e.state.as_str());
+    output.line(&match (e.state, e.next_attempt_at.or(e.due_at)) {
+        (ExecutionState::Waiting | ExecutionState::BackingOff, Some(at)) => {
+            format!("{id} is {state} until {at}")
+        }
+        _ => format!("{id} is {state}"),
+    });
+}
+
+/// Deletes dead letters. The exit code is 1 if any of them could not be deleted.
+async fn discard(
+    executions: Vec<String>,
+    reason: Option<String>,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let body = DeadLetterChoice {
+        execution_ids: Some(executions),
+        filter: None,
+        reason,
+    };
+    let answer = client.v1().discard_dead_letters(&body).await?;
+    let items = &answer.value.items;
+    output.response(&answer, |_| {
+        for item in items {
+            let what = match &item.result.problem {
+                None => "discarded".to_owned(),
+                Some(problem) => format!("rejected: {} ({})", problem.detail, problem.code),
+            };
+            output.line(&format!("{}  {what}", item.execution_id));
+        }
+    });
+    match items.iter().all(|item| item.result.problem.is_none()) {
+        true => Ok(Code::Ok),
+        false => Ok(Code::Failed),
+    }
+}
+
+async fn submit(submit: SubmitArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let body = submit.job.body()?;
+    let answer = match submit.keep_latest {
+        true => client.v1().submit_latest(&body, submit.dry_run).await?,
+        false => client.v1().submit_execution(&body, submit.dry_run).await?,
+    };
+    crate::flags::http_job::show_warnings(&answer, output);
+    if let Some(wait) = submit.wait {
+        let id = answer.value.execution_id.clone();
+        output.note(&format!("submitted {id}; waiting"));
+        return wait_for(&id, wait, client, output).await;
+    }
+    output.response(&answer, |e| {
+        let outcome = answer.outcome.as_deref().unwrap_or("created");
+        output.line(&format!(
+            "{outcome} {} ({})",
+            e.execution_id,
+            e.state.as_str()
+        ));
+    });
+    Ok(Code::Ok)
+}
+
+/// Long-polls until the execution finishes or `wait` has passed.
+pub(crate) async fn wait_for(
+    execution: &str,
+    wait: Duration,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let until = tokio::time::Instant::now() + wait;
+    loop {
+        let left = until.saturating_duration_since(tokio::time::Instant::now());
+        let answer: Answer<Execution> = match client.v1().get_execution(execution, left).await {
+            // A node that has no memory for another long poll still serves plain reads.
+            Err(error) if error.is_transient() && error.retry_after().is_some() => {
+                client.v1().get_execution(execution, Duration::ZERO).await?
+            }
+            result => result?,
+        };
+        let state = answer.value.state;
+        // A newer server may have final states that this version does not know.
+        let has_ended = state.is_final() || answer.value.finished_at.is_some();
+        if has_ended || left.is_zero() {
+            output.response(&answer, |e| show(e, output));
+            return Ok(match state {
+                ExecutionState::Succeeded => Code::Ok,
+                _ if has_ended => Code::Unsuccessful,
+                _ => Code::StillOpen,
+            });
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Implements `punctual status`, which shows the problems that need attention and a summary of the last hour.
+
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::flags::rules_and_times::{format_time, millis};
+use crate::output::Output;
+use punctual_base::time::Millis;
+use punctual_base::time::duration::rough;
+use punctual_client::{Call, Client, Method};
+use punctual_wire::BackupStatus;
+use punctual_wire::v1::OpenProblems;
+
+pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
+    let answer = client.overview().await?;
+    // An older server does not have these two endpoints.
+    let problems = Call::new(Method::Get, "/v1/problems").query("limit", Some(20));
+    let problems = client.call_once::<OpenProblems>(problems).await.ok();
+    let backup = Call::new(Method::Get, "/v1/cluster/backup/status");
+    let backup = client.call_once::<BackupStatus>(backup).await.ok();
+    output.response(&answer, |overview| {
+        let mut plain = OpenProblems::default();
+        plain.items = overview.concerns.iter().cloned().map(Into::into).collect();
+        plain.more = overview.more;
+        crate::everyday::problem::print(&problems.map_or(plain, |it| it.value), client, output);
+        if let Some(backup) = backup.filter(|backup| backup.value.scheduled) {
+            output.line(&last_backup(&backup.value));
+        }
+        if let Some(hour) = &overview.hour {
+            output.line(&format!(
+                "since {}: {} succeeded, {} failed, {} skipped; lateness p50 {}, p99 {}",
+                format_time(hour.from),
+                hour.succeeded,
+                hour.failed,
+                hour.skipped,
+                millis(hour.lateness_p50_ms),
+                millis(hour.lateness_p99_ms),
+            ));
+        }
+    });
+    Ok(Code::Ok)
+}
+
+fn last_backup(backup: &BackupStatus) -> String {
+    match (&backup.name, backup.age_ms, backup.node) {
+        (Some(name), Some(age), Some(node)) => format!(
+            "last good backup: {} ago ({name}, on node {node})",
+            rough(Millis(age))
+        ),
+        _ => "last good backup: none yet".to_owned(),
+    }
+}

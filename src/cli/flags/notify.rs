@@ -1,0 +1,130 @@
+//! Defines the `--notify-*` flags and the arguments of `mute` and `unmute`, and converts them to requests.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::flags::request_body::Body;
+use crate::flags::rules_and_times::format_time;
+use crate::output::Output;
+use punctual_base::time::{Millis, duration};
+use punctual_client::{Answer, Call, Client, Method};
+use punctual_wire::{Mute, MuteStatus, Notify, Span, Unmute};
+
+const HEADING: &str = "Notifications";
+
+/// The flags that choose which events cause notifications, and where those are sent.
+#[derive(Debug, Args)]
+pub(crate) struct NotifyArgs {
+    /// Event to notify on: failed, recovered, attempt_failed, dead_lettered, succeeded or running_longer_than:1h. Schedules
+    /// also have problem, skipped, paused_itself and not_succeeded_within:2h. Circuit breakers have
+    /// brake_engaged and brake_released. Repeatable.
+    #[arg(long, value_name = "EVENT", help_heading = HEADING)]
+    notify_on: Vec<String>,
+    /// Notify this channel (see `punctual channel`). Without --notify-on, it is notified of failures and recoveries. Repeatable.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    notify_channel: Vec<String>,
+    /// Post notifications to this URL, such as a Slack incoming webhook. Without --notify-on, only permanent failures are
+    /// posted.
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
+    notify_post: Option<String>,
+    /// Fill in only this secret in the URL of --notify-post. Repeatable.
+    #[arg(long, value_name = "NAME", requires = "notify_post", help_heading = HEADING)]
+    notify_secret: Vec<String>,
+    /// Send notifications to this queue, for your own worker to handle.
+    #[arg(long, value_name = "QUEUE", help_heading = HEADING)]
+    notify_queue: Option<String>,
+    /// Notify only after N failures in a row: failed runs of a schedule, or failed attempts for attempt_failed.
+    #[arg(long, value_name = "N", help_heading = HEADING)]
+    notify_after_failures: Option<u32>,
+}
+
+impl NotifyArgs {
+    pub(crate) fn apply_to(self, body: &mut Body) {
+        let on = (!self.notify_on.is_empty()).then_some(self.notify_on);
+        body.set_in("notify", "on", on);
+        let channels = Some(self.notify_channel).filter(|all| !all.is_empty());
+        body.set_in("notify", "channels", channels);
+        let call = self
+            .notify_post
+            .map(|url| match self.notify_secret.is_empty() {
+                true => json!({"url": url}),
+                false => json!({"url": url, "secrets": self.notify_secret}),
+            });
+        body.set_in("notify", "http", call);
+        body.set_in("notify", "queue", self.notify_queue);
+        body.set_in("notify", "after_failures", self.notify_after_failures);
+    }
+}
+
+/// Prints a hint if neither these settings nor the tenant's would report a dead worker.
+pub(crate) async fn hint_at_problems(
+    settings: Option<&Notify>,
+    tenant: &str,
+    client: &Client,
+    output: &Output,
+) {
+    let reports_waits = |it: &Notify| {
+        let mut events = it.on.iter().flatten();
+        events.any(|event| event.starts_with("problem") || event.starts_with("not_succeeded"))
+    };
+    let silent = settings.filter(|it| !reports_waits(it) && !output.is_json());
+    let Some(channel) = silent.and_then(|it| it.channels().next()) else {
+        return;
+    };
+    let path = format!(
+        "{}/notify",
+        crate::flags::settings::path("/v1/tenants", tenant)
+    );
+    let of_tenant = client
+        .call_once::<Notify>(Call::new(Method::Get, path))
+        .await;
+    if !of_tenant.is_ok_and(|it| reports_waits(&it.value)) {
+        output.note(&format!(
+            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems"
+        ));
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MuteArgs {
+    /// Name of the schedule or channel.
+    pub(crate) name: String,
+    /// How long the mute lasts, such as 2h. At most 30d.
+    #[arg(long = "for", visible_alias = "duration", value_name = "DURATION", value_parser = duration::parse)]
+    duration: Millis,
+    /// Reason, recorded in the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl MuteArgs {
+    pub(crate) fn body(&self) -> Mute {
+        let mut body = Mute::default();
+        (body.duration, body.reason) = (Some(Span(self.duration)), self.reason.clone());
+        body
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UnmuteArgs {
+    /// Name of the schedule or channel.
+    pub(crate) name: String,
+    /// Reason, recorded in the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl UnmuteArgs {
+    pub(crate) fn body(&self) -> Unmute {
+        let mut body = Unmute::default();
+        body.reason.clone_from(&self.reason);
+        body
+    }
+}
+
+pub(crate) fn show_mute(name: &str, answer: &Answer<MuteStatus>, output: &Output) {
+    output.response(answer, |status| match status.muted_until {
+        None => output.line(&format!("{name} is not muted")),
+        until => output.line(&format!("{name} is muted until {}", format_time(until))),
+    });
+}

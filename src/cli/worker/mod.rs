@@ -1,0 +1,8 @@
+//! Implements `punctual worker`, and the conformance tests for workers and providers.
+
+pub(crate) mod commands;
+pub(crate) mod conformance;
+pub(crate) mod replacement;
+pub(crate) mod run;
+pub(crate) mod signals;
+pub(crate) mod token;
