@@ -51,6 +51,16 @@ struct Options {
     /// For `mission`: how many schedules are due at once. Up to six sizes, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "50000")]
     burst: Vec<usize>,
+    /// For `mission`: how many schedules of all tenants are due on the hour, with 60 s of jitter. The default is
+    /// 210,000, or none with --resting or --quick.
+    #[arg(long)]
+    jittered: Option<usize>,
+    /// For `mission`: measure only this many bursts. The one with jitter comes first.
+    #[arg(long, value_name = "N")]
+    first: Option<usize>,
+    /// For `mission`: add this many microseconds to each read that reaches the disk.
+    #[arg(long, default_value_t = 0)]
+    read_delay_us: u64,
     /// For `mission`: on how many days the due schedules have run before.
     #[arg(long, default_value_t = 30)]
     age_days: usize,
@@ -300,8 +310,14 @@ async fn measure_mission(
     let usual = if is_single { 50_000_000 } else { 5_000_000 };
     let schedules = options.resting.unwrap_or(usual / scale);
     let bursts = options.burst.iter().map(|size| size / scale).collect();
+    let is_usual = options.resting.is_none() && !options.quick;
+    let jittered = options
+        .jittered
+        .unwrap_or(if is_usual { 210_000 } else { 0 });
     let plan = Plan {
-        set: ScheduleSet::new(schedules, bursts)?,
+        set: ScheduleSet::new(schedules, bursts, jittered)?,
+        first: options.first.unwrap_or(usize::MAX),
+        read_delay_us: options.read_delay_us,
         age_days: options.age_days / scale,
         rounds: options.rounds.unwrap_or(1),
         keep: options.keep.clone(),

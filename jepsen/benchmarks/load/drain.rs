@@ -42,6 +42,8 @@ pub struct DrainStats {
     pub by_minute: BTreeMap<String, Vec<u64>>,
     /// Lateness grouped by tenant.
     pub by_tenant: BTreeMap<String, Vec<u64>>,
+    /// Lateness grouped by the kind of job.
+    pub by_kind: BTreeMap<String, Vec<u64>>,
 }
 
 /// When the workers stop.
@@ -49,8 +51,8 @@ pub struct DrainStats {
 pub(super) enum StopCondition {
     /// After this many executions.
     Completed(usize),
-    /// After this many leases of one tenant. Nothing is measured.
-    Tenant(&'static str, usize),
+    /// After this many leases of one kind. Nothing is measured.
+    Kind(&'static str, usize),
     /// After runs of `count` schedules were due `within` two RFC 3339 times. Others are completed, but not measured.
     Due { count: usize, within: Range<String> },
 }
@@ -96,6 +98,7 @@ struct Lease {
     fencing_token: u64,
     schedule_id: Option<String>,
     tenant: String,
+    kind: String,
     due_at: String,
     lateness_ms: u64,
 }
@@ -241,8 +244,8 @@ async fn note(shared: &DrainState, leases: &[Lease]) {
     if leases.is_empty() {
         return;
     }
-    if let StopCondition::Tenant(tenant, count) = shared.goal {
-        let new = leases.iter().filter(|lease| lease.tenant == tenant).count();
+    if let StopCondition::Kind(kind, count) = shared.goal {
+        let new = leases.iter().filter(|lease| lease.kind == kind).count();
         if shared.matched.fetch_add(new, Ordering::Relaxed) + new >= count {
             shared.stop.store(true, Ordering::Relaxed);
         }
@@ -264,6 +267,8 @@ async fn note(shared: &DrainState, leases: &[Lease]) {
         }
         let tenant = lease.tenant.clone();
         guard.0.by_tenant.entry(tenant).or_default().push(late);
+        let kind = lease.kind.clone();
+        guard.0.by_kind.entry(kind).or_default().push(late);
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
     }

@@ -1,8 +1,9 @@
-//! Implements the `mission` benchmark: one tenant's bursts, among millions of schedules and other tenants' steady work.
+//! Implements the `mission` benchmark: bursts with and without jitter, among millions of schedules and steady work.
 //!
 //! The schedules that fire are created first, and run once a day for a month. Then the idle ones are loaded between
 //! them. The nodes' clocks skip the waits between days and bursts, and run at normal speed during every measurement.
 
+mod disk;
 mod nodes;
 mod progress;
 mod schedule_set;
@@ -17,7 +18,9 @@ use tokio::time::{Instant, sleep};
 use self::nodes::Nodes;
 use self::progress::Progress;
 pub use self::schedule_set::ScheduleSet;
-use self::schedule_set::{DAY_MS, END_MS, HOT_TENANT, HOUR_MS, QUEUE, START_MS, STEADY_PER_SECOND};
+use self::schedule_set::{
+    BURST_KIND, Burst, DAY_MS, END_MS, HOUR_MS, JITTER_SECONDS, QUEUE, START_MS, STEADY_PER_SECOND,
+};
 use crate::bench::drain::{StopCondition, drain_to};
 use crate::bench::load::rfc3339;
 use crate::bench::report::{millis, per_item, percentiles};
@@ -30,6 +33,8 @@ use crate::wait::TIMEOUT;
 /// The nodes' `memory_limit`.
 pub const MEMORY_LIMIT_MIB: u64 = 1_024;
 const KILL_AFTER_MS: u64 = 300;
+/// With jitter, the leader dies after the rows that were read before the hour have been used up.
+const JITTERED_KILL_AFTER_MS: u64 = 30_000;
 const PATIENCE: Duration = Duration::from_secs(480);
 /// The load records its progress after this many batches.
 const SAVE_EVERY: usize = 500;
@@ -42,6 +47,10 @@ pub struct Plan {
     pub age_days: usize,
     /// How often each burst is measured.
     pub rounds: usize,
+    /// How many of the day's bursts to measure.
+    pub first: usize,
+    /// The time added to each read that reaches the disk during a measurement.
+    pub read_delay_us: u64,
     /// Where a single node keeps its data for later runs.
     pub keep: Option<PathBuf>,
     /// Whether to cut all waits short. The results then mean little.
@@ -76,7 +85,7 @@ pub async fn run(
     let contents = format!("{}, aged {} days", plan.set, plan.age_days);
     let progress = Progress::open(&dir, contents).map_err(|e| format!("{}: {e}", dir.display()))?;
     let nodes = Nodes::take(cluster, plan.keep.as_deref())
-        .map_err(|e| format!("cannot build the clock library: {e}"))?;
+        .map_err(|e| format!("cannot build the preloaded library: {e}"))?;
     let mut mission = Mission {
         plan,
         nodes,
@@ -93,6 +102,7 @@ impl Mission {
         self.nodes.restart().await?;
         if self.progress.batches == 0 {
             self.age().await?;
+            self.nodes.restart().await?;
         }
         let reused = 100 * self.progress.batches / self.plan.set.batches().max(1);
         self.load().await?;
@@ -104,12 +114,13 @@ impl Mission {
         for round in 0..self.plan.rounds {
             if round > 0 {
                 self.resume()?;
-                self.settle().await?;
+                self.nodes.restart().await?;
             }
-            for (number, size) in self.plan.set.bursts.clone().into_iter().enumerate() {
+            for burst in self.plan.set.bursts().into_iter().take(self.plan.first) {
+                let shape = if burst.is_jittered { "jitter" } else { "burst" };
                 print((
-                    format!("Mission burst: {size}"),
-                    self.burst(number, size).await?,
+                    format!("Mission {shape}: {}", burst.size),
+                    self.burst(burst).await?,
                 ));
             }
         }
@@ -158,7 +169,7 @@ impl Mission {
             .await?;
         while self.progress.aged_days < self.plan.age_days {
             self.resume()?;
-            let goal = StopCondition::Tenant(HOT_TENANT, set.bursts.iter().sum());
+            let goal = StopCondition::Kind(BURST_KIND, set.daily_runs());
             let workers = drain_to(&api, QUEUE, goal, BATCHED, PATIENCE);
             let (_, peak) = self.nodes.with_peak(workers).await?;
             self.progress.peak_mib = self.progress.peak_mib.max(peak);
@@ -169,7 +180,7 @@ impl Mission {
 
     /// Runs workers during `work`, because the other tenants' schedules always fire. Returns the peak memory.
     async fn serving(&self, work: impl Future<Output = Result<(), String>>) -> Result<u64, String> {
-        let (api, endless) = (self.api()?, StopCondition::Tenant(HOT_TENANT, usize::MAX));
+        let (api, endless) = (self.api()?, StopCondition::Kind(BURST_KIND, usize::MAX));
         tokio::select! {
             done = self.nodes.with_peak(work) => Ok(done?.1),
             failed = drain_to(&api, QUEUE, endless, BATCHED, Duration::MAX) => failed.map(|_| 0),
@@ -212,23 +223,19 @@ impl Mission {
 
     /// Skips to the evening, and lets the nodes finish the work that they would have done during the day.
     async fn settle(&mut self) -> Result<(), String> {
-        let evening = self.today() + 21 * HOUR_MS + HOUR_MS / 2;
+        let evening = self.today() + 18 * HOUR_MS;
         if self.nodes.now_ms() < evening {
             self.nodes.skip_to(evening)?;
         }
-        let seconds = if self.plan.is_quick { 0 } else { 120 };
-        let peak = self.serving(self.nodes.settle(seconds)).await?;
-        self.progress.peak_mib = self.progress.peak_mib.max(peak);
+        if !self.plan.is_quick {
+            let peak = self.serving(self.nodes.settle()).await?;
+            self.progress.peak_mib = self.progress.peak_mib.max(peak);
+        }
         Ok(())
     }
 
     fn load_metrics(&self, reused_percent: usize) -> Value {
         let (progress, items) = (&self.progress, self.plan.set.idle() as u64);
-        let data = self
-            .plan
-            .keep
-            .clone()
-            .unwrap_or_else(|| self.nodes.cluster.data_dir(0));
         json!({
             "schedules": self.plan.set.schedules, "reused_percent": reused_percent,
             "items": items, "aged_days": progress.aged_days, "wall_ms": progress.wall_ms,
@@ -237,11 +244,14 @@ impl Mission {
             "client_cpu_us_per_item": per_item(progress.client_cpu_ms * 1_000, items),
             "start_ms": {"middle": progress.start_ms.first(), "end": progress.start_ms.last()},
             "memory_limit_mib": MEMORY_LIMIT_MIB, "peak_mib": progress.peak_mib, "rest_mib": self.nodes.memory_mib(),
-            "disk_kib": procfs::bytes_below(&data) >> 10,
+            "disk_kib": procfs::bytes_below(&self.nodes.data_dir(0)) >> 10,
         })
     }
 
-    async fn burst(&mut self, number: usize, size: usize) -> Result<Value, String> {
+    async fn burst(&mut self, burst: Burst) -> Result<Value, String> {
+        let Burst {
+            size, is_jittered, ..
+        } = burst;
         // A leader prepares a burst up to 25 seconds ahead. The other tenants' jobs are measured if they are due in a
         // window after the burst. A longer window would hide the jobs that the burst delays.
         let (lead_ms, window_s) = if self.plan.is_quick {
@@ -249,8 +259,18 @@ impl Mission {
         } else {
             (28_000, 10)
         };
-        let due = self.today() + ScheduleSet::time_of_day(number);
+        // With jitter, reading ahead goes on during the window, so the CPU time must include all of it.
+        let (window_s, metered_ms, kill_ms) = if is_jittered {
+            (JITTER_SECONDS, lead_ms, JITTERED_KILL_AFTER_MS)
+        } else {
+            (window_s, 100, KILL_AFTER_MS)
+        };
+        let due = self.today() + burst.time_of_day;
         self.nodes.start_stopped().await?;
+        self.settle().await?;
+        self.nodes.evict()?;
+        let delay_us = self.plan.read_delay_us;
+        self.nodes.disk.reset(delay_us).map_err(|e| e.to_string())?;
         self.nodes.skip_to(due - lead_ms)?;
         let count = size + STEADY_PER_SECOND * window_s;
         let within = rfc3339(due)..rfc3339(due + window_s as u64 * 1_000);
@@ -268,22 +288,26 @@ impl Mission {
             PATIENCE,
         );
         let beside = async {
-            until(due - 100).await;
+            until(due - metered_ms).await;
             let (meter, leader) = (UsageMeter::start(cluster), cluster.leader(TIMEOUT).await?);
             if cluster.size() > 1 {
-                until(due + KILL_AFTER_MS).await;
+                until(due + kill_ms).await;
                 cluster.signal(leader, "KILL")?;
             }
             Ok((meter, leader))
         };
         let (((mut seen, _), peak), (meter, leader)) =
             tokio::try_join!(self.nodes.with_peak(workers), beside)?;
-        let mut metrics = json!({"items": size, "peak_mib": peak, "repeated": seen.repeated});
+        let [reads, bytes] = self.nodes.disk.read().map_err(|e| e.to_string())?;
+        self.nodes.disk.reset(0).map_err(|e| e.to_string())?;
+        let mut metrics = json!({
+            "items": size, "jittered": is_jittered, "peak_mib": peak, "repeated": seen.repeated,
+            "read_delay_us": delay_us, "disk_reads": reads, "disk_read_mib": bytes >> 20,
+        });
         metrics["lost"] = json!(count.saturating_sub(seen.lateness_ms.len() - seen.repeated));
         metrics["burst_lateness_ms"] =
-            percentiles(seen.by_tenant.remove(HOT_TENANT).unwrap_or_default());
-        metrics["steady_lateness_ms"] =
-            percentiles(seen.by_tenant.into_values().flatten().collect());
+            percentiles(seen.by_kind.remove(BURST_KIND).unwrap_or_default());
+        metrics["steady_lateness_ms"] = percentiles(seen.by_kind.into_values().flatten().collect());
         if cluster.size() > 1 {
             self.nodes.cluster.kill(leader);
         } else {
@@ -298,7 +322,7 @@ impl Mission {
     }
 }
 
-/// Checks a result of a single node against the project's targets. Bursts above 50,000 may be later.
+/// Checks a result of a single node against the project's targets. Over 50,000 jobs at one instant may be later.
 ///
 /// # Errors
 /// The first limit that was exceeded.
@@ -309,7 +333,7 @@ pub fn check(metrics: &Value) -> Result<(), String> {
     } else {
         limits.extend([("/steady_lateness_ms/p95", 1_000), ("/repeated", 0)]);
         limits.extend(
-            (metrics["items"].as_u64() <= Some(50_000))
+            (metrics["jittered"] == true || metrics["items"].as_u64() <= Some(50_000))
                 .then_some(("/burst_lateness_ms/p95", 5_000)),
         );
     }

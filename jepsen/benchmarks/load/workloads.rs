@@ -81,7 +81,7 @@ fn pids(cluster: &Cluster) -> impl Iterator<Item = u32> {
     (0..cluster.size()).filter_map(|node| cluster.pid(node))
 }
 
-fn compaction_ms(cluster: &Cluster) -> u64 {
+pub(super) fn compaction_ms(cluster: &Cluster) -> u64 {
     let threads = pids(cluster).flat_map(|pid| procfs::threads_cpu_ms(pid, "rocksdb:low"));
     threads.map(|(_, ms)| ms).sum()
 }

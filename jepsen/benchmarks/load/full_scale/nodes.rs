@@ -2,20 +2,25 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::disk::{self, DiskMeter};
 use crate::bench::load::wall_ms;
 use crate::bench::report::millis;
+use crate::bench::workloads::compaction_ms;
 use crate::cluster::{Cluster, binary};
 use crate::procfs;
 
+const SETTLE_MAX: Duration = Duration::from_hours(2);
+
 pub(super) struct Nodes {
     pub(super) cluster: Cluster,
-    data_flag: Option<String>,
+    pub(super) disk: DiskMeter,
+    kept_data: Option<PathBuf>,
     /// The file that `clock.c` reads. It holds `ahead_s`.
     clock: File,
     ahead_s: u64,
@@ -26,19 +31,33 @@ impl Nodes {
     pub(super) fn take(mut cluster: Cluster, keep: Option<&Path>) -> std::io::Result<Self> {
         (0..cluster.size()).for_each(|node| cluster.kill(node));
         fs::write(cluster.dir().join("clock.c"), include_str!("clock.c"))?;
+        fs::write(cluster.dir().join("disk.c"), include_str!("disk.c"))?;
         let compiled = Command::new("cc")
-            .args("-O2 -shared -fPIC clock.c -ldl -o clock.so".split(' '))
+            .args("-O2 -shared -fPIC clock.c disk.c -ldl -o preload.so".split(' '))
             .current_dir(cluster.dir())
             .status()?;
         if !compiled.success() {
             return Err(std::io::Error::other(format!("cc ended with {compiled}")));
         }
         Ok(Self {
-            data_flag: keep.map(|dir| format!("--data-dir={}", dir.join("data").display())),
+            disk: DiskMeter::create(&cluster.dir().join("disk"))?,
+            kept_data: keep.map(|dir| dir.join("data")),
             clock: File::create(cluster.dir().join("clock"))?,
             ahead_s: 0,
             cluster,
         })
+    }
+
+    pub(super) fn data_dir(&self, node: usize) -> PathBuf {
+        let kept = self.kept_data.clone();
+        kept.unwrap_or_else(|| self.cluster.data_dir(node))
+    }
+
+    /// Removes every node's files from the file cache.
+    pub(super) fn evict(&self) -> Result<(), String> {
+        (0..self.cluster.size())
+            .try_for_each(|node| disk::evict(&self.data_dir(node)))
+            .map_err(|error| format!("cannot evict the data from the file cache: {error}"))
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -66,10 +85,15 @@ impl Nodes {
         for node in 0..self.cluster.size() {
             if self.cluster.pid(node).is_none() {
                 let mut command = Command::new(binary());
-                command.env("LD_PRELOAD", self.cluster.dir().join("clock.so"));
+                command.env("LD_PRELOAD", self.cluster.dir().join("preload.so"));
                 command.env("CLOCK_AHEAD", self.cluster.dir().join("clock"));
-                let flag = self.data_flag.as_deref();
-                self.cluster.spawn_as(node, command, flag.as_slice())?;
+                command.env("DISK_METER", self.cluster.dir().join("disk"));
+                let data = self.data_dir(node);
+                // The skipped days would start the daily erasure pass, which rewrites the store. Without its record,
+                // the next pass is a day away.
+                let _may_be_missing = fs::remove_file(data.join("erased"));
+                let flag = format!("--data-dir={}", data.display());
+                self.cluster.spawn_as(node, command, &[&flag])?;
             }
         }
         let (_, peak) = self
@@ -99,16 +123,20 @@ impl Nodes {
         }
     }
 
-    /// Waits up to `seconds` for compaction and catching up to end: until each node uses under 15% of a core.
-    pub(super) async fn settle(&self, seconds: u64) -> Result<(), String> {
-        for _ in 0..seconds {
-            let before = self.cluster.usage().cpu_ms;
-            sleep(Duration::from_secs(1)).await;
+    /// Waits for compaction and catching up to end: until, for three seconds, no compaction runs and each node uses
+    /// under 15% of a core.
+    pub(super) async fn settle(&self) -> Result<(), String> {
+        let started = Instant::now();
+        while started.elapsed() < SETTLE_MAX {
+            let (before, compacted) = (self.cluster.usage().cpu_ms, compaction_ms(&self.cluster));
+            sleep(Duration::from_secs(3)).await;
             let used = self.cluster.usage().cpu_ms.checked_sub(before);
-            if used.ok_or("a node has stopped")? < 150 * self.cluster.size() as u64 {
-                break;
+            if used.ok_or("a node has stopped")? < 450 * self.cluster.size() as u64
+                && compaction_ms(&self.cluster) == compacted
+            {
+                return Ok(());
             }
         }
-        Ok(())
+        Err(format!("the nodes are still busy after {SETTLE_MAX:?}"))
     }
 }

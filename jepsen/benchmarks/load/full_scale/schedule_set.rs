@@ -12,7 +12,9 @@ use crate::bench::workloads::SCHEDULE_BATCH;
 use crate::http::Api;
 
 pub(super) const QUEUE: &str = "mission";
-pub(super) const HOT_TENANT: &str = "t0";
+/// The kind of the jobs that are due together, with or without jitter.
+pub(super) const BURST_KIND: &str = "burst";
+pub(super) const JITTER_SECONDS: usize = 60;
 pub(super) const STEADY_PER_SECOND: usize = 60;
 pub(super) const HOUR_MS: u64 = 3_600_000;
 pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
@@ -34,13 +36,24 @@ const MINUTES_APART: usize = 60 / BURSTS_MAX;
 #[derive(Clone, Debug)]
 pub struct ScheduleSet {
     pub(super) schedules: usize,
-    pub(super) bursts: Vec<usize>,
+    bursts: Vec<usize>,
+    jittered: usize,
+}
+
+/// Schedules that are due together every day.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Burst {
+    pub(super) size: usize,
+    /// Milliseconds after midnight UTC.
+    pub(super) time_of_day: u64,
+    pub(super) is_jittered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Idle,
     Burst(usize),
+    Jittered,
     Steady(usize),
 }
 
@@ -62,23 +75,33 @@ struct ItemResult {
 
 impl ScheduleSet {
     /// Describes `schedules` schedules. For each size in `bursts`, that many of one tenant fire together every day.
+    /// Another `jittered` of all tenants fire on the hour, with jitter.
     ///
     /// # Errors
     /// Fails if the numbers are inconsistent.
-    pub fn new(schedules: usize, bursts: Vec<usize>) -> Result<Self, String> {
+    pub fn new(schedules: usize, bursts: Vec<usize>, jittered: usize) -> Result<Self, String> {
         if bursts.len() > BURSTS_MAX || bursts.iter().any(|n| !(1..=BURST_MAX).contains(n)) {
             return Err(format!(
                 "--burst takes up to {BURSTS_MAX} sizes between 1 and {BURST_MAX}, but is {bursts:?}"
             ));
         }
+        if jittered > schedules / HOT_EVERY {
+            return Err(format!(
+                "--jittered must be at most a tenth of --resting, but is {jittered}"
+            ));
+        }
         let unit = SCHEDULE_BATCH * HOT_EVERY;
-        let least = (bursts.iter().sum::<usize>() * HOT_EVERY).next_multiple_of(unit);
+        let least = (bursts.iter().sum::<usize>() * HOT_EVERY + jittered).next_multiple_of(unit);
         if schedules < least || !schedules.is_multiple_of(unit) {
             return Err(format!(
                 "--resting must be a multiple of {unit} and at least {least}, but is {schedules}"
             ));
         }
-        Ok(Self { schedules, bursts })
+        Ok(Self {
+            schedules,
+            bursts,
+            jittered,
+        })
     }
 
     pub(super) const fn batches(&self) -> usize {
@@ -90,39 +113,56 @@ impl ScheduleSet {
     }
 
     pub(super) fn idle(&self) -> usize {
-        self.schedules - STEADY - self.bursts.iter().sum::<usize>()
+        self.schedules - STEADY - self.daily_runs()
     }
 
-    /// When burst `number` is due, in milliseconds after midnight UTC.
-    pub(super) const fn time_of_day(number: usize) -> u64 {
-        22 * HOUR_MS + (number * MINUTES_APART) as u64 * 60_000
+    pub(super) fn daily_runs(&self) -> usize {
+        self.bursts().iter().map(|burst| burst.size).sum()
+    }
+
+    /// The bursts of a day, in the order of their times.
+    pub(super) fn bursts(&self) -> Vec<Burst> {
+        let jittered = (self.jittered > 0).then_some(Burst {
+            size: self.jittered,
+            time_of_day: 21 * HOUR_MS,
+            is_jittered: true,
+        });
+        let at_once = self.bursts.iter().enumerate().map(|(number, &size)| Burst {
+            size,
+            time_of_day: 22 * HOUR_MS + (number * MINUTES_APART) as u64 * 60_000,
+            is_jittered: false,
+        });
+        jittered.into_iter().chain(at_once).collect()
     }
 
     /// The tenant and the role of schedule number `i`.
     fn schedule(&self, i: usize) -> (usize, Role) {
         let (batch, offset) = (i / SCHEDULE_BATCH, i % SCHEDULE_BATCH);
-        let mut hot = self.schedules / HOT_EVERY;
+        let (hot, hot_jittered) = (self.schedules / HOT_EVERY, self.jittered / HOT_EVERY);
         if batch.is_multiple_of(HOT_EVERY) {
-            let mut place = batch / HOT_EVERY * SCHEDULE_BATCH + offset;
-            for (number, &size) in self.bursts.iter().enumerate() {
-                if chosen(place, size, hot).is_some() {
-                    return (0, Role::Burst(number));
-                }
-                // The next burst chooses among the remaining schedules.
-                (place, hot) = (place - place * size / hot, hot - size);
+            let mut place = Place {
+                at: batch / HOT_EVERY * SCHEDULE_BATCH + offset,
+                all: hot,
+            };
+            if place.choose(hot_jittered).is_some() {
+                return (0, Role::Jittered);
             }
-            return (0, Role::Idle);
+            let burst = self
+                .bursts
+                .iter()
+                .position(|&size| place.choose(size).is_some());
+            return (0, burst.map_or(Role::Idle, Role::Burst));
         }
         let batch = batch - batch / HOT_EVERY - 1;
-        let steady = chosen(
-            batch * SCHEDULE_BATCH + offset,
-            STEADY,
-            self.schedules - hot,
-        );
-        (
-            1 + batch % (TENANTS - 1),
-            steady.map_or(Role::Idle, Role::Steady),
-        )
+        let mut place = Place {
+            at: batch * SCHEDULE_BATCH + offset,
+            all: self.schedules - hot,
+        };
+        let role = match place.choose(self.jittered - hot_jittered) {
+            Some(_) => Role::Jittered,
+            None => place.choose(STEADY).map_or(Role::Idle, Role::Steady),
+        };
+        (1 + batch % (TENANTS - 1), role)
     }
 
     /// The request body for the idle or the firing schedules of a batch, and their number. It is written as text,
@@ -184,9 +224,13 @@ impl ScheduleSet {
 
 fn write_item(body: &mut String, i: usize, role: Role) -> fmt::Result {
     const ZONE: &str = r#""time_zone":"Europe/Paris""#;
+    let kind = match role {
+        Role::Burst(_) | Role::Jittered => BURST_KIND,
+        Role::Idle | Role::Steady(_) => "bench",
+    };
     write!(
         body,
-        r#"{{"schedule_id":"{QUEUE}-{i:08}","kind":"bench","queue":"{QUEUE}","payload":{{"text":""#
+        r#"{{"schedule_id":"{QUEUE}-{i:08}","kind":"{kind}","queue":"{QUEUE}","payload":{{"text":""#
     )?;
     push_payload_text(body, i);
     body.push_str(r#""},"rule":{"#);
@@ -201,6 +245,10 @@ fn write_item(body: &mut String, i: usize, role: Role) -> fmt::Result {
             r#""cron":"{} 23 * * *",{ZONE}"#,
             number * MINUTES_APART
         )?,
+        Role::Jittered => write!(
+            body,
+            r#""cron":"0 22 * * *","jitter":"{JITTER_SECONDS}s",{ZONE}"#
+        )?,
         Role::Steady(number) => {
             let anchor = rfc3339(START_MS + (number * 1_000 / STEADY_PER_SECOND) as u64);
             write!(body, r#""every":"1m","anchor":"{anchor}""#)?;
@@ -213,16 +261,26 @@ impl fmt::Display for ScheduleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} schedules with bursts of {:?}",
-            self.schedules, self.bursts
+            "{} schedules with bursts of {:?} and {} with jitter",
+            self.schedules, self.bursts, self.jittered
         )
     }
 }
 
-/// Selects `count` evenly spaced positions in `0..all`. If `place` is selected, returns its index within the selection.
-fn chosen(place: usize, count: usize, all: usize) -> Option<usize> {
-    let number = place * count / all;
-    ((place + 1) * count / all > number).then_some(number)
+/// A schedule's position among `all` that have no role yet.
+struct Place {
+    at: usize,
+    all: usize,
+}
+
+impl Place {
+    /// Takes `count` evenly spaced schedules away. If this one is among them, returns its index within the selection.
+    fn choose(&mut self, count: usize) -> Option<usize> {
+        let before = self.at * count / self.all;
+        let is_chosen = (self.at + 1) * count / self.all > before;
+        (self.at, self.all) = (self.at - before, self.all - count);
+        is_chosen.then_some(before)
+    }
 }
 
 #[cfg(test)]
@@ -231,7 +289,7 @@ mod tests {
 
     #[test]
     fn the_hot_tenant_has_the_bursts_and_the_others_the_steady_work() {
-        let set = ScheduleSet::new(10_000, vec![700, 31, 200]).expect("sizes that fit");
+        let set = ScheduleSet::new(10_000, vec![700, 31, 200], 0).expect("sizes that fit");
         let (mut bursts, mut steady) = ([0; 3], Vec::new());
         for i in 0..10_000 {
             match set.schedule(i) {
@@ -250,9 +308,25 @@ mod tests {
     }
 
     #[test]
+    fn the_jittered_schedules_lie_evenly_among_those_of_every_tenant() {
+        let set = ScheduleSet::new(100_000, vec![500], 2_003).expect("sizes that fit");
+        let jittered: Vec<_> = (0..100_000)
+            .filter(|&i| set.schedule(i).1 == Role::Jittered)
+            .collect();
+        assert_eq!(jittered.len(), 2_003);
+        for batch in 0..set.batches() {
+            let count = jittered
+                .iter()
+                .filter(|&i| i / SCHEDULE_BATCH == batch)
+                .count();
+            assert!((9..=11).contains(&count), "{count} in batch {batch}");
+        }
+    }
+
+    #[test]
     fn sizes_that_do_not_fit_are_rejected_with_the_fix() {
         let error = |schedules, bursts: &[usize]| {
-            ScheduleSet::new(schedules, bursts.to_vec()).expect_err("no")
+            ScheduleSet::new(schedules, bursts.to_vec(), 0).expect_err("no")
         };
         assert!(error(100_000, &[40_000, 10_000]).contains("at least 500000"));
         assert!(error(500_001, &[50_000]).contains("a multiple of 5000"));
