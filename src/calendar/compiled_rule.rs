@@ -158,11 +158,19 @@ impl CompiledRule {
         })
     }
 
-    /// Whether two schedules with this rule may have different times, because of jitter or hashed cron fields.
+    /// Whether two schedules with this rule may have different scheduled times, because of hashed cron fields.
     #[must_use]
     pub fn may_use_identity(spec: &RuleSpec) -> bool {
-        let is_hashed = matches!(&spec.when, When::Cron(text) if text.contains(['H', 'h', '@']));
-        is_hashed || spec.jitter != Millis::ZERO
+        matches!(&spec.when, When::Cron(text) if text.contains(['H', 'h', '@']))
+    }
+
+    /// The same scheduled times, with the jitter of the schedule `identity`.
+    #[must_use]
+    pub fn jittered_for(&self, identity: &str) -> Self {
+        Self {
+            seed: HashSeed::of(identity),
+            ..self.clone()
+        }
     }
 
     /// The delay of an `after_end` rule; `None` for other rules.

@@ -21,7 +21,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
-pub use scan::{DuePage, DueScan, PAGE_ENTRIES};
+pub use scan::{DuePage, DueScan, PAGE_ENTRIES, count_timers};
 
 /// How far ahead stored timers are loaded into memory. Must be within the timing wheel's range.
 pub const AHEAD: Millis = Millis::minutes(5);
@@ -322,14 +322,6 @@ impl DueIndex {
                 self.tenants.remove(&entry.tenant);
             }
         }
-    }
-
-    /// The entries in memory that are due at or after `from` and before `to`.
-    pub fn between(&self, from: Timestamp, to: Timestamp) -> impl Iterator<Item = &Arc<DueEntry>> {
-        let ranges = self.tenants.values().flat_map(move |held| {
-            Level::ALL.map(|level| held.range(bound_of(level, from)..bound_of(level, to)))
-        });
-        ranges.flatten().map(|(entry, _)| entry)
     }
 
     /// When to call [`DueIndex::advance`] next.

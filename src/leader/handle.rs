@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::burst_prefetch;
 use crate::claims::NewClaim;
 use crate::clock::{ClockLimits, LogTimeClock, PeerClocks, TrustedTimeStore};
 use crate::command_queues::{BYTES_SOFT, EncodedCommand, WEIGHT_MAX};
@@ -152,6 +153,13 @@ pub(super) struct SharedLeaderState {
 }
 
 impl SharedLeaderState {
+    pub(super) fn now(&self) -> Timestamp {
+        let replicated = self.replica.applied_time();
+        let mut clock = self.clock.lock();
+        clock.raise(replicated);
+        clock.timestamp()
+    }
+
     pub(super) fn not_leader(&self) -> Unavailable {
         Unavailable::NotLeader {
             leader: self.consensus.status().leader,
@@ -189,7 +197,7 @@ async fn await_response<T>(sent: PendingResponse<T>) -> Result<T, Unavailable> {
 
 pub struct Leader {
     pub(crate) shared: Arc<SharedLeaderState>,
-    _follows: AbortOnDrop,
+    _tasks: [AbortOnDrop; 2],
 }
 
 impl Leader {
@@ -240,9 +248,11 @@ impl Leader {
         shared.replica.set_sink(Arc::new(sink));
         let follow = leadership::follow(Arc::clone(&shared));
         let task = shared.runtime.spawn("leader", Box::pin(follow));
+        let prefetch = burst_prefetch::run(Arc::clone(&shared));
+        let prefetch = shared.runtime.spawn("prefetch", Box::pin(prefetch));
         Arc::new(Self {
             shared,
-            _follows: task.into(),
+            _tasks: [task.into(), prefetch.into()],
         })
     }
 
@@ -463,10 +473,7 @@ impl Leader {
     /// previews.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        let replicated = self.shared.replica.applied_time();
-        let mut clock = self.shared.clock.lock();
-        clock.raise(replicated);
-        clock.timestamp()
+        self.shared.now()
     }
 
     /// Whether this node is the leader and has rebuilt its in-memory state.
@@ -513,7 +520,6 @@ impl SharedLeaderState {
             | Message::Undelivered { .. }
             | Message::Drain(_)
             | Message::DuePage(_)
-            | Message::BurstRead
             | Message::ReadyPages(..)
             | Message::Parked(_)
             | Message::Planned(_)

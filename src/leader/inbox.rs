@@ -99,8 +99,6 @@ pub enum Message {
     },
     /// A page of timers that a background task has read from the store.
     DuePage(DuePage),
-    /// A background task has prefetched the rows for many timers that are due together.
-    BurstRead,
     /// Pages of ready queues, with the value of `queue_generation` when the read started.
     ReadyPages(u64, Vec<TenantQueuePage>),
     /// Executions from a concurrency key's waiting list that a polling worker can run.

@@ -17,7 +17,6 @@
 //! its parts has its own module and state, and shares only the [`TermContext`] with the others.
 
 mod bulk_operations;
-mod burst_prefetch;
 mod claim_server;
 mod dispatch;
 mod leases;

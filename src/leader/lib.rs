@@ -20,6 +20,7 @@
 pub mod admission;
 mod batch_delay;
 pub mod bulk_steps;
+mod burst_prefetch;
 mod chain_backfill;
 pub mod claims;
 pub mod cleanup;
@@ -47,6 +48,7 @@ pub mod replanning;
 pub mod row_weight;
 pub mod rule_cache;
 pub mod rule_compiler;
+mod tick_merger;
 pub mod timing_wheel;
 pub mod workers;
 

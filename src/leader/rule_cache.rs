@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. A cached rule is valid for one tenant and one revision of the calendar data. Schedules with the same rule share
-//!    it, unless its times depend on the schedule's name.
+//!    it, unless its scheduled times depend on the schedule's name. With jitter, each gets a copy with its own seed.
 //! 2. The cache holds at most [`CACHE_MAX`] rules, and keeps the recently used ones.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use crate::rule_compiler::RuleCompiler;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::record;
+use punctual_base::time::Millis;
 use punctual_calendar::CompiledRule;
+use punctual_calendar::planner::identity;
 use punctual_model::calendars::CalendarData;
 use punctual_model::schedule::Schedule;
 
@@ -75,8 +77,13 @@ impl RuleCache {
             encoded_rule: Vec::with_capacity(64),
         };
         record::encode_without_level(spec, &mut name.encoded_rule).map_err(|e| e.to_string())?;
-        if let Some(rule) = self.cache.lock().get(&name) {
-            return Ok(rule);
+        let cached = self.cache.lock().get(&name);
+        if let Some(rule) = cached {
+            return Ok(if spec.jitter == Millis::ZERO {
+                rule
+            } else {
+                Arc::new(rule.jittered_for(&identity(tenant, &schedule.id)))
+            });
         }
         let rule = Arc::new(self.compiler.stored(calendars, tenant, schedule, basis)?);
         let mut cache = self.cache.lock();

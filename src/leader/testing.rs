@@ -9,7 +9,7 @@
 #![allow(clippy::cast_possible_truncation, reason = "test data is small")]
 #![allow(clippy::needless_pass_by_value, reason = "as its trait says")]
 
-mod clocks;
+pub(crate) mod clocks;
 mod fake_members;
 mod log_recorder;
 

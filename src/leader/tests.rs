@@ -3,6 +3,7 @@
 mod batches_and_hosts;
 mod blocked_backlogs;
 mod bulk_operations;
+mod bursts;
 mod circuit_breakers;
 mod claims;
 mod clocks;

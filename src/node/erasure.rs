@@ -20,9 +20,8 @@ use punctual_base::rt::{AbortOnDrop, blocking};
 use punctual_base::ticks::next_tick;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::cleanup::chosen_ids;
-use punctual_leader::due_index::DueScan;
+use punctual_leader::due_index::count_timers;
 use punctual_model::command::Envelope;
-use punctual_model::due::Level;
 use punctual_raft::TokioNode;
 use punctual_rocks::RocksStore;
 use punctual_rocks::log::RocksLog;
@@ -160,25 +159,12 @@ fn stopping() -> Fault {
     Fault::invariant("the node is stopping")
 }
 
-/// Counts timers in the store, because a follower has none in memory.
 fn is_burst_near(view: &dyn View, now: Timestamp) -> Result<bool, Fault> {
-    let mut timers = 0;
-    for level in Level::ALL {
-        let mut rest = Some(DueScan::new(
-            level,
-            now.minus(BURST_WINDOW),
-            now.plus(BURST_WINDOW),
-        ));
-        while let Some(scan) = rest {
-            let page = scan.read(view)?;
-            timers += page.entries.len();
-            if timers >= usize::from(BUSY_COUNT) {
-                return Ok(true);
-            }
-            rest = page.rest;
-        }
-    }
-    Ok(false)
+    let (span, many) = (
+        now.minus(BURST_WINDOW)..now.plus(BURST_WINDOW),
+        BUSY_COUNT.into(),
+    );
+    Ok(count_timers(view, span, many)? == many)
 }
 
 struct Pass<'a> {

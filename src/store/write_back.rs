@@ -329,6 +329,10 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
                 memory.ahead.insert(family, key, row);
             }
         }
+        // These rows move to the buffer, which frees space for reading further ahead.
+        for (family, key, _) in &batch.unchanged {
+            memory.ahead.remove(*family, key);
+        }
         if !planted("read_ahead_survives_drain") {
             memory.ahead.remove_written(&batch);
         }

@@ -1,6 +1,6 @@
 //! Reads the stored timers (the due index) in pages of limited size. Reads may block on the disk.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -153,6 +153,36 @@ impl DueScan {
             rest: None,
         })
     }
+}
+
+/// Counts the timers that are due in `span`, up to `max`. It reads the store, because a follower has no timers in memory,
+/// and a leader only some. May block on the disk.
+///
+/// # Errors
+/// Any read [`Fault`].
+pub fn count_timers(view: &dyn View, span: Range<Timestamp>, max: usize) -> Result<usize, Fault> {
+    let mut count = 0;
+    for level in Level::ALL {
+        for range in DueScan::new(level, span.start, span.end).ranges {
+            if count >= max {
+                return Ok(max);
+            }
+            view.scan(
+                due_keys::family(level),
+                &range,
+                Direction::Forward,
+                &mut |_, _| {
+                    count += 1;
+                    if count < max {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
+                },
+            )?;
+        }
+    }
+    Ok(count)
 }
 
 /// Returns the bucket's start key if `at` is exactly the start of a bucket, and otherwise an empty key.

@@ -138,7 +138,6 @@ impl Leadership {
                 reply,
             } => leases::sign_off(&mut self.term, &worker, &scope, reply),
             Message::DuePage(page) => self.scheduler.take_due_page(page),
-            Message::BurstRead => self.scheduler.bursts.finish_read(),
             Message::ReadyPages(reading, pages) => {
                 self.claims.merge_ready_pages(&self.term, reading, pages)
             }

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use crate::Unavailable;
+use crate::burst_prefetch::extend_burst;
 use crate::command_queues::QueuedCommand;
 use crate::due_index::{DueIndex, DuePage, DueScan};
 use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
 use crate::inbox::{Message, Reply};
-use crate::leadership::burst_prefetch::{BurstPrefetcher, extend_burst};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
 use crate::pacing::PacingKey;
 use crate::row_weight::{self, TimerGroup};
+use crate::tick_merger::TickMerger;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_budget::Part;
@@ -28,7 +29,7 @@ pub(super) struct Scheduler {
     /// Ranges of timers that are still to be read from the store.
     scans: Vec<DueScan>,
     reading: bool,
-    pub(super) bursts: BurstPrefetcher,
+    ticks: TickMerger,
     pub(super) firing: FiringQueue,
     plan_jobs: usize,
     /// Whether a background task reads the rows of due timers. Only one does, so that timers keep their order.
@@ -41,7 +42,7 @@ impl Scheduler {
             due: DueIndex::new(now, memory.cluster.due_from, tick).within(bytes),
             scans: Vec::new(),
             reading: false,
-            bursts: BurstPrefetcher::default(),
+            ticks: TickMerger::default(),
             firing: FiringQueue::default(),
             plan_jobs: 0,
             weighing: false,
@@ -50,7 +51,7 @@ impl Scheduler {
 
     /// Takes the timers that are due, and proposes the commands that need no planning.
     pub(super) fn advance(&mut self, term: &mut TermContext) {
-        for entry in self.due.advance(term.now) {
+        for entry in self.take_due(term) {
             if let Err(entry) = self.firing.push(entry) {
                 tracing::error!(
                     id = entry.id,
@@ -60,9 +61,21 @@ impl Scheduler {
             }
         }
         if self.backlog() >= term.shared.settings.burst_timers_min {
-            extend_burst(term, term.now);
+            extend_burst(&term.shared, term.now);
         }
         self.process_due(term);
+    }
+
+    fn take_due(&mut self, term: &TermContext) -> Vec<Arc<DueEntry>> {
+        if term.now < self.ticks.until() {
+            return Vec::new();
+        }
+        let due = self.due.advance(term.now);
+        // A manual clock would never reach the end of a merged tick.
+        if !due.is_empty() && !term.shared.runtime.clock().is_manual() {
+            self.ticks.record(term.now, due.len() as u64);
+        }
+        due
     }
 
     fn process_due(&mut self, term: &mut TermContext) {
@@ -210,7 +223,7 @@ impl Scheduler {
             self.scans.extend(self.due.begin_refill());
         }
         let Some(scan) = self.scans.pop() else {
-            return self.bursts.read_next(term, &self.due);
+            return;
         };
         self.reading = true;
         let replica = Arc::clone(&term.shared.replica);
@@ -272,7 +285,7 @@ impl Scheduler {
     }
 
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.due.next_at()
+        self.due.next_at().map(|at| at.max(self.ticks.until()))
     }
 
     pub(super) fn set_timer_gauges(&self, term: &TermContext) {

@@ -105,7 +105,7 @@ impl Clock for NodeClock {
 }
 
 /// A [`PeerClocks`] that returns the verdict set by the test.
-pub(super) struct FixedClockAgreement(Mutex<ClockAgreement>);
+pub(crate) struct FixedClockAgreement(Mutex<ClockAgreement>);
 
 impl Default for FixedClockAgreement {
     fn default() -> Self {

@@ -509,7 +509,9 @@ async fn schedules_share_a_compiled_rule_unless_their_names_affect_it() {
                 &row,
                 status.basis,
             );
-            rules.push(rule.unwrap());
+            let rule = rule.unwrap();
+            assert_eq!(*rule, compiled(&spec.rule, name));
+            rules.push(rule);
         }
         assert_eq!(
             Arc::ptr_eq(&rules[0], &rules[1]),

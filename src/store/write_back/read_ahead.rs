@@ -54,7 +54,7 @@ impl ReadAheadCache {
         }
     }
 
-    fn remove(&mut self, family: Family, key: &InlineKey) {
+    pub(super) fn remove(&mut self, family: Family, key: &InlineKey) {
         let rows = self.rows.get_mut(family);
         if !rows.is_empty()
             && let Some(old) = rows.remove(key)

@@ -290,6 +290,25 @@ fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
 }
 
 #[test]
+fn a_row_that_the_state_machine_only_reads_frees_its_space_for_reading_ahead() {
+    let store = buffered(4_096);
+    bulk_load(&store, 1);
+    store
+        .read_ahead(Family::Live, vec![vec![7]], usize::MAX)
+        .unwrap();
+    assert!(store.memory.read().ahead.bytes > 0);
+    let (mut batch, row) = (
+        WriteBatch::default(),
+        store.row(Family::Live, &[7]).unwrap().unwrap(),
+    );
+    batch
+        .unchanged
+        .push((Family::Live, InlineKey::new(&[7]), row));
+    store.write(batch).unwrap();
+    assert_eq!(store.memory.read().ahead.bytes, 0);
+}
+
+#[test]
 fn a_loan_holds_more_rows_until_it_ends() {
     let store = buffered(4_096);
     bulk_load(&store, 1);
