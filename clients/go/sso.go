@@ -21,6 +21,8 @@ type jwtLogin struct {
 	mu                 sync.Mutex
 	secret             string
 	renewAt, expiresAt time.Time
+	// The idempotency key stays until an exchange succeeds, so that a lost response costs no second session.
+	key string
 }
 
 // try sends the request with a token. If the token was revoked, it sends the request once more with a new one.
@@ -85,6 +87,10 @@ func (l *jwtLogin) exchange(ctx context.Context) (string, error) {
 		return "", &RefusedError{api.Problem{Status: http.StatusUnauthorized, Code: "unauthenticated", Detail: detail}}
 	}
 	r := &request{Request: api.Request{Method: http.MethodPost, Path: "/v1/sso:exchange", Header: http.Header{}}}
+	l.mu.Lock()
+	l.key = or(l.key, randomID())
+	r.Header.Set("Idempotency-Key", l.key)
+	l.mu.Unlock()
 	r.content, _ = encode(map[string]string{"jwt": strings.TrimSpace(string(jwt))})
 	var response api.NewToken
 	sent := time.Now()
@@ -100,5 +106,6 @@ func (l *jwtLogin) exchange(ctx context.Context) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.secret, l.renewAt, l.expiresAt = response.Secret, sent.Add(lifetime/2), sent.Add(lifetime)
+	l.key = ""
 	return l.secret, nil
 }

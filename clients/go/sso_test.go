@@ -17,8 +17,12 @@ func TestAJWTFileGivesATokenThatIsRenewedAndReplacedAfterARevocation(t *testing.
 	file := filepath.Join(t.TempDir(), "jwt")
 	t.Setenv("PUNCTUAL_JWT_FILE", file)
 	var exchanges atomic.Int64
+	keys := make(chan string, 10)
 	client := connect(transport(func(r *http.Request) (*http.Response, error) {
 		if r.URL.Path == "/v1/sso:exchange" {
+			if keys <- r.Header.Get("Idempotency-Key"); len(keys) == 1 && r.Header.Get("X-Write-Epoch") != "" {
+				return respond(503, `{"code":"outcome_unknown"}`, nil)
+			}
 			jwt := strings.Split(bodyOf(r), `"`)[3]
 			times := `{"created_at":"2030-01-01T00:00:00Z","expires_at":"2030-01-01T01:00:00Z"}`
 			return respond(201, fmt.Sprintf(`{"secret":"%s-%d","token":%s}`, jwt, exchanges.Add(1), times), nil)
@@ -50,4 +54,6 @@ func TestAJWTFileGivesATokenThatIsRenewedAndReplacedAfterARevocation(t *testing.
 	equal(t, used("second-2"), "second-3")
 	contains(t, used("second"), "unauthenticated")
 	equal(t, exchanges.Load(), 4)
+	lost := <-keys
+	equal(t, []bool{<-keys == lost, <-keys == lost}, "[true false]")
 }

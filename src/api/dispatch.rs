@@ -14,14 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Api;
-use crate::access::CallerPermissions;
 use crate::access::token_scope::check_path_object;
+use crate::access::{CallerPermissions, Permission};
 use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
 use crate::reply::Reply;
 use crate::request::{Call, Request};
 use crate::routes::{RepeatWith, Route, RouteMatch, ServedBy};
-use crate::write_epochs::WriteEpoch;
 use punctual_base::time::Millis;
 use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
@@ -239,11 +238,8 @@ impl Api {
                 if let Some(index) = fresh.min_index {
                     Box::pin(self.wait_for_index(index)).await?;
                 }
-                if route.repeat.with == RepeatWith::Key
-                    && let Some(epoch) = WriteEpoch::of(&call)?
-                    && !call.is_dry_run()?
-                {
-                    self.enter_epoch(&call, epoch).await?;
+                if route.repeat.with == RepeatWith::Key && route.right() != Permission::Open {
+                    self.enter_epoch(&call).await?;
                 }
                 if route.handler.cost.adds_work()
                     && !self.triggers_reboot_job(route)

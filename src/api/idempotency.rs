@@ -7,6 +7,8 @@
 //!    by the canonical JSON of their bodies.
 //! 3. Each item of a batch request has its own key, either from `idempotency_keys` or derived from the request's key
 //!    and the item's position.
+//! 4. A write to the caller's own token may end its secret. That key is also scoped to the secret and to the client's
+//!    random id, so that a stored outcome proves who sends the repeat.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,12 +20,16 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use crate::Api;
+use crate::access::Credential;
 use crate::actions::WriteContext;
 use crate::request::Call;
+use crate::routes::Route;
+use crate::write_epochs::WriteEpoch;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_leader::CommittedOutcome;
+use punctual_model::access::Token;
 use punctual_model::command::Idempotency;
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome};
 use punctual_validate::body::{canonical, canonical_of};
@@ -52,13 +58,41 @@ impl IdempotencyGuard {
     /// The derived key for item `index` of a batch request.
     #[must_use]
     pub fn item(&self, index: usize) -> Option<Idempotency> {
-        let key = self.key?;
-        let position = width::to_u64(index).to_be_bytes();
-        Some(Idempotency {
-            hash: first_sixteen(&[&key.hash, &position]),
-            fingerprint: key.fingerprint,
-        })
+        Some(item_key(self.key?, index))
     }
+}
+
+fn item_key(key: Idempotency, index: usize) -> Idempotency {
+    let position = width::to_u64(index).to_be_bytes();
+    Idempotency {
+        hash: first_sixteen(&[&key.hash, &position]),
+        fingerprint: key.fingerprint,
+    }
+}
+
+fn request_key(call: &Call) -> Result<Option<Idempotency>, Error> {
+    let Some(text) = call.request.header("idempotency-key")? else {
+        return Ok(None);
+    };
+    check_key(text).map_err(|detail| Error::parameter("header:idempotency-key", detail))?;
+    let mut hash = scope_hash(
+        &call.request.method,
+        &scope(call, &call.request.path)?,
+        text,
+    );
+    let is_named = |own: &Arc<Token>| {
+        let mut names = own.spec.parent.iter().chain([&own.id]);
+        names.any(|it| it.as_str() == call.part("token"))
+    };
+    if call.path.contains_key("token")
+        && call.rights.token.as_ref().is_none_or(is_named)
+        && let Credential::Token(secret) = call.request.credential
+        && let Some(epoch) = WriteEpoch::of(call)?
+    {
+        hash = first_sixteen(&[&hash, &secret, &epoch.stored_key()]);
+    }
+    let fingerprint = fingerprint(&canonical(&call.request.body));
+    Ok(Some(Idempotency { hash, fingerprint }))
 }
 
 impl Drop for IdempotencyGuard {
@@ -75,20 +109,11 @@ impl Api {
     /// # Errors
     /// `invalid_parameter` for an invalid key; `idempotency_in_progress`.
     pub fn reserve_key(&self, call: &Call) -> Result<IdempotencyGuard, Error> {
-        let Some(text) = call.request.header("idempotency-key")? else {
+        let Some(key) = request_key(call)? else {
             return Ok(IdempotencyGuard {
                 key: None,
                 in_progress: self.keys_in_progress.clone(),
             });
-        };
-        check_key(text).map_err(|detail| Error::parameter("header:idempotency-key", detail))?;
-        let key = Idempotency {
-            hash: scope_hash(
-                &call.request.method,
-                &scope(call, &call.request.path)?,
-                text,
-            ),
-            fingerprint: fingerprint(&canonical(&call.request.body)),
         };
         if !self.keys_in_progress.0.lock().insert(key.hash) {
             return Err(Error::new(
@@ -100,6 +125,16 @@ impl Api {
             key: Some(key),
             in_progress: self.keys_in_progress.clone(),
         })
+    }
+
+    /// Whether a request with an invalid token repeats the write that ended this token. Its handler must then do nothing
+    /// but return that write's outcome.
+    pub(crate) fn repeats_end_of_token(&self, route: &Route, call: &Call) -> bool {
+        let is_stored =
+            |key| matches!(self.stored_outcome(Some(item_key(key, 0)), ""), Ok(Some(_)));
+        matches!(route.id, "revokeToken" | "rotateToken")
+            && matches!(WriteEpoch::of(call), Ok(Some(_)))
+            && matches!(request_key(call), Ok(Some(key)) if is_stored(key))
     }
 
     /// Rejects a batch request whose key was used with a different batch, before any item is submitted.

@@ -66,7 +66,7 @@ impl WriteEpoch {
         text.map(|text| parse(text).ok_or_else(invalid)).transpose()
     }
 
-    fn stored_key(self) -> [u8; 16] {
+    pub(crate) fn stored_key(self) -> [u8; 16] {
         first_sixteen(&[b"punctual write epoch 1\n", &self.client.to_be_bytes()])
     }
 
@@ -126,7 +126,16 @@ impl Api {
     }
 
     /// Rejects a request of an earlier epoch, and starts the request's epoch if it is new.
-    pub(crate) async fn enter_epoch(&self, call: &Call, sent: WriteEpoch) -> Result<(), Error> {
+    ///
+    /// This can write to the log, so the handler of a route that needs no token calls it, once it has verified the caller.
+    ///
+    /// # Errors
+    /// `stale_epoch`, and the errors of a write.
+    pub async fn enter_epoch(&self, call: &Call) -> Result<(), Error> {
+        let sent = match WriteEpoch::of(call)? {
+            Some(sent) if !call.is_dry_run()? => sent,
+            _ => return Ok(()),
+        };
         let lock = self.current_epoch(sent)?;
         let current = *lock.read().await;
         if sent.number <= current {

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
-    Answer, ApiToken, Body, Call, Client, Error, Request, Response, Transport, TransportError, V1,
+    Answer, ApiToken, Body, Call, Client, Error, Method, Request, Response, Transport,
+    TransportError, V1, random_id,
 };
 use punctual_wire::v1::NewToken;
 use punctual_wire::{ExchangeJwt, Problem, RedeemCode, SsoProvider, text};
@@ -19,7 +20,7 @@ use punctual_wire::{ExchangeJwt, Problem, RedeemCode, SsoProvider, text};
 const RETRY: Duration = Duration::from_secs(10);
 
 fn exchange(jwt: &str) -> Result<Call, Error> {
-    Call::repeatable_post("/v1/sso:exchange").json(&ExchangeJwt::new(jwt))
+    Call::new(Method::Post, "/v1/sso:exchange").json(&ExchangeJwt::new(jwt))
 }
 
 impl Client {
@@ -39,6 +40,7 @@ impl Client {
             client: self.clone(),
             file: file.into(),
             session: Mutex::default(),
+            key: Mutex::new(random_id()),
             exchanging: tokio::sync::Mutex::default(),
         };
         Self {
@@ -56,7 +58,7 @@ impl V1<'_> {
     /// [`Error::Problem`]: 401 if the code is not valid, 403 if the person has no access.
     pub async fn redeem_code(self, body: &RedeemCode) -> Result<Answer<NewToken>, Error> {
         self.client
-            .call(Call::repeatable_post("/v1/sso:redeem").json(body)?)
+            .call(Call::new(Method::Post, "/v1/sso:redeem").json(body)?)
             .await
     }
 
@@ -79,6 +81,8 @@ struct TokenSource {
     client: Client,
     file: PathBuf,
     session: Mutex<Option<Session>>,
+    /// The idempotency key. It stays until an exchange succeeds, so that a lost response costs no second session.
+    key: Mutex<String>,
     /// Held while the JWT is exchanged for a token, so that concurrent requests cause only one exchange.
     exchanging: tokio::sync::Mutex<()>,
 }
@@ -125,7 +129,9 @@ impl TokenSource {
             ))
         })?;
         let asked_at = Instant::now();
-        let new: NewToken = self.client.call_once(exchange(&jwt)?).await?.value;
+        let call = exchange(&jwt)?.header("idempotency-key", Some(self.key.lock().as_str()));
+        let new: NewToken = self.client.call_once(call).await?.value;
+        *self.key.lock() = random_id();
         // Compute the token's lifetime from two server timestamps, so that this machine's clock does not matter.
         let times = new.token.created_at.zip(new.token.expires_at);
         let lifetime = times.map_or(RETRY, |(from, to)| to.0.since(from.0).to_duration());

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use crate::tokens::{lock_children, write};
+use crate::tokens::{issue, issue_again, lock_children};
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::access::recorder::note_denial;
 use punctual_api::actions::WriteContext;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
-use punctual_api::routes::{EarlyRepeat, RepeatWith, Route, handler};
+use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::{feature, limits};
 use punctual_model::access::{Token, TokenGrant, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
@@ -39,7 +39,6 @@ pub(super) fn routes() -> Vec<Route> {
     let mut redeem_code = signs_in(Route::new("POST", "/v1/sso:redeem", "redeemCode", handler!(redeem, Small)))
         .summary("tokens", "Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a code works only once.")
         .repeated_early(EarlyRepeat::Secret)
-        .repeated_with(RepeatWith::Nothing)
         .request::<wire::RedeemCode>();
     redeem_code.params.clear();
     vec![
@@ -51,7 +50,6 @@ pub(super) fn routes() -> Vec<Route> {
         redeem_code,
         signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange, Small)))
             .summary("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
-            .repeated_with(RepeatWith::Nothing)
             .request::<wire::ExchangeJwt>()
             .response::<v1::NewToken>(200, "A dry run: the secret is empty."),
     ]
@@ -108,8 +106,14 @@ async fn redeem(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         SignInAttempt::resume(&body.code_verifier),
         api.runtime.clock().wall(),
     );
+    // A code works only once, so a repeat cannot be verified again. Its key's fingerprint proves that it has the same
+    // code and verifier.
+    let purpose = api.epoch_context(&call, None)?;
+    if let Some(reply) = issue_again(&api, &call, &purpose, |_| true).await? {
+        return Ok(reply);
+    }
     let verified = people.redeem(&body.code, &attempt, now).await;
-    sign_in(&api, call, verified).await
+    sign_in(&api, call, purpose, verified).await
 }
 
 async fn exchange(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -119,18 +123,20 @@ async fn exchange(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let machines = api.sso.read().machines.clone();
     let machines = machines.ok_or_else(|| not_configured("oidc.machines"))?;
     let verified = machines.exchange(jwt, api.runtime.clock().wall()).await;
-    sign_in(&api, call, verified).await
+    let purpose = api.epoch_context(&call, None)?;
+    sign_in(&api, call, purpose, verified).await
 }
 
 async fn sign_in(
     api: &Arc<Api>,
     mut call: Call,
+    purpose: WriteContext,
     verified: Result<Identity, oidc::Error>,
 ) -> Result<Reply, Error> {
     let rejected = match verified {
         Ok(identity) => {
             call.actor = Actor::Named(identity.name.to_string());
-            return start_session(api, &call, identity).await;
+            return start_session(api, &call, purpose, identity).await;
         }
         Err(rejected) => rejected,
     };
@@ -167,6 +173,7 @@ fn grants_of(api: &Api, groups: Vec<oidc::Grant>) -> Vec<TokenGrant> {
 pub(crate) async fn start_session(
     api: &Arc<Api>,
     call: &Call,
+    purpose: WriteContext,
     identity: Identity,
 ) -> Result<Reply, Error> {
     let Identity {
@@ -175,7 +182,18 @@ pub(crate) async fn start_session(
         groups,
         lifetime,
     } = identity;
+    api.enter_epoch(call).await?;
     let _one_at_a_time = lock_children(api, &name).await;
+    let is_own = |row: &Token| row.spec.parent.as_ref() == Some(&name);
+    let first_issue = match issue_again(api, call, &purpose, is_own).await {
+        Ok(Some(reply)) => return Ok(reply),
+        Ok(None) => purpose.item(0),
+        // The earlier session has ended, or the JWT was replaced. A worker must still get a token after a long outage.
+        Err(error) if matches!(error.code, Code::AlreadyExists | Code::IdempotencyConflict) => {
+            purpose.with_key(None)
+        }
+        Err(error) => return Err(error),
+    };
     let now = api.leader.now();
     let session = TokenSpec {
         secrets: Vec::new(),
@@ -224,5 +242,5 @@ pub(crate) async fn start_session(
     let purpose = WriteContext::unkeyed(Some("single sign-on".to_owned()));
     api.submit_or_fail(call, &purpose, parent.into()).await?;
     let token = name.session(api.runtime.random_u64() >> 32);
-    write(api, call, token, session, Expect::Absent).await
+    issue(api, call, &first_issue, token, session, Expect::Absent).await
 }

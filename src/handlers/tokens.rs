@@ -360,46 +360,85 @@ async fn end_children(
     api.submit_all(call, commands).await.map(drop)
 }
 
-/// Counts the earlier attempts of a request that issued a secret, and returns the token that they wrote.
-fn earlier_issues(
-    api: &Api,
+/// If an earlier attempt of the request issued a secret, returns another for the same token, because only a secret's hash
+/// is stored. `is_own` keeps a caller from obtaining somebody else's token.
+pub(super) async fn issue_again(
+    api: &Arc<Api>,
     call: &Call,
     purpose: &WriteContext,
-    parent: Option<&TokenId>,
-) -> Result<(usize, Option<Token>), Error> {
+    is_own: impl Fn(&Token) -> bool + Send,
+) -> Result<Option<Reply>, Error> {
     let (mut count, mut last) = (0, None);
     while let Some(stored) = api.stored_outcome(purpose.item(count).key, "")? {
         (count, last) = (count + 1, Some(WriteResult::of(stored)?.outcome));
     }
     let Some(Outcome::Written { revision, .. }) = last else {
-        return Ok((0, None));
+        return Ok(None);
     };
-    let state = api.state(call);
-    // Comparing the parents keeps a caller from obtaining a token that somebody else derived.
-    let mut rows = state.tokens.values();
-    match rows.find(|row| row.revision == revision && row.spec.parent.as_ref() == parent) {
-        Some(row) if count < ISSUES_MAX => Ok((count, Some(Token::clone(row)))),
-        _ => Err(Error::new(
+    let now = api.leader.now();
+    let issued = api
+        .state(call)
+        .tokens
+        .values()
+        .find(|row| row.revision == revision)
+        .map(|row| Token::clone(row));
+    let Some(row) = issued.filter(|row| count < ISSUES_MAX && row.is_valid_at(now) && is_own(row))
+    else {
+        return Err(Error::new(
             Code::AlreadyExists,
             "an earlier attempt of this request issued a secret that cannot be shown again; rotate the token, or create another",
-        )),
+        ));
+    };
+    issue(
+        api,
+        call,
+        &purpose.item(count),
+        row.id,
+        row.spec,
+        Expect::Revision(revision),
+    )
+    .await
+    .map(Some)
+}
+
+/// Rejects a caller whose token has ended, and who was admitted only to fetch the outcome of the write that ended it.
+fn reject_ended_token(call: &Call) -> Result<(), Error> {
+    let has_ended = call.path.contains_key("token") && call.rights.token.is_none();
+    match call.request.credential {
+        Credential::Token(_) if has_ended => {
+            Err(unauthenticated("the token has been revoked or has expired"))
+        }
+        _ => Ok(()),
     }
 }
 
-/// Generates a secret, stores the token with its hash, and returns the secret in the response.
+/// Stores a token once for all attempts of a request, and returns a secret in the response.
 pub(super) async fn write(
     api: &Arc<Api>,
     call: &Call,
-    mut token: TokenId,
-    mut spec: TokenSpec,
-    mut expect: Expect,
+    token: TokenId,
+    spec: TokenSpec,
+    expect: Expect,
 ) -> Result<Reply, Error> {
     let purpose = api.epoch_context(call, None)?;
-    let (issues, issued) = earlier_issues(api, call, &purpose, spec.parent.as_ref())?;
-    // Only a secret's hash is stored, so a repeat adds another secret to the token that the lost response described.
-    if let Some(row) = issued {
-        (token, spec, expect) = (row.id, row.spec, Expect::Revision(row.revision));
+    if let Some(reply) =
+        issue_again(api, call, &purpose, |row| row.spec.parent == spec.parent).await?
+    {
+        return Ok(reply);
     }
+    reject_ended_token(call)?;
+    issue(api, call, &purpose.item(0), token, spec, expect).await
+}
+
+/// Generates a secret, stores the token with its hash, and returns the secret in the response.
+pub(super) async fn issue(
+    api: &Arc<Api>,
+    call: &Call,
+    purpose: &WriteContext,
+    token: TokenId,
+    mut spec: TokenSpec,
+    expect: Expect,
+) -> Result<Reply, Error> {
     let no_source = || {
         Error::new(
             Code::Internal,
@@ -412,14 +451,13 @@ pub(super) async fn write(
         until: None,
     };
     spec.secrets.insert(0, fresh);
-    let purpose = purpose.item(issues);
     let object = format!("token {token}");
     let command = AdminCommand::PutToken(PutToken {
         token: token.clone(),
         spec,
         expect,
     });
-    let done = actions::admin::administer(api, call, object, &purpose, command).await?;
+    let done = actions::admin::administer(api, call, object, purpose, command).await?;
     let token = shown(&find(api, call, token.as_str())?);
     // A dry run's secret would not work, so it is not shown.
     let secret = if call.dry_run.is_some() {
@@ -475,10 +513,11 @@ fn may_revoke(rights: &CallerPermissions, row: &Token) -> bool {
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let purpose = api.epoch_context(&call, None)?;
+    let purpose = api.epoch_context(&call, None)?.item(0);
     if let Some(stored) = api.stored_outcome(purpose.key, "")? {
         return Ok(Reply::empty().at_index(stored.index).replayed(true));
     }
+    reject_ended_token(&call)?;
     let row = find(&api, &call, call.part("token"))?;
     if !may_revoke(&call.rights, &row) {
         return Err(not_found());

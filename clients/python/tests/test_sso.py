@@ -61,3 +61,19 @@ def test_a_missing_file_is_named_and_a_token_wins(sso, used_token):
     with pytest.raises(punctual.Refused, match="cannot read PUNCTUAL_JWT_FILE"):
         used_token()
     assert punctual.Client(token="given").call("GET", "/v1/whoami") == {"token": "given"}
+
+
+def test_an_exchange_keeps_its_key_until_it_succeeds(sso, mock):
+    keys = []
+
+    def reply(request):
+        if request.path != "/v1/sso:exchange":
+            return 200, {}
+        keys.append(request.headers["X-Write-Epoch"] and request.headers["Idempotency-Key"])
+        return (503, problem(503, "outcome_unknown")) if len(keys) == 1 else (201, {"secret": "s", "token": TIMES})
+
+    client = punctual.Client(mock(reply).url)
+    for _ in range(2):
+        client.call("GET", "/v1/whoami")
+        sso.now += 10_000
+    assert keys[0] == keys[1] != keys[2]

@@ -1,4 +1,6 @@
 /** Gets API tokens by exchanging the JWT in PUNCTUAL_JWT_FILE, and renews them before they expire. */
+import { randomUUID } from "node:crypto";
+
 import type { NewToken } from "./calls.js";
 import { Connection, type Timing } from "./connection.js";
 import { notPunctual, refusal, Refused } from "./errors.js";
@@ -23,6 +25,8 @@ export function connectionFor(options: ClientOptions): Connection {
 class JwtConnection extends Connection {
   readonly #file: string;
   #token: Token | undefined;
+  /** The idempotency key stays until an exchange succeeds, so that a lost response costs no second session. */
+  #key = randomUUID();
   #exchanging: Promise<Token> | undefined;
 
   constructor(options: ClientOptions, file: string) {
@@ -79,9 +83,11 @@ class JwtConnection extends Connection {
       throw refusal(401, "unauthenticated", (error as Error).message);
     }
     const sentAt = performance.now();
-    const request = { method: "POST", target: "/v1/sso:exchange", headers: {}, body: encode({ jwt }) };
+    const headers = { "idempotency-key": this.#key };
+    const request = { method: "POST", target: "/v1/sso:exchange", headers, body: encode({ jwt }) };
     const { secret, token } = (await super.send(request, timing)) as Partial<NewToken>;
     if (!secret) throw notPunctual(200, `${this.servers.join(", ")} returned no token; is it a Punctual server?`);
+    this.#key = randomUUID();
     // Both times are the server's, so this machine's clock does not matter.
     const lifetime = Date.parse(token?.expires_at ?? "") - Date.parse(token?.created_at ?? "") || RETRY_MS;
     return (this.#token = { secret, renewAt: sentAt + lifetime / 2, expiresAt: sentAt + lifetime });

@@ -10,7 +10,10 @@ import { temporaryDirectory, until } from "./support/processes.mjs";
 test("PUNCTUAL_JWT_FILE gives a token that is shared, renewed, and replaced after a revocation", async (t) => {
   const [file, jwts, revoked] = [join(temporaryDirectory(), "jwt"), [], new Set()];
   const times = { created_at: "2030-01-01T00:00:00.000Z", expires_at: "2030-01-01T01:00:00.000Z" };
+  const keys = [];
   const server = await mockServer((request) => {
+    const key = request.headers["x-write-epoch"] && request.headers["idempotency-key"];
+    if (request.path === "/v1/sso:exchange" && keys.push(key) === 1) return problem(503, "outcome_unknown");
     if (request.path === "/v1/sso:exchange")
       return { body: { secret: `token-${jwts.push(request.body.jwt)}`, token: times } };
     const token = request.headers.authorization.slice("Bearer ".length);
@@ -32,6 +35,7 @@ test("PUNCTUAL_JWT_FILE gives a token that is shared, renewed, and replaced afte
   assert.equal(await used(), "token-1");
   await until("the token is renewed", async () => (await used()) === "token-2");
   assert.deepEqual(jwts, ["first", "second"]);
+  assert(keys[0] === keys[1] && keys[1] !== keys[2], "only a repeat has the same key");
 
   revoked.add("token-2");
   assert.equal(await used(), "token-3");

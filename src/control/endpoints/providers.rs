@@ -18,6 +18,7 @@ use punctual_api::request::Call;
 use punctual_api::routes::{RepeatWith, Route, handler};
 use punctual_base::time::Millis;
 use punctual_model::command::provider::SteerResource;
+use punctual_model::control::{ResourceName, ResourceSpec};
 use punctual_state::control::ResourceRegistry;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
@@ -155,6 +156,19 @@ async fn request_scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .map(|()| Reply::empty())
 }
 
+/// Reads the resource in the path. A repeat also finds the resource that its first attempt removed.
+fn steered_resource(api: &Api, call: &Call, is_repeat: bool) -> Result<ResourceSpec, Error> {
+    let reader = api.state(call);
+    let name = ResourceName::parse(call.part("resource")).ok_or_else(responses::no_resource)?;
+    let found = match reader.registry().resource(&name)? {
+        None if is_repeat => reader.registry().archived(&name, 1)?.pop(),
+        found => found,
+    };
+    found
+        .filter(|row| grants::can_access_resource(&call.rights, row))
+        .ok_or_else(responses::no_resource)
+}
+
 async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (body, mut issues, now): (wire::SteerResource, _, _) =
         (call.body()?, ValidationErrors::default(), api.leader.now());
@@ -179,7 +193,8 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         issues.finish_with(body.action)?,
         api.write_context(&call, body.reason)?,
     );
-    let before = responses::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    let is_repeat = api.stored_outcome(purpose.key, "")?.is_some();
+    let before = steered_resource(&api, &call, is_repeat)?;
     if action == ResourceAction::Approve
         && before.held_until.is_none()
         && !call.rights.sees_payloads()

@@ -38,8 +38,18 @@ fn grant(role: Role) -> Grant {
 }
 
 async fn session_with(node: &TestNode, grant: Grant, groups: Vec<Grant>, hours: u64) -> String {
+    sign_in(node, Request::default(), grant, groups, hours).await
+}
+
+async fn sign_in(
+    node: &TestNode,
+    request: Request,
+    grant: Grant,
+    groups: Vec<Grant>,
+    hours: u64,
+) -> String {
     let call = Call {
-        request: Request::default(),
+        request,
         path: Default::default(),
         query: Vec::new(),
         actor: Actor::Named(NAME.to_owned()),
@@ -52,7 +62,10 @@ async fn session_with(node: &TestNode, grant: Grant, groups: Vec<Grant>, hours: 
         groups,
         lifetime: Duration::from_secs(hours * 3_600),
     };
-    let reply = start_session(&node.api, &call, identity).await.unwrap();
+    let purpose = node.api.epoch_context(&call, None).unwrap();
+    let reply = start_session(&node.api, &call, purpose, identity)
+        .await
+        .unwrap();
     let body: Value = serde_json::from_slice(&reply.body).unwrap();
     body["secret"].as_str().unwrap().to_owned()
 }
@@ -145,4 +158,24 @@ async fn a_node_without_an_issuer_says_what_to_configure() {
         node.ask("POST", "/v1/sso:exchange", &long).await.pointer(),
         "/jwt"
     );
+}
+
+#[tokio::test]
+async fn a_repeated_sign_in_gets_the_same_session_while_that_lasts() {
+    let (node, _) = guarded().await;
+    let attempt = async |epoch: u64| {
+        let epoch = format!("{:032x}.{epoch}", 7);
+        let headers = [("idempotency-key", "k"), ("x-write-epoch", &epoch)];
+        let request = crate::testing::request("POST", "/v1/sso:exchange", b"{}", &headers);
+        let secret = sign_in(&node, request, grant(Role::Worker), Vec::new(), 1).await;
+        ask(&node, &secret, "GET", "/v1/tokens:self", "")
+            .await
+            .must(200)
+            .body["token"]
+            .clone()
+    };
+    let first = attempt(0).await;
+    assert_eq!(attempt(1).await, first);
+    node.wait(Millis::hours(2));
+    assert_ne!(attempt(2).await, first);
 }

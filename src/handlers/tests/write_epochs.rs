@@ -154,3 +154,57 @@ async fn a_malformed_epoch_is_rejected_and_only_the_leader_serves_writes_with_an
         routes.filter(|it| it.repeat.with == RepeatWith::Key && it.access != ServedBy::Leader);
     assert_eq!(local.map(|it| it.id).collect::<Vec<_>>(), ["advanceClock"]);
 }
+
+#[tokio::test]
+async fn only_the_caller_that_ended_its_own_token_gets_that_outcome_again() {
+    let (node, root) = guarded().await;
+    let unknown = format!("punctual_{:064x}", 1);
+    for (name, method, action, body, status) in [
+        ("a", "DELETE", "", "", 204),
+        ("b", "POST", ":rotate", r#"{"keep_old": "0s"}"#, 201),
+    ] {
+        let own = created(
+            &node,
+            &root,
+            &format!(r#"{{"token": "{name}", "roles": ["admin"]}}"#),
+        )
+        .await;
+        let path = format!("/v1/tokens/{name}{action}");
+        for api in [&node.api, &node.second_api()] {
+            let done = Write(&own, method, &path, body)
+                .attempt(api, 0)
+                .await
+                .must(status);
+            if let Some(secret) = done.body["secret"].as_str() {
+                ask(&node, secret, "GET", "/v1/tokens", "").await.must(200);
+            }
+        }
+        for other in [
+            Write(&unknown, method, &path, body),
+            Write(&own, method, &format!("{path}?dry_run=true"), body),
+            Write(&own, method, &format!("/v1/tokens/root{action}"), body),
+        ] {
+            other.attempt(&node.api, 0).await.must(401);
+        }
+        let (bearer, other_client) = (format!("Bearer {own}"), format!("{:032x}.0", 8));
+        let headers = [
+            ("authorization", bearer.as_str()),
+            ("idempotency-key", "k"),
+            ("x-write-epoch", &other_client),
+        ];
+        for sent in [&headers[..2], &headers[..]] {
+            node.ask_with(method, &path, body, sent).await.must(401);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unverified_sign_in_stores_no_epoch() {
+    let (node, root) = guarded().await;
+    let exchange = Write(&root, "POST", "/v1/sso:exchange", r#"{"jwt": "a"}"#);
+    exchange.attempt(&node.api, 9).await.must(409);
+    Write(&root, "PUT", "/v1/queues/q", "{}")
+        .attempt(&node.api, 0)
+        .await
+        .must(201);
+}

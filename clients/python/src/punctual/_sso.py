@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import secrets
 import threading
 from time import monotonic
 from typing import NamedTuple, cast
@@ -32,6 +33,8 @@ class JwtLogin:
     def __init__(self, client: Settings, path: str) -> None:
         self._client, self._path = client, path
         self._token: _Token | None = None
+        # The idempotency key stays until an exchange succeeds, so that a lost response costs no second session.
+        self._key = secrets.token_hex(16)
         # By whether threads are greenlets, which can change after the client was created.
         self._exchanging: dict[bool, threading.Lock] = {}
 
@@ -82,13 +85,14 @@ class JwtLogin:
         except ValueError as error:
             problem = {"code": "unauthenticated", "detail": str(error), "status": 401, "errors": []}
             raise Refused(401, cast(Problem, problem)) from error
-        request = Request(self._client, "POST", "/v1/sso:exchange", json_text({"jwt": jwt}), {})
+        request = Request(self._client, "POST", "/v1/sso:exchange", json_text({"jwt": jwt}), {"Idempotency-Key": self._key})
         server, sent = self._client._nodes.responsive(), monotonic()
         try:
             response = self._client._failover.exchange(server, request.repeat, request.line, request.rest, timeout)
         except OSError as error:
             raise request.unreachable(server, error) from error
         new = request.result(server, response)
+        self._key = secrets.token_hex(16)
         # Both times are the server's, so this machine's clock does not matter.
         lifetime = _seconds_between(new["token"]["created_at"], new["token"]["expires_at"]) or _RETRY_SECONDS
         header = f"Authorization: Bearer {new['secret']}\r\n".encode()

@@ -254,3 +254,30 @@ async fn a_plain_viewer_sees_exactly_the_problems_of_their_tenant() {
     expected.push(" stale Provider pg has no recent complete scan".to_owned());
     assert_eq!(seen(), expected);
 }
+
+#[tokio::test]
+async fn a_repeat_gets_the_outcome_of_abandoning_a_deletion() {
+    let mut site = FakeProvider::with_jobs(1).await;
+    let team = team(&site).await;
+    team.apply(json!([of_team("b")]), &[]).await;
+    site.work(0).await;
+    team.apply(json!([]), &["prune", "allow_mass_prune"]).await;
+    let stranger = json!({"token": "other", "roles": ["operator"], "tenants": ["default"], "collections": ["c"]});
+    let stranger = site.token(stranger).await;
+    let abandon = async |user: &TestUser, key: &str| {
+        let bearer = format!("Bearer {}", user.1);
+        let headers = [("authorization", bearer.as_str()), ("idempotency-key", key)];
+        user.0
+            .ask_with(
+                "POST",
+                "/v1/resources/Schedule%2Fteam%2Fb:steer",
+                r#"{"action": "abandon"}"#,
+                &headers,
+            )
+            .await
+    };
+    let first = abandon(&team, "k").await.must(200);
+    assert_eq!(abandon(&team, "k").await.must(200).body, first.body);
+    abandon(&team, "new").await.must(404);
+    abandon(&stranger, "k").await.must(404);
+}
