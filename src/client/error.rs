@@ -1,8 +1,11 @@
 //! Defines the error type for failed API requests.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use punctual_wire::{FieldError, Problem};
+use parking_lot::Mutex;
+
+use punctual_wire::Problem;
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -34,35 +37,44 @@ pub enum Error {
     },
 }
 
-/// Builds the `cause` of [`Error::Unavailable`] from a response. That variant cannot gain a field without breaking
-/// programs, so the response's status and codes go in front of its message, where [`Error::unavailable_code`] finds them.
-pub(crate) fn describe(problem: &Problem) -> String {
-    let message = if problem.detail.is_empty() {
-        &problem.title
-    } else {
-        &problem.detail
-    };
-    let mut fields = format!("{} {}", problem.status, problem.code);
-    if let Some(cause) = problem
-        .errors
-        .iter()
-        .find(|it| it.code == FieldError::DISK_STALLED)
-    {
-        fields = format!("{fields} {}", cause.code);
-    }
-    format!("{fields}: {message}")
-}
+/// The latest distinct responses behind [`Error::Unavailable`], by its `cause`. They are kept here because a further field in
+/// that variant would break programs that build or match it.
+static RESPONSES: Mutex<VecDeque<(String, Problem)>> = Mutex::new(VecDeque::new());
+const RESPONSES_MAX: usize = 64;
 
 impl Error {
-    /// For [`Error::Unavailable`], the HTTP status and the most specific code of the last response, such as `no_leader` or
-    /// `disk_stalled`. `None` if no server responded.
+    pub(crate) fn unavailable(
+        server: &str,
+        problem: Problem,
+        retry_after: Option<Duration>,
+    ) -> Self {
+        let message = if problem.detail.is_empty() {
+            &problem.title
+        } else {
+            &problem.detail
+        };
+        let cause = format!("{} {}: {message}", problem.status, problem.code);
+        let mut responses = RESPONSES.lock();
+        responses.retain(|(known, _)| *known != cause);
+        responses.push_front((cause.clone(), problem));
+        responses.truncate(RESPONSES_MAX);
+        Self::Unavailable {
+            server: server.to_owned(),
+            cause,
+            retry_after,
+        }
+    }
+
+    /// For [`Error::Unavailable`], the latest response with this error's status, code and message. `None` if no server
+    /// responded, or if this process has since had 64 other such errors.
     #[must_use]
-    pub fn unavailable_code(&self) -> Option<(u16, &str)> {
+    pub fn last_response(&self) -> Option<Problem> {
         let Self::Unavailable { cause, .. } = self else {
             return None;
         };
-        let mut fields = cause.split(':').next()?.split(' ');
-        Some((fields.next()?.parse().ok()?, fields.next_back()?))
+        let responses = RESPONSES.lock();
+        let found = responses.iter().find(|(known, _)| known == cause);
+        found.map(|(_, problem)| problem.clone())
     }
 
     /// Whether the same request may succeed later.

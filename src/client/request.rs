@@ -227,11 +227,7 @@ impl Call {
         let retry_after = response.retry_after().filter(|_| !is_brief);
         RequestOutcome::Retry {
             error: if busy {
-                Error::Unavailable {
-                    server: server.to_owned(),
-                    cause: crate::error::describe(&problem),
-                    retry_after,
-                }
+                Error::unavailable(server, problem, retry_after)
             } else {
                 Error::Problem(Box::new(problem))
             },

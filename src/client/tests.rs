@@ -16,6 +16,7 @@ use super::*;
 use punctual_wire::SubmitExecution;
 
 mod long_timeouts;
+mod responses;
 mod tasks;
 mod token_file;
 mod values;

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use punctual_client::Error;
-use punctual_client::wire::FieldError;
+use punctual_client::wire::{FieldError, Problem};
 
 use super::exit::Code;
 
@@ -144,19 +144,26 @@ impl Failure {
                 }
                 lines
             }
-            Self::Request(error @ Error::Unavailable { .. }) => unavailable_lines(error),
+            Self::Request(error @ Error::Unavailable { .. }) => {
+                unavailable_lines(error, error.last_response().as_ref())
+            }
             Self::Request(error) => vec![error.to_string()],
         }
     }
 }
 
-fn unavailable_lines(error: &Error) -> Vec<String> {
-    let advice = match error.unavailable_code() {
-        Some((429, _)) => return vec![format!("a limit is reached: {error}")],
-        Some((_, FieldError::DISK_STALLED)) => {
+fn unavailable_lines(error: &Error, response: Option<&Problem>) -> Vec<String> {
+    let advice = match response {
+        Some(it) if it.status == 429 => return vec![format!("a limit is reached: {error}")],
+        Some(it)
+            if it
+                .errors
+                .iter()
+                .any(|it| it.code == FieldError::DISK_STALLED) =>
+        {
             "the other nodes may still work: list them all in --server"
         }
-        Some((_, "no_quorum" | "no_leader")) => {
+        Some(it) if matches!(it.code.as_str(), "no_quorum" | "no_leader") => {
             "the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md"
         }
         _ => "check that the server is running and that --server or PUNCTUAL_SERVER is correct",
@@ -179,34 +186,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_responds_with_429_is_not_called_unavailable() {
+    fn the_advice_depends_on_the_fields_of_the_response_and_not_on_the_message() {
         let error = Error::Unavailable {
             server: "a".into(),
-            cause: "429 too_many_requests: raise memory_limit".into(),
+            cause: "503 no_quorum: a message".into(),
             retry_after: None,
         };
-        let text = Failure::from(error).lines().concat();
-        assert!(
-            text.contains("memory_limit") && !text.contains("--server"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn only_a_lost_majority_points_to_the_disaster_runbook() {
-        for (cause, expected) in [
-            ("503 no_quorum", true),
-            ("connection refused", false),
-            ("503 no_leader disk_stalled: any message", false),
-            ("503 stopping: a message with no_leader", false),
+        for (status, code, cause, advice) in [
+            (429, "too_many_requests", "", "a limit is reached"),
+            (503, "no_quorum", "", "disaster-recovery.md"),
+            (
+                503,
+                "no_leader",
+                "disk_stalled",
+                "the other nodes may still work",
+            ),
+            (503, "stopping", "", "check that the server is running"),
         ] {
-            let error = Error::Unavailable {
-                server: "a".into(),
-                cause: cause.into(),
-                retry_after: None,
+            let cause = FieldError {
+                code: cause.into(),
+                ..FieldError::default()
             };
-            let text = Failure::from(error).lines().concat();
-            assert_eq!(text.contains("disaster-recovery.md"), expected, "{text}");
+            let response = Problem {
+                status,
+                code: code.into(),
+                errors: vec![cause],
+                ..Problem::default()
+            };
+            let text = unavailable_lines(&error, Some(&response)).concat();
+            assert!(
+                text.contains(advice) && text.contains("a message"),
+                "{text}"
+            );
         }
+        let text = Failure::from(error).lines().concat();
+        assert!(text.contains("check that the server is running"), "{text}");
     }
 }

@@ -1,0 +1,41 @@
+//! Tests what the client keeps and logs of a response, and how it repeats a sign-in.
+
+use tracing::{Event, Metadata, Subscriber, span};
+
+use super::*;
+
+#[tokio::test]
+async fn an_unavailable_error_gives_the_fields_of_its_response() {
+    let body = r#"{"status": 503, "code": "no_leader", "detail": "wait", "errors": [{"code": "disk_stalled"}]}"#;
+    let (client, _) = client("a:1", [answer(503, body)]);
+    let ask = async || {
+        client
+            .call_once::<()>(Call::new(Method::Get, "/"))
+            .await
+            .unwrap_err()
+    };
+    let error = ask().await;
+    assert_eq!(error.to_string(), "http://a:1: 503 no_leader: wait");
+    assert_eq!(
+        error.last_response().unwrap().errors[0].code,
+        "disk_stalled"
+    );
+    assert!(ask().await.last_response().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exchange_keeps_its_key_until_it_succeeds() {
+    let token = || answer(201, &format!(r#"{{"secret": "punctual_{:064x}"}}"#, 1));
+    let revoked = problem(401, "unauthenticated", None);
+    let (client, script) = client(
+        "a:1",
+        [broken(), token(), revoked, token(), answer(200, "{}")],
+    );
+    let file = std::env::temp_dir().join(random_id());
+    std::fs::write(&file, "jwt").unwrap();
+    client.with_jwt_file(&file).cluster().await.unwrap();
+    std::fs::remove_file(file).unwrap();
+    let seen = script.seen.lock();
+    let [lost, repeat, next] = [0, 1, 3].map(|at| key(&seen[at].1));
+    assert!(lost == repeat && repeat != next);
+}
