@@ -54,7 +54,8 @@ type UnavailableError struct {
 
 	lastTry    error
 	retryAfter time.Duration
-	isBusy     bool  // another node would not help
+	isBusy     bool // another node would not help
+	isLowDisk  bool
 	rejection  error // the 401 that a new token may cure
 }
 
@@ -247,10 +248,13 @@ func (c *Client) send(ctx context.Context, r *request) ([]byte, error) {
 	}
 }
 
+// failOnLowDisk is a context key for requests that do not retry while the server is below its disk reserve.
+type failOnLowDisk struct{}
+
 // pause waits until the next try after a failure, or returns the error that ends the request.
 func (c *Client) pause(ctx context.Context, r *request, err error) error {
 	var failure *UnavailableError
-	if !errors.As(err, &failure) {
+	if !errors.As(err, &failure) || failure.isLowDisk && ctx.Value(failOnLowDisk{}) != nil {
 		return err
 	}
 	if ctx.Err() == nil {
@@ -312,8 +316,7 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 		r.receipt = receipt{response.StatusCode, response.Header.Get("Idempotency-Replayed") == "true"}
 		c.nodes.responded(server, response.Header)
 		c.hasReached.Store(true)
-		// An owner that prunes a schedule names its revision, and needs no warning about itself.
-		if warning := response.Header.Get("X-Warning"); warning != "" && r.Header.Get("If-Match") == "" {
+		if warning := response.Header.Get("X-Warning"); warning != "" {
 			log.Printf("punctual: %s: %s", r.Path, warning)
 		}
 		return content, nil
@@ -359,6 +362,7 @@ func (c *Client) failure(server string, response *http.Response, content []byte)
 	case status == 429 || problem.Code == "idempotency_in_progress" || problem.Code == "stale_epoch":
 		failure.isBusy = true
 	case status == 408 || status == 502 || status == 503 || status == 504 || status == 507:
+		failure.isLowDisk = problem.Code == "disk_reserve"
 		c.nodes.failed(server)
 	default:
 		return &RefusedError{problem}

@@ -18,6 +18,8 @@ import (
 // rolloutTime, and workers check again regularly, so after a rollback the code that still runs wins.
 const (
 	appLabel, hashLabel, replacedLabel = "punctual.app", "punctual.definition", "punctual.replaced"
+	// With this audit reason, an owner that deletes its own schedule gets no warning about itself.
+	prunedReason = "no longer declared"
 
 	rolloutTime  = time.Hour
 	recheckTime  = 5 * time.Minute
@@ -150,28 +152,58 @@ func (w *Worker) SyncSchedules(ctx context.Context, options SyncOptions) (map[st
 	if err := w.checkPeriodic(); err != nil {
 		return nil, err
 	}
-	outcomes, tenants := map[string]string{}, map[string]bool{w.client.tenant: len(w.periodic) == 0}
+	outcomes := map[string]string{}
+	err := w.writeDeclared(context.WithValue(ctx, failOnLowDisk{}, true), options, outcomes)
+	var failure *UnavailableError
+	if errors.As(err, &failure) && failure.isLowDisk {
+		w.config.Logger.Printf("%v; new and changed periodic tasks wait for disk space", err)
+		// Removed tasks must stop even if no space returns in time.
+		if options.Prune {
+			if err := w.handleAllUndeclared(ctx, options, outcomes); err != nil {
+				return outcomes, err
+			}
+		}
+		for _, id := range filter(sortedKeys(outcomes), func(id string) bool { return outcomes[id] == "deleted" }) {
+			w.config.Logger.Printf("punctual: deleted the schedule %s, which is no longer declared", id)
+		}
+		err = w.writeDeclared(ctx, options, outcomes)
+	}
+	if err != nil {
+		return outcomes, err
+	}
+	return outcomes, w.handleAllUndeclared(ctx, options, outcomes)
+}
+
+func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcomes map[string]string) error {
 	for _, d := range w.periodic {
 		err := w.client.limitKey(ctx, d.tenant, d.options)
 		// With 412, another replica wrote first.
 		for tries := 0; tries == 0 && err == nil || tries < conflictsMax && hasStatus(err, http.StatusPreconditionFailed); tries++ {
 			outcomes[d.id], err = w.syncOne(ctx, d, options)
 		}
-		if tenants[d.tenant] = true; err != nil {
+		if err != nil {
 			delete(outcomes, d.id)
-			return outcomes, fmt.Errorf("%w; cannot write the schedule %s", err, d.id)
+			return fmt.Errorf("%w; cannot write the schedule %s", err, d.id)
 		}
 		if outcomes[d.id] == "deferred" {
 			w.config.Logger.Printf("punctual: the schedule %s keeps the definition of a newer deploy for up to an hour; "+
 				"after a rollback, call SyncSchedules with Force", d.id)
 		}
 	}
+	return nil
+}
+
+func (w *Worker) handleAllUndeclared(ctx context.Context, options SyncOptions, outcomes map[string]string) error {
+	tenants := map[string]bool{w.client.tenant: len(w.periodic) == 0}
+	for _, d := range w.periodic {
+		tenants[d.tenant] = true
+	}
 	for _, tenant := range filter(sortedKeys(tenants), func(tenant string) bool { return tenants[tenant] }) {
 		if err := w.handleUndeclared(ctx, tenant, options, outcomes); err != nil {
-			return outcomes, err
+			return err
 		}
 	}
-	return outcomes, nil
+	return nil
 }
 
 func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOptions) (string, error) {
@@ -265,7 +297,7 @@ func (w *Worker) handleUndeclared(ctx context.Context, tenant string, options Sy
 func (w *Worker) prune(ctx context.Context, tenant, id string, cancels bool) error {
 	schedule, err := w.client.GetSchedule(ctx, tenant, id, nil)
 	if err == nil {
-		options := &api.DeleteScheduleOptions{IfMatch: deref(schedule.Revision)}
+		options := &api.DeleteScheduleOptions{IfMatch: deref(schedule.Revision), Reason: prunedReason}
 		if cancels {
 			options.CancelOpen = "request"
 		}

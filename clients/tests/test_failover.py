@@ -24,7 +24,7 @@ from pathlib import Path
 
 import test_rules
 from faulty_nodes import Node
-from test_rules import PATIENCE, executions, final_reason, probe
+from test_rules import PATIENCE, executions, final_reason, probe, until
 
 # A failover takes under two seconds. A client that waits for its request to time out takes ten or more.
 TOO_LONG = 9.5
@@ -43,13 +43,6 @@ class Delayed(AssertionError):
 def expect_timely(condition: bool) -> None:
     if not condition:
         raise Delayed
-
-
-def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < end, "the condition did not become true"
-        time.sleep(0.25)
 
 
 class Site:

@@ -58,6 +58,13 @@ def environment(**more: str) -> dict[str, str]:
     return {**{name: value for name, value in os.environ.items() if not name.startswith("PUNCTUAL_")}, **more}
 
 
+def until(condition: Callable[[], object]) -> None:
+    end = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < end, "the condition did not become true"
+        time.sleep(0.2)
+
+
 def setUpModule() -> None:
     global node, server
     box = tempfile.TemporaryDirectory(prefix="punctual-rules-")

@@ -3,7 +3,8 @@
 Usage: test_writers.py WRITER[=DRIVER]...   PUNCTUAL_BIN is the server, and the writers `cron` and `import`.
 
 A driver declares the `jobs` in PUNCTUAL_COMMAND, which maps names to cron expressions, for the app `shop`. A library's
-driver also passes on `notify` and `prune`, and exits. Beat's prints "loaded", and runs until SIGTERM.
+driver also passes on `notify`, `prune` and `timeout` (in seconds), and exits. If `delete` is a revision, it first deletes
+that revision of `shop.b`. Beat's prints "loaded", and runs until SIGTERM.
 """
 
 from __future__ import annotations
@@ -17,7 +18,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -26,7 +26,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from test_rules import PATIENCE, environment, free_address
+from test_rules import PATIENCE, environment, free_address, until
 
 BIN = os.environ["PUNCTUAL_BIN"]
 ADMIN = "punctual_" + "0123456789abcdef" * 4
@@ -38,13 +38,6 @@ ALL = LIBRARIES | RUNNING | {"import"}
 
 def at(hour: int) -> str:
     return f"0 {hour} 29 2 *"
-
-
-def until(condition: Callable[[], object]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < end, "timed out"
-        time.sleep(0.05)
 
 
 class Site:
@@ -77,7 +70,9 @@ class Site:
                     sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
                     response, body = site.request(self.command, self.path, sent, dict(self.headers.items()))
                     self.send_response_only(response.status)
-                    for name in {"content-type", "content-length", "etag", "x-outcome"} & set(response.headers):
+                    for name in {"content-type", "content-length", "etag", "x-outcome", "x-warning", "retry-after"} & set(
+                        response.headers
+                    ):
                         self.send_header(name, response.headers[name])
                     self.send_header("connection", "close")
                     self.end_headers()
@@ -134,15 +129,16 @@ class Site:
         return (self.folder / "log").read_text()
 
     @contextmanager
-    def deployed(self, prune: bool = False, notify: object = None, exit_code: int = 0) -> Iterator[None]:
+    def deployed(self, prune: bool = False, exit_code: int = 0, **more: object) -> Iterator[None]:
         lines = (f"# punctual: name=shop.{name}\n{cron} /bin/echo {name}\n" for name, cron in self.jobs.items())
         (self.folder / "tab").write_text("".join(lines))
         command = {
             "cron": [BIN, "cron", "tab", "--name", "shop"],
             "import": [BIN, "import", "crontab", "tab", "--origin", "shop", "--apply", *["--prune"] * prune],
         }.get(self.writer, shlex.split(self.driver))
+        options = {"jobs": self.jobs, "prune": prune, "notify": None, "delete": None, "timeout": 30, **more}
         variables = environment(
-            PUNCTUAL_COMMAND=json.dumps({"jobs": self.jobs, "notify": notify, "prune": prune}),
+            PUNCTUAL_COMMAND=json.dumps(options),
             PUNCTUAL_SERVER=f"http://127.0.0.1:{self.proxy.server_port}",
             PUNCTUAL_TOKEN=self.token,
             TZ="UTC",
@@ -216,6 +212,11 @@ def every_way_to_change_or_delete_warns(site: Site) -> None:
     assert site.stored("b")
 
 
+def a_library_logs_the_warning_about_a_deletion(site: Site) -> None:
+    site.deploy(delete=site.stored("b")["revision"])
+    assert "create it again" in site.log()
+
+
 def a_rollback_waits_or_wins_at_once(site: Site) -> None:
     site.jobs["a"] = at(1)
     site.deploy()
@@ -263,7 +264,15 @@ def the_disk_runs_low(site: Site) -> None:
 def a_sync_on_a_low_disk_succeeds_and_prunes(site: Site) -> None:
     the_disk_runs_low(site)
     site.deploy(prune=True)
-    assert site.stored("b") and not site.stored("c")
+    assert site.stored("b") and not site.stored("c") and "declares" not in site.log()
+
+
+def a_sync_that_a_low_disk_rejects_still_prunes_at_once(site: Site) -> None:
+    the_disk_runs_low(site)
+    site.jobs = {"new": at(1), "a": at(3)}
+    site.deploy(prune=True, timeout=5, exit_code=5 if site.writer == "import" else 1)
+    assert site.stored("a") and not site.stored("b") and not site.stored("new")
+    assert site.writes[1].startswith("DELETE") and "disk_reserve" in site.log() and "shop.b" in site.log()
 
 
 def on_a_low_disk_only_a_new_job_waits(site: Site) -> None:
@@ -274,6 +283,7 @@ def on_a_low_disk_only_a_new_job_waits(site: Site) -> None:
     with site.deployed():
         until(lambda: site.stored("b")["status"]["totals"]["succeeded"] and not site.stored("c"))
         assert site.stored("a")["rule"]["cron"] == at(3) and not site.stored("new") and "disk_reserve" in site.log()
+        assert "declares" not in site.log()
         site.stop_node()
         site.start_node()
         until(lambda: site.stored("new"))
@@ -285,12 +295,14 @@ SCENARIOS: list[tuple[Callable[[Site], None], set[str]]] = [
     (exactly_the_overwritten_edits_are_warned_about_and_logged, ALL),
     (a_restart_overwrites_an_edit, ALL - {"beat"}),
     (every_way_to_change_or_delete_warns, ALL),
+    (a_library_logs_the_warning_about_a_deletion, LIBRARIES),
     (a_rollback_waits_or_wins_at_once, ALL),
     (a_declared_notification_is_stored, LIBRARIES),
     (hidden_settings_stop_an_import_that_would_lose_them, {"import"}),
     (a_timer_keeps_its_hidden_variables, {"import"}),
     (a_removed_job_stays_until_it_is_pruned, ALL - RUNNING),
     (a_sync_on_a_low_disk_succeeds_and_prunes, ALL - RUNNING),
+    (a_sync_that_a_low_disk_rejects_still_prunes_at_once, ALL - RUNNING),
     (on_a_low_disk_only_a_new_job_waits, RUNNING),
 ]
 

@@ -433,6 +433,9 @@ impl Client {
             Ok(answer) => answer,
             Err(_) => Err(TransportError::TimedOut(timeout)),
         };
+        if let Some(warning) = answer.as_ref().ok().and_then(|it| it.header("x-warning")) {
+            tracing::warn!(path = call.path, "{warning}");
+        }
         if let Some(sent) = epoch {
             self.epoch.observe(&sent, &answer);
         }

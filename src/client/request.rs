@@ -51,7 +51,7 @@ impl Method {
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) method: Method,
-    path: String,
+    pub(super) path: String,
     /// Whether the route needs an idempotency key and a write epoch.
     pub(super) has_key: bool,
     query: Vec<(&'static str, String)>,

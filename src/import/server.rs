@@ -10,11 +10,11 @@ use crate::Entry;
 use crate::merge::merge;
 use crate::patch::{Patch, is_redacted, log_overwritten, loses_hidden_settings};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_client::{Client, Error, ListFilter, PutCondition};
+use punctual_client::{Call, Client, Error, ListFilter, Method, PutCondition};
 use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
-use punctual_validate::declared::changed_fields;
+use punctual_validate::declared::{PRUNED, changed_fields};
 use punctual_wire::{Json, Page, PauseSchedule, ResumeSchedule, ScheduleResult};
 
 type Labels = BTreeMap<String, String>;
@@ -341,7 +341,9 @@ async fn pause(entry: &Entry, exists: bool, reason: &str, client: &Client) -> Re
 
 /// Deletes a schedule whose job is no longer in the input. It is not an error if the schedule is already gone.
 pub async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
-    match client.delete_schedule(schedule, None).await {
+    let path = format!("/v1/tenants/{}/schedules/{schedule}", client.tenant());
+    let call = Call::new(Method::Delete, path).query("reason", Some(PRUNED));
+    match client.call::<Value>(call).await {
         Err(error) if error.status() != Some(404) => Err(error.into()),
         _ => Ok(()),
     }

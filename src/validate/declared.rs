@@ -12,6 +12,8 @@ use punctual_wire::v1;
 
 /// The label with a hash of Celery's `beat_schedule`.
 pub const BEAT_LABEL: &str = "celery.version";
+/// The audit reason with which an owner deletes its own schedule. It then gets no warning about itself.
+pub const PRUNED: &str = "no longer declared";
 const APP_LABEL: &str = "punctual.app";
 /// The labels in which owners record their name and version.
 pub const OWNER_LABELS: [&str; 7] = [

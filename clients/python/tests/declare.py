@@ -13,7 +13,9 @@ command = json.loads(os.environ["PUNCTUAL_COMMAND"])
 
 
 def sync() -> None:
-    app = punctual.App("shop")
+    app = punctual.App("shop", client=punctual.Client(timeout=command["timeout"]))
+    if command["delete"]:
+        app.client.delete_schedule("default", "shop.b", if_match=command["delete"])
     for name, cron in command["jobs"].items():
         app.periodic(cron, notify=command["notify"])(app.task(name=name)(lambda: None))
     app.sync_schedules(prune=command["prune"])

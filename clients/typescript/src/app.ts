@@ -252,7 +252,7 @@ export class App {
   /** Writes the periodic tasks and key limits to the server, and returns the outcome by schedule id. `run` does this at startup. */
   async syncSchedules(options: SyncOptions = {}): Promise<Record<string, SyncOutcome>> {
     reportUnknown("syncSchedules", options, SYNC_OPTIONS);
-    const { prune, cancel = false, force } = options;
+    const { prune, cancel } = options;
     if (cancel && !prune) throw new TypeError("cancel applies to the schedules that are pruned; also pass prune: true");
     if (prune && this.#options.name === undefined) {
       throw new TypeError(
@@ -260,10 +260,7 @@ export class App {
       );
     }
     await this.#keys.sync();
-    return {
-      ...(await this.#schedules.sync(force ? "force" : "start")),
-      ...(prune && (await this.#schedules.prune(cancel))),
-    };
+    return this.#schedules.deploy(options);
   }
 
   /** Runs one job in this process, with validation and middleware, and returns its result. Reports nothing to the server. */

@@ -22,6 +22,9 @@ export const MINIMAL: Readonly<Record<string, string>> = Object.freeze({ prefer:
 /** Gives a worker the connection of its client, which is not public. */
 export const connections = new WeakMap<Client, Connection>();
 
+/** The bodies of requests that do not retry while the server is below its disk reserve. */
+export const failingOnLowDisk = new WeakSet<object>();
+
 let latest = { tenant: "default", path: "/v1/tenants/default/executions" };
 
 /** Returns the same string for as long as the tenant is the same, which makes comparing and hashing it free. */
@@ -128,6 +131,7 @@ export class Client extends Calls {
       deadline: performance.now() + wait + (onceWithin ?? this.#timeout),
       wait,
       once: onceWithin !== undefined,
+      failsOnLowDisk: isObject(parts.body) && failingOnLowDisk.has(parts.body),
     };
     const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
     const field = requiredField(method, path);

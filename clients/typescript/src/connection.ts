@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Addresses, isSilent } from "./addresses.js";
 import type { Problem } from "./calls.js";
-import { Backoff, errorOf, isForeign, notPunctual, Refused, Unavailable } from "./errors.js";
+import { Backoff, errorOf, isForeign, LowDisk, notPunctual, Refused, Unavailable } from "./errors.js";
 import { failoverFor, type Failover } from "./failover.js";
 import { decode, encode, isObject } from "./json.js";
 import { repeatOf, WriteEpoch } from "./repeat.js";
@@ -31,6 +31,8 @@ export interface Timing {
   wait?: number;
   /** Make one attempt only. */
   once?: boolean;
+  /** Do not retry while the server is below its disk reserve. */
+  failsOnLowDisk?: boolean;
 }
 
 /** What another thread needs to send a request. */
@@ -98,7 +100,7 @@ export class Connection {
   }
 
   /** Returns the decoded body of the response. */
-  async send(request: HttpRequest, { deadline, wait = 0, once = false }: Timing): Promise<unknown> {
+  async send(request: HttpRequest, { deadline, wait = 0, once = false, failsOnLowDisk }: Timing): Promise<unknown> {
     const { method, target, body, signal } = request;
     const { hasKey } = repeatOf(request);
     let rejected: (string | undefined)[] | undefined;
@@ -124,8 +126,7 @@ export class Connection {
           response.status,
           request.headers["idempotency-key"] && response.header("idempotency-replayed"),
         );
-        // An owner that prunes a schedule names its revision, and needs no warning about itself.
-        const warning = method === "DELETE" && !request.headers["if-match"] && response.header("x-warning");
+        const warning = method === "DELETE" && response.header("x-warning");
         if (warning) console.warn(`punctual: ${target}: ${warning}`);
         const leader = response.header("x-leader");
         if (leader) this.#failover.hasSeveralNodes = true;
@@ -143,7 +144,7 @@ export class Connection {
         if (error.elsewhere) this.#leave(origin);
         // A node that responds 503 during an election may be the next leader.
         if (error.elsewhere && response?.status !== 503) this.#avoid(origin);
-        if (once) throw error;
+        if (once || (failsOnLowDisk && error instanceof LowDisk)) throw error;
         if (error.elsewhere && this.servers.includes(origin)) failedNodes += 1;
         let pause = 0;
         if (!error.elsewhere || failedNodes >= this.servers.length) {

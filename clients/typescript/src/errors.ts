@@ -36,6 +36,9 @@ export class Unavailable extends PunctualError {
   }
 }
 
+/** The server is below its disk reserve. */
+export class LowDisk extends Unavailable {}
+
 /** The error for a response that a Punctual server would not send, such as a proxy's redirect or login page. */
 export function notPunctual(status: number, detail: string): Refused {
   return refusal(status, "not_punctual", detail, "The response is not from a Punctual server.");
@@ -73,7 +76,8 @@ export function errorOf(source: string, status: number, problem: Problem, retryA
   // 429 and 409 come from the leader, so another node would only forward them.
   const elsewhere = status !== 429 && status !== 409;
   const message = `${source} responded with status ${status}: ${problem.detail}`;
-  return new Unavailable(message, delay > 0 ? delay : undefined, elsewhere);
+  const kind = problem.code === "disk_reserve" ? LowDisk : Unavailable;
+  return new kind(message, delay > 0 ? delay : undefined, elsewhere);
 }
 
 function delayOf(retryAfter: string): number {

@@ -9,8 +9,8 @@ import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Schedule } from "./calls.js";
-import { pages, type Client } from "./client.js";
-import { Backoff, isForeign, PunctualError, Refused, Unavailable } from "./errors.js";
+import { failingOnLowDisk, pages, type Client } from "./client.js";
+import { Backoff, isForeign, LowDisk, PunctualError, Refused, Unavailable } from "./errors.js";
 import { encode } from "./json.js";
 import type { Log } from "./session.js";
 import { warnOnce } from "./warnings.js";
@@ -18,6 +18,8 @@ import { warnOnce } from "./warnings.js";
 const APP = "punctual.app";
 const DEFINITION = "punctual.definition";
 const REPLACED = "punctual.replaced";
+/** The audit reason with which an owner deletes its own schedule. It then gets no warning about itself. */
+const PRUNED = "no longer declared";
 const REPLACED_MAX = 8;
 const CONFLICTS_MAX = 20;
 const RECHECK_MS = 300_000;
@@ -54,12 +56,26 @@ export class Schedules {
     return `${this.#app}.${task.toLowerCase().replace(/[:/]/g, ".")}`;
   }
 
-  async sync(mode: Mode, warn: Warn = warnOnce): Promise<Record<string, SyncOutcome>> {
+  /** Syncs and prunes. On a low disk it prunes first, so that removed tasks stop even if no space returns in time. */
+  async deploy({ prune, cancel = false, force }: SyncOptions): Promise<Record<string, SyncOutcome>> {
+    const mode = force ? "force" : "start";
+    const outcomes = await this.sync(mode).catch(async (error: unknown) => {
+      if (!(error instanceof LowDisk)) throw error;
+      const warn: Warn = (text) => console.warn(`punctual: ${text}`);
+      warn(`new and changed periodic tasks wait for disk space: ${error.message}`);
+      const deleted = prune ? await this.prune(cancel) : {};
+      for (const id of Object.keys(deleted)) warn(`deleted the schedule ${id}, which is no longer declared`);
+      return { ...(await this.sync(mode, warnOnce, true)), ...deleted };
+    });
+    return { ...outcomes, ...(prune && (await this.prune(cancel))) };
+  }
+
+  async sync(mode: Mode, warn: Warn = warnOnce, waitsForDisk = false): Promise<Record<string, SyncOutcome>> {
     const outcomes: Record<string, SyncOutcome> = {};
     for (const [id, schedule] of this.#parentsFirst()) {
       for (let attempt = 1; !outcomes[id]; attempt++) {
         try {
-          outcomes[id] = await this.#write(id, schedule, mode, warn);
+          outcomes[id] = await this.#write(id, schedule, mode, warn, waitsForDisk);
         } catch (error) {
           // 412 means that another replica wrote first.
           if (error instanceof Refused && error.status === 412 && attempt < CONFLICTS_MAX) continue;
@@ -77,7 +93,7 @@ export class Schedules {
     for await (const { schedule_id, revision, status } of this.#undeclared()) {
       const id = schedule_id!;
       await client
-        .deleteSchedule(tenant, id, { if_match: revision!, cancel_open: cancel ? "request" : undefined })
+        .deleteSchedule(tenant, id, { if_match: revision!, cancel_open: cancel ? "request" : undefined, reason: PRUNED })
         .catch(ignoreMissing);
       outcomes[id] = "deleted";
       const open = status?.open.total;
@@ -156,7 +172,7 @@ export class Schedules {
     return sorted;
   }
 
-  async #write(id: string, schedule: Schedule, mode: Mode, warn: Warn): Promise<SyncOutcome> {
+  async #write(id: string, schedule: Schedule, mode: Mode, warn: Warn, waitsForDisk: boolean): Promise<SyncOutcome> {
     const { client, tenant } = this.#host;
     const mine = createHash("sha256").update(encode(schedule)).digest("hex").slice(0, 12);
     const labels: Record<string, string> = { ...schedule.labels, [APP]: this.#app, [DEFINITION]: mine };
@@ -164,7 +180,9 @@ export class Schedules {
       for (const { detail } of status?.warnings ?? []) warn(`schedule ${id}: ${detail}`);
     };
     const put = async (condition: Parameters<Client["putSchedule"]>[3]): Promise<Schedule> => {
-      const written = await client.putSchedule(tenant, id, { ...schedule, labels }, condition);
+      const body = { ...schedule, labels };
+      if (!waitsForDisk) failingOnLowDisk.add(body);
+      const written = await client.putSchedule(tenant, id, body, condition);
       report(written);
       return written;
     };

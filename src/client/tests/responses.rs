@@ -39,3 +39,34 @@ async fn an_exchange_keeps_its_key_until_it_succeeds() {
     let [lost, repeat, next] = [0, 1, 3].map(|at| key(&seen[at].1));
     assert!(lost == repeat && repeat != next);
 }
+
+struct Log(Arc<Mutex<Vec<String>>>);
+
+impl Subscriber for Log {
+    fn event(&self, event: &Event<'_>) {
+        self.0.lock().push(format!("{event:?}"));
+    }
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
+    }
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[tokio::test]
+async fn the_warning_about_a_deletion_is_logged() {
+    let lines = Arc::default();
+    let _logging = tracing::subscriber::set_default(Log(Arc::clone(&lines)));
+    let mut deleted = answer(204, "").unwrap();
+    deleted
+        .headers
+        .push(("x-warning".into(), "an app declares it".into()));
+    let (client, _) = client("a:1", [Ok(deleted)]);
+    client.delete_schedule("s", Some("1.0")).await.unwrap();
+    assert!(lines.lock().concat().contains("an app declares it"));
+}

@@ -11,6 +11,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_calendar::planner::CatchUp;
 use punctual_model::command::outcome::{Outcome, Written};
+use punctual_validate::declared::PRUNED;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits, v1};
@@ -18,7 +19,8 @@ use punctual_wire::{self as wire, limits, v1};
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.schedule()?);
     let purpose = api.write_context(&call, None)?;
-    let warning = deletion_warning(&api, &call, &target);
+    let warning = deletion_warning(&api, &call, &target)
+        .filter(|_| purpose.reason.as_deref() != Some(PRUNED));
     let done = actions::schedule_control::delete_schedule(&api, &call, target, &purpose).await?;
     Ok(match warning {
         Some(text) => deleted_reply(&done).with("x-warning", text),

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"log"
 	"os"
+	"time"
 
 	"punctual"
 	"punctual/api"
@@ -13,13 +14,18 @@ import (
 
 func main() {
 	var command struct {
-		Jobs   map[string]string
-		Notify *api.Notify
-		Prune  bool
+		Jobs    map[string]string
+		Notify  *api.Notify
+		Prune   bool
+		Delete  string
+		Timeout time.Duration
 	}
 	check(json.Unmarshal([]byte(os.Getenv("PUNCTUAL_COMMAND")), &command))
-	client, err := punctual.NewClient(punctual.Config{})
+	client, err := punctual.NewClient(punctual.Config{Timeout: command.Timeout * time.Second})
 	check(err)
+	if command.Delete != "" {
+		check(client.DeleteSchedule(context.Background(), "default", "shop.b", &api.DeleteScheduleOptions{IfMatch: command.Delete}))
+	}
 	worker := punctual.NewWorker(client, punctual.WorkerConfig{App: "shop"})
 	for name, cron := range command.Jobs {
 		task := punctual.NewTask[struct{}, any](name, punctual.Options{})

@@ -15,10 +15,10 @@ import logging
 import threading
 import time
 from collections.abc import Iterable, Mapping
-from typing import Any, Callable, cast
+from typing import Any, Callable, Literal, cast
 
 from . import _key_limits
-from ._protocol import is_foreign
+from ._protocol import failing_on_low_disk, is_foreign
 from .calls import Schedule
 from .client import Backoff, Client, pages
 from .errors import Error, Refused, Unavailable
@@ -27,6 +27,8 @@ from .job import _instant
 log = logging.getLogger("punctual")
 
 APP_LABEL, HASH_LABEL, REPLACED_LABEL = "punctual.app", "punctual.definition", "punctual.replaced"
+#: The audit reason with which an owner deletes its own schedule. It then gets no warning about itself.
+PRUNED = "no longer declared"
 ROLLOUT_SECONDS = 3_600.0
 _RECHECK_SECONDS = 300.0
 _REPLACED_MAX = 8
@@ -57,6 +59,24 @@ class Schedules:
             _key_limits.write(self._client, self._tenant, limits)
         return {name: self._sync_one(name, force, is_recheck) for name in self._parents_first()}
 
+    def deploy(self, force: bool, prune: bool, cancel: bool) -> dict[str, str]:
+        """Syncs and prunes. On a low disk it prunes first, so that removed tasks stop even if no space returns in time."""
+        deleted = {}
+        try:
+            with failing_on_low_disk():
+                outcomes = self.sync(force)
+        except Unavailable as error:
+            if not error._is_low_disk:
+                raise
+            log.warning("new and changed periodic tasks wait for disk space: %s", error)
+            deleted = self.prune(cancel) if prune else {}
+            for name in deleted:
+                log.warning("deleted the schedule %s, which is no longer declared", name)
+            outcomes = self.sync(force)
+        if not prune:
+            self.warn_about_leftovers()
+        return {**outcomes, **deleted, **(self.prune(cancel) if prune else {})}
+
     def leftovers(self) -> dict[str, Schedule]:
         """This app's schedules that it no longer declares."""
         listed = pages(self._client.list_schedules, self._tenant, prefix=f"{self._app}.")
@@ -79,10 +99,11 @@ class Schedules:
     def prune(self, cancel: bool = False) -> dict[str, str]:
         """Deletes the leftovers. `cancel` also cancels their open jobs."""
         deleted = {}
+        mode: Literal["request"] | None = "request" if cancel else None
         for name, schedule in self.leftovers().items():
             try:
                 self._client.delete_schedule(
-                    self._tenant, name, if_match=schedule["revision"], cancel_open="request" if cancel else None
+                    self._tenant, name, if_match=schedule["revision"], cancel_open=mode, reason=PRUNED
                 )
             except Refused as error:
                 if error.status != 404:
@@ -97,7 +118,9 @@ class Schedules:
         backoff, is_recheck, pause = Backoff(), False, 0.0
         while not over.wait(pause):
             try:
-                for name, outcome in self.sync(is_recheck=is_recheck).items():
+                with failing_on_low_disk():
+                    outcomes = self.sync(is_recheck=is_recheck)
+                for name, outcome in outcomes.items():
                     if outcome == "deferred":
                         log.warning("schedule %s: %s", name, _DEFERRED)
                     else:

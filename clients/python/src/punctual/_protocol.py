@@ -13,7 +13,9 @@ import re
 import secrets
 import ssl
 import weakref
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from time import monotonic
@@ -54,6 +56,17 @@ _EXPECTED_FIELD = {
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 _is_target = re.compile(r"[!-~]+").fullmatch
 _clients: weakref.WeakValueDictionary[int, Settings] = weakref.WeakValueDictionary()
+_waits_for_disk = ContextVar("waits_for_disk", default=True)
+
+
+@contextmanager
+def failing_on_low_disk() -> Iterator[None]:
+    """Requests in this block do not retry while the server is below its disk reserve."""
+    token = _waits_for_disk.set(False)
+    try:
+        yield
+    finally:
+        _waits_for_disk.reset(token)
 
 
 def json_text(value: Any) -> bytes:
@@ -162,8 +175,6 @@ class Request:
         self._nodes, self._method = client._nodes, method
         self.line, self._path, self._field = _endpoint(method, target)
         self.repeat = repeat_of(method, target)
-        # An owner that prunes a schedule names its revision, and needs no warning about itself.
-        self._logs_warning = method == "DELETE" and "If-Match" not in headers
         head = "" if "Accept" in headers else "Accept: application/json\r\n"
         if "User-Agent" not in headers:
             head += "User-Agent: punctual-python\r\n"
@@ -210,7 +221,7 @@ class Request:
         if status < 300 and self._is_expected(status, value):
             leader = response.headers.get("x-leader")
             self._nodes.responded(server, leader, leader and response.headers.get("x-leader-id"))
-            if self._logs_warning and (warning := response.headers.get("x-warning")):
+            if warning := response.headers.get("x-warning"):
                 logging.getLogger("punctual").warning("%s: %s", self._path, warning)
             is_existing = status == 200 and self._method == "POST" and self._path.endswith("/executions")
             return Existing(value) if is_existing else value
@@ -231,7 +242,9 @@ class Request:
         elsewhere = status in _RETRIED[1:]
         if elsewhere:
             self._nodes.failed(server)
-        raise Unavailable(f"{server} responded with status {status}: {problem.get('detail')}", after, elsewhere)
+        error = Unavailable(f"{server} responded with status {status}: {problem.get('detail')}", after, elsewhere)
+        error._is_low_disk = problem["code"] == "disk_reserve"
+        raise error
 
     def pause_after(self, error: Unavailable) -> float:
         """Seconds to wait before the next try. Raises the error if there is no next try."""
@@ -239,7 +252,7 @@ class Request:
         pause = 0.0
         if not error.elsewhere or self._failed_nodes >= len(self._nodes.servers):
             self._failed_nodes, pause = 0, self._backoff.next(error.retry_after)
-        if not self.is_retried or monotonic() + pause >= self.until:
+        if not self.is_retried or monotonic() + pause >= self.until or (error._is_low_disk and not _waits_for_disk.get()):
             raise error
         return pause
 

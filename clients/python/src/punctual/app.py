@@ -322,11 +322,7 @@ class App:
             raise ValueError('pruning needs a named app, such as App("billing"), to tell its schedules from others')
         if cancel and not prune:
             raise ValueError("cancel applies to the jobs of pruned schedules, so it needs prune")
-        schedules = self._declared_schedules()
-        outcomes = schedules.sync(force)
-        if not prune:
-            schedules.warn_about_leftovers()
-        return {**outcomes, **(schedules.prune(cancel) if prune else {})}
+        return self._declared_schedules().deploy(force, prune, cancel)
 
     def worker(
         self,

@@ -22,6 +22,8 @@ class Refused(Error):
 class Unavailable(Error):
     """No node responded in time, or all were too busy. A write may have happened."""
 
+    _is_low_disk = False
+
     def __init__(self, message: str, retry_after: float | None = None, elsewhere: bool = True) -> None:
         super().__init__(message)
         #: Seconds that the server asked the client to wait.

@@ -94,6 +94,7 @@ pub(crate) async fn run(
     }
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
     check_job_limit(entries.len())?;
+    let mut low_disk = None;
     let outcomes = match reached {
         true => {
             let known: Vec<&Known> = earlier.values().flatten().collect();
@@ -106,7 +107,16 @@ pub(crate) async fn run(
             notes.for_each(|note| output.note(&note));
             let sending = server::send(&changes, args.apply, &client, output);
             let look = async || (None, format!("sending {} schedules", entries.len()));
-            Progress::new(output).during(sending, look).await?
+            match Progress::new(output).during(sending, look).await {
+                // Removed lines must still stop. The dry run finds rejected lines, which prevent pruning.
+                Err(Failure::Request(error)) if args.prune && error.status() == Some(507) => {
+                    low_disk = Some(error.clone());
+                    server::send(&changes, false, &client, output)
+                        .await
+                        .map_err(|_| error)?
+                }
+                sent => sent?,
+            }
         }
         false => Vec::new(),
     };
@@ -120,6 +130,16 @@ pub(crate) async fn run(
             check_prune_all(&what)?;
         }
         prune(&mut gone, args.apply, &client).await?;
+    }
+    if let Some(error) = low_disk {
+        for id in gone
+            .iter()
+            .filter(|_| !refused)
+            .map(|it| &it.known.schedule_id)
+        {
+            output.note(&format!("removed {id}; new and edited lines may not run until you import again with more disk space"));
+        }
+        return Err(error.into());
     }
     let inputs = ImportInputs {
         files: &files,

@@ -20,8 +20,8 @@ from typing import Any, Callable, cast
 from celery import beat, schedules
 from kombu.exceptions import EncodeError
 
-from .._periodic import log_warnings
-from .._protocol import is_foreign
+from .._periodic import PRUNED, log_warnings
+from .._protocol import failing_on_low_disk, is_foreign
 from ..calls import Schedule, SchedulePatch
 from ..client import pages
 from ..errors import Error, Refused
@@ -139,14 +139,15 @@ class Scheduler(beat.Scheduler):
             if name in (abandoned if self._workers else others):
                 self._write(name, stored[name])
         for name in abandoned - self._entries.keys():
-            client.delete_schedule(tenant, name, if_match=stored[name]["revision"], cancel_open="request")
+            client.delete_schedule(tenant, name, if_match=stored[name]["revision"], cancel_open="request", reason=PRUNED)
             log.info("deleted the schedule %s, which is no longer in beat_schedule", name)
         if not self._workers:
             self._start_workers()
         # New schedules come last, because a low disk rejects only them.
         for name in self._entries:
             if name not in stored:
-                self._write(name, None)
+                with failing_on_low_disk():
+                    self._write(name, None)
         self._has_synced = True
         return not others
 

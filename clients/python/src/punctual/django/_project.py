@@ -13,6 +13,7 @@ from django.db import connections
 
 from .._runner import Handlers
 from ..app import App
+from ..errors import Unavailable
 from ..worker import Worker
 from . import _api, _declarations, _discovery, _handler, _results
 from ._config import BackendApp
@@ -56,10 +57,19 @@ class Project(App):
         return worker
 
     def sync_schedules(self, *, prune: bool = False, force: bool = False, cancel: bool = False) -> dict[str, str]:
-        outcomes = {}
+        outcomes, low_disk = {}, None
         for app in self._parts:
             # An app without a name cannot tell its schedules from others.
-            outcomes.update(app.sync_schedules(force=force, **({"prune": prune, "cancel": cancel} if app.name else {})))
+            pruning = {"prune": prune, "cancel": cancel} if app.name else {}
+            try:
+                outcomes.update(app.sync_schedules(force=force, **pruning))
+            except Unavailable as error:
+                # The removed tasks of the other apps must still stop.
+                if not (prune and error._is_low_disk):
+                    raise
+                low_disk = error
+        if low_disk:
+            raise low_disk
         return outcomes
 
     def _add(self, app: App) -> None:
