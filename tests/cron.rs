@@ -370,3 +370,27 @@ fn an_edited_command_runs_on_a_low_disk() {
     machine.until("run", || !machine.read("edited").is_empty());
     assert_eq!(machine.names().len(), 1);
 }
+
+#[test]
+fn on_a_low_disk_only_new_replicas_run_an_edited_command() {
+    let mut machine = Machine::new();
+    let line = |word| format!("* * * * * * * echo {word} >> runs\n");
+    machine.write("tab", "");
+    machine.write("old", &line("old"));
+    let mut cluster = machine.embedded("");
+    let _old = machine.cron("old --name shop", "loaded");
+    terminate(&cluster);
+    cluster.0.wait().expect("an exit");
+    machine.disk_reserve = Some("1024GiB");
+    let _cluster = machine.embedded("");
+    machine.write("new", &line("new"));
+    let _new = machine.cron("new --name shop", "loaded");
+    let _restarted = machine.cron("old --name shop", "a newer version");
+    machine.until("new runs", || {
+        machine.read("runs").ends_with("new\nnew\nnew\n")
+    });
+    let requires = || machine.ask("schedule list")["items"][0]["requires"].clone();
+    assert!(requires()["crontab-version"].is_string());
+    machine.printing("job(s) from new", || machine.write("new", &line("old")));
+    assert!(requires()["crontab-version"].is_null());
+}

@@ -17,7 +17,8 @@ pub(super) fn is_small_forward_step(step_ms: i64) -> bool {
     step_ms > 0 && Millis(step_ms.unsigned_abs()) < STEP_MAX
 }
 
-/// Whether an expression names times of day, rather than an interval.
+/// Whether an expression names times of day, rather than an interval. It must be a job's `cron`, not the file's text: the
+/// reader turns six fields that end with the year into seven, so any sixth field means that seconds come first.
 pub(super) fn has_fixed_times(cron: &str) -> bool {
     let has_seconds = cron.split_whitespace().count() > 5;
     let mut time = cron.split_whitespace().take(2 + usize::from(has_seconds));
@@ -80,6 +81,22 @@ mod tests {
         for cron in ["*/5 2 * * *", "30 * * * *", "0 30 * * * * *", "@hourly"] {
             assert!(!has_fixed_times(cron), "{cron}");
         }
+    }
+
+    #[test]
+    fn a_year_is_not_mistaken_for_seconds() {
+        use punctual_crontab::{Dialect, Flavour, Options, UserColumn, plan};
+        let options = Options {
+            user_column: UserColumn::No,
+            flavour: Some(Flavour::Supercronic),
+            dialect: Dialect::Unix,
+            path: None,
+            time_zone: "UTC",
+        };
+        let file = b"30 2 * * * * a\n30 2 * * * 2099 b\n30 * 1 * * * c\n";
+        let jobs = plan(file, &options, &|_, _| Ok(())).jobs;
+        let fixed = Vec::from_iter(jobs.iter().map(|it| has_fixed_times(&it.cron)));
+        assert_eq!(fixed, [true, true, false]);
     }
 
     #[test]

@@ -74,6 +74,31 @@ pub(super) fn label(entries: &mut [Entry], version: &str, known: &[Known]) {
     }
 }
 
+/// Reserves the schedules of removed lines for the replicas with the version of `entry`, which run edited lines under them.
+/// An older replica would run the removed command.
+pub(super) async fn reserve(
+    schedules: &[&Known],
+    entry: &Entry,
+    client: &Client,
+) -> Result<(), Error> {
+    let labels = &entry.schedule["labels"];
+    let version = &labels[VERSION_LABEL];
+    let patch = serde_json::json!({
+        "labels": {VERSION_LABEL: version, REPLACED_LABEL: labels[REPLACED_LABEL]},
+        "requires": {VERSION_LABEL: version},
+    });
+    for known in schedules {
+        if known.schedule["requires"][VERSION_LABEL] != *version {
+            let revision = known.schedule["revision"].as_str();
+            client
+                .v1()
+                .patch_schedule(&known.schedule_id, &patch, revision, false)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
 #[derive(Default)]
 pub(super) struct Rollout {
     checks_without_newer: u32,

@@ -174,9 +174,9 @@ impl<'a> Schedules<'a> {
                 let old_name = |job: &crontab::Job| Some((job.renamed_from.clone()?, job.clone()));
                 let renamed: Vec<_> = new.jobs.values().filter_map(old_name).collect();
                 new.jobs.extend(renamed);
-                // An older replica would go on running the removed command.
-                if self.args.name.is_none() {
-                    keep_edited_lines(&mut new, &known);
+                let reused = keep_edited_lines(&mut new, &known);
+                if let (Some(_), Some(entry)) = (&self.args.name, entries.first()) {
+                    replicas::reserve(&reused, entry, self.client).await?;
                 }
             }
             self.prune(&known, &new).await?;
@@ -247,8 +247,9 @@ impl<'a> Schedules<'a> {
 }
 
 /// Lets each unsaved, unnamed line run under the schedule of a removed line with the same times. Editing such a line's
-/// command changes its id, so a low disk would otherwise stop the job.
-fn keep_edited_lines(new: &mut Loaded, known: &[Known]) {
+/// command changes its id, so a low disk would otherwise stop the job. Returns those schedules.
+fn keep_edited_lines<'a>(new: &mut Loaded, known: &'a [Known]) -> Vec<&'a Known> {
+    let mut reused = Vec::new();
     let mut unsaved = new.jobs.clone();
     unsaved.retain(|_, job| job.given_name.is_none() && !job.at_reboot);
     for stored in known {
@@ -260,6 +261,8 @@ fn keep_edited_lines(new: &mut Loaded, known: &[Known]) {
             && let Some(at) = unsaved.iter().position(|job| job.cron == stored.cron)
         {
             removed.insert(unsaved.swap_remove(at));
+            reused.push(stored);
         }
     }
+    reused
 }
