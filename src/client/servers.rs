@@ -31,6 +31,12 @@ impl ServerList {
         self.urls.is_empty()
     }
 
+    /// Whether some server is in both lists.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.urls.iter().any(|url| other.urls.contains(url))
+    }
+
     pub(super) fn urls(&self) -> &[String] {
         &self.urls
     }
@@ -130,6 +136,13 @@ mod tests {
                 "http://[::1]:3".into()
             ])
         );
+    }
+
+    #[test]
+    fn lists_overlap_however_a_server_is_spelled() {
+        let list = |text: &str| text.parse::<ServerList>().unwrap();
+        assert!(list("a:1,b:1").overlaps(&list("http://b:1/")));
+        assert!(!list("a:1,").overlaps(&list("https://a:1,")));
     }
 
     #[test]

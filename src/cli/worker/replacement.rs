@@ -130,14 +130,9 @@ pub(crate) fn is_replacement() -> bool {
 
 /// Whether the worker that this one replaces uses one of these comma-separated addresses too.
 pub(crate) fn old_worker_uses(servers: &str) -> bool {
-    let addresses = |list: &str| -> Vec<String> {
-        list.split(',')
-            .map(|it| it.trim().trim_end_matches('/').to_owned())
-            .collect()
-    };
     let old = std::env::var_os(IS_REPLACEMENT).unwrap_or_default();
-    let old = addresses(&old.to_string_lossy());
-    addresses(servers).iter().any(|it| old.contains(it))
+    let lists = [servers, &*old.to_string_lossy()].map(str::parse::<punctual_client::ServerList>);
+    matches!(lists, [Ok(new), Ok(old)] if new.overlaps(&old))
 }
 
 fn input_socket() -> io::Result<UnixStream> {
