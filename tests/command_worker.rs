@@ -229,6 +229,58 @@ fn a_stop_or_crash_reaches_commands_behind_su_but_not_detached_ones() {
 }
 
 #[test]
+fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
+    use std::os::unix::fs::PermissionsExt;
+    // Only root can switch users, or signal their processes.
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let steps = [
+        ("su USER -c 'WORK &'", false),
+        ("su USER -c 'timeout 900 WORK &'", false),
+        ("su USER -c 'nohup WORK &' >/dev/null 2>&1", false),
+        ("su - USER -c 'WORK &' >/dev/null 2>&1", false),
+        ("su USER -c 'setsid WORK &'", true),
+        ("su USER -c 'setsid -f WORK'", true),
+        ("setsid sh -c 'WORK &'", true),
+    ];
+    for how in [Signal::SIGTERM, Signal::SIGKILL] {
+        let site = Site::start();
+        std::fs::set_permissions(&site.dir, PermissionsExt::from_mode(0o777)).expect("a mode");
+        let dir = site.dir.path().display();
+        let line = |step: &str, name: usize| {
+            let work = format!(
+                r#"sh -c "cd {dir}; echo \$\$ > {name}; while [ -e job.json ]; do sleep 1; done""#
+            );
+            step.replace("USER", "nobody -s /bin/sh")
+                .replace("WORK", &work)
+                + "\n"
+        };
+        let script: String = steps
+            .iter()
+            .enumerate()
+            .map(|(at, it)| line(it.0, at))
+            .collect();
+        site.submit("job", &json!({"shell": script + "echo > ready; " + WAIT}));
+        let worker = spawn(site.command(WORKER).args([
+            "--slots=2",
+            "--drain-timeout=1ms",
+            "--kill-after=100ms",
+        ]));
+        site.read("ready");
+        let pids = Vec::from_iter((0..steps.len()).map(|at| site.read(&at.to_string())));
+        site.submit("other", &json!({"shell": line(steps[3].0, 99)}));
+        site.shows("execution get other", "succeeded");
+        let of_other_job = site.read("99");
+        signal(&worker.0.id().to_string(), how);
+        for ((step, escapes), pid) in steps.iter().zip(pids) {
+            until(step, || (is_running(&pid) == *escapes).then_some(()));
+        }
+        assert!(is_running(&of_other_job));
+    }
+}
+
+#[test]
 fn the_long_lease_of_a_killed_worker_ends_when_the_next_one_starts() {
     let site = Site::start();
     let start = || spawn(site.command(WORKER).arg("--survive-outage=30m"));

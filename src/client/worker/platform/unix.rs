@@ -8,8 +8,10 @@ use std::path::Path;
 use nix::unistd::{Pid, User};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+mod process_info;
 mod sigterm;
 
+pub(crate) use process_info::{ProcessInfo, pipe_name, process_info, with_timer_slack};
 pub(crate) use sigterm::drain_on_sigterm;
 
 /// Listens for SIGTERM and SIGINT.
@@ -49,16 +51,6 @@ pub(crate) fn process_ids() -> impl Iterator<Item = Pid> {
     entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .map(Pid::from_raw)
-}
-
-pub(crate) fn name_and_parent(pid: Pid) -> Option<(String, Pid)> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    Some((
-        name.to_owned(),
-        Pid::from_raw(fields.split(' ').nth(1)?.parse().ok()?),
-    ))
 }
 
 /// Zombies do not count, because a container's PID 1 may never reap them. A process also looks like a zombie when only its

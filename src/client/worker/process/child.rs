@@ -4,7 +4,7 @@
 //! tokio then reaps the child.
 
 use std::fmt;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -19,10 +19,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::command::{Command, cannot_enter};
+use super::orphans::{self, Inheritance};
 use super::output_tail::{Output, OutputTail};
 use super::session::{self, Session};
 use super::watchdog::{SessionGuard, Watchdog};
 use super::{Observer, Stream, background};
+use crate::worker::platform::{pipe_name, process_info, with_timer_slack};
 use crate::worker::redact::SecretMask;
 use crate::worker::{Stop, Work};
 
@@ -105,9 +107,10 @@ pub(super) struct OutputSettings {
     pub(super) mask: SecretMask,
 }
 
-/// Starts the command, and supervises it until it exits.
+/// Starts the command, and supervises it until it exits. With the id of its `user`, a stop also reaches its [`orphans`].
 pub(super) async fn run(
     command: &Command,
+    user: Option<u32>,
     work: &Work,
     kill_after: Duration,
     output: OutputSettings,
@@ -116,14 +119,29 @@ pub(super) async fn run(
     work.held
         .set_shutdown_grace(kill_after.saturating_add(REPORT_MARGIN));
     let mut guard = SessionGuard::new(guardian);
-    let mut child = match start(command, &guard) {
+    let slack = user.map(|_| orphans::next_slack());
+    let (started, slack) = with_timer_slack(slack, || start(command, &guard));
+    let mut child = match started {
         Ok(child) => child,
         Err(reason) => return Ending::NotStarted(reason),
     };
     let Some(pid) = child.id() else {
         return Ending::NotStarted("the command exited before its process id could be read".into());
     };
-    let session = Session::of(pid);
+    let mut session = Session::of(pid);
+    session.inheritance = user.and_then(|user| {
+        let out = child.stdout.iter().map(AsRawFd::as_raw_fd);
+        let pipes = out.chain(child.stderr.iter().map(AsRawFd::as_raw_fd));
+        Some(Arc::new(Inheritance {
+            user,
+            started: process_info(session.leader)?.started,
+            mark: guard
+                .mark()
+                .map(|(name, value)| format!("{name}={value}"))?,
+            pipes: pipes.filter_map(pipe_name).collect(),
+            slack,
+        }))
+    });
     guard.began(session.clone());
     output.observer.started(work, pid);
     let sink = Arc::new(OutputSink {

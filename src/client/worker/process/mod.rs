@@ -35,6 +35,7 @@ mod child;
 mod command;
 mod error_line;
 mod mail;
+mod orphans;
 mod output_tail;
 mod run_as_user;
 mod secrets;
@@ -231,13 +232,22 @@ impl ProcessHandler {
             .other_user
             .as_ref()
             .and_then(|_| run_as_user::failure_code(success_codes));
+        let user = run_as_user::id_under_root(&command);
         let mut command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
             _ => command,
         };
         command.env.extend(exit_code);
         let output = child::OutputSettings { observer, mask };
-        child::run(&command, work, self.kill_after, output, &self.watchdog).await
+        child::run(
+            &command,
+            user,
+            work,
+            self.kill_after,
+            output,
+            &self.watchdog,
+        )
+        .await
     }
 
     async fn mail(&self, sender: Command, work: &Work) -> Result<(), String> {

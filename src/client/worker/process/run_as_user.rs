@@ -119,6 +119,15 @@ impl AsCron {
     }
 }
 
+/// The id of the command's user, if the worker runs as root. No other worker could signal the processes behind `su`.
+pub(super) fn id_under_root(command: &Command) -> Option<u32> {
+    match &command.other_user {
+        _ if !unistd::geteuid().is_root() => None,
+        Some(name) => Some(named(name).ok()?.uid.as_raw()),
+        None => Some(0),
+    }
+}
+
 fn own() -> Option<User> {
     User::from_uid(unistd::geteuid()).ok().flatten()
 }

@@ -15,7 +15,8 @@ use nix::unistd::{Pid, getpgid, getsid};
 use parking_lot::Mutex;
 use process_wrap::std::{CommandWrap, CommandWrapper, ProcessSession};
 
-use crate::worker::platform::{can_list_processes, is_running, name_and_parent, process_ids};
+use super::orphans::Inheritance;
+use crate::worker::platform::{can_list_processes, is_running, process_ids, process_info};
 
 const POLL: Duration = Duration::from_millis(20);
 /// How often a kill looks again for process groups that were started meanwhile.
@@ -31,6 +32,7 @@ pub(super) fn start_own(command: &mut std::process::Command) -> std::io::Result<
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) leader: Pid,
+    pub(super) inheritance: Option<Arc<Inheritance>>,
     /// The sessions that the command's user switches have started. They are remembered, because `su` exits on SIGTERM
     /// and leaves nothing to find them by.
     switched: Arc<Mutex<BTreeSet<Pid>>>,
@@ -45,21 +47,34 @@ impl Session {
     pub(super) fn of(leader: u32) -> Self {
         Self {
             leader: Pid::from_raw(leader.cast_signed()),
+            inheritance: None,
             switched: Arc::default(),
         }
     }
 
     /// Updates and returns the sessions that user switches have started.
     pub(super) fn switched(&self) -> BTreeSet<Pid> {
-        let all: BTreeSet<Pid> = process_ids()
-            .filter_map(|pid| getsid(Some(pid)).ok())
+        let processes: Vec<_> = process_ids()
+            .filter_map(|pid| Some((pid, getsid(Some(pid)).ok()?)))
             .collect();
+        let all: BTreeSet<Pid> = processes.iter().map(|(_, session)| *session).collect();
         let mut known = self.switched.lock();
         known.retain(|it| all.contains(it));
+        for (pid, session) in processes {
+            // Session 0 belongs to the kernel or to another namespace.
+            if let Some(inheritance) = &self.inheritance
+                && session.as_raw() != 0
+                && session != self.leader
+                && !is_running(session)
+                && inheritance.is_orphan(pid)
+            {
+                known.insert(session);
+            }
+        }
         let with_origin = |leader: Pid| {
-            let (name, parent) = name_and_parent(leader)?;
-            is_user_switch(&name_and_parent(parent)?.0, &name)
-                .then_some((leader, getsid(Some(parent)).ok()?))
+            let child = process_info(leader)?;
+            is_user_switch(&process_info(child.parent)?.name, &child.name)
+                .then_some((leader, getsid(Some(child.parent)).ok()?))
         };
         let switches: Vec<_> = all.into_iter().filter_map(with_origin).collect();
         while let Some((new, _)) = switches.iter().find(|(new, origin)| {

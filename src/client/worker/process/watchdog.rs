@@ -27,7 +27,7 @@ use crate::random_id;
 /// The environment variable that marks each started command with a unique id, so that the watchdog can find it.
 pub(super) const MARK: &str = "PUNCTUAL_START";
 
-/// The watchdog's shell script. The input line `+ ID` registers a session or an environment marker, and `- ID`
+/// The watchdog's shell script. The input line `+ ID` registers a session, its orphans or an environment marker, and `- ID`
 /// unregisters it. The script must suit BusyBox, whose `kill` rejects `--`, and whose `grep -F` stops at a NUL byte.
 const SCRIPT: &str = r#"# Ends the commands of a worker that was killed.
 trap '' HUP INT QUIT TERM
@@ -43,7 +43,18 @@ read_stat() {
   name=${stat#*(}
   name=${name%) *}
   set -- ${stat##*) }
-  state=$1 parent=$2 group=$3 session=$4
+  state=$1 parent=$2 group=$3 session=$4 flags=$7 started=${20} ignored=${31}
+}
+# Prints the sessions of a command's orphans, given its timer slack, user and start time.
+orphans() {
+  for at in /proc/[0-9]*; do
+    read_stat "$at/stat" || continue
+    [ "$started" -ge "$3" ] && [ "$session" != 0 ] && [ ! -e "/proc/$session" ] || continue
+    [ "$(cat "$at/timerslack_ns")" = "$1" ] || continue
+    case $(stat -c %u "$at") in '' | 0 | "$2") continue ;; esac
+    case $((flags & 64))/$name in 0/* | *sh) ;; *) continue ;; esac
+    [ $((ignored & 6)) != 0 ] || [ -p "$at/fd/1" ] || [ -p "$at/fd/2" ] && echo "$session"
+  done
 }
 kill_sessions() {
   # Add the sessions of user switches, while their parents still live.
@@ -75,6 +86,7 @@ sessions=
 for one in $live; do
   case $one in
     *=*) set -- "$@" -e "$one" ;;
+    */*) sessions="$sessions $(IFS=/; set -- $one; unset IFS; orphans "$@")" ;;
     *) sessions="$sessions $one" ;;
   esac
 done
@@ -171,7 +183,7 @@ pub(super) struct SessionGuard {
     /// The id registered with the watchdog: first the environment marker, then the session id.
     known_as: String,
     session: Option<Session>,
-    /// Further registered sessions.
+    /// Further registered ids.
     switched: Vec<String>,
 }
 
@@ -196,6 +208,10 @@ impl SessionGuard {
     /// Records that the command has started as the leader of `session`.
     pub(super) fn began(&mut self, session: Session) {
         let mark = std::mem::replace(&mut self.known_as, session.leader.to_string());
+        if let Some(id) = session.inheritance.as_ref().and_then(|it| it.watchdog_id()) {
+            self.watchdog.change(None, Some(&id));
+            self.switched.push(id);
+        }
         self.session = Some(session);
         self.watchdog.change(Some(&mark), Some(&self.known_as));
     }
