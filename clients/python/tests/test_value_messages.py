@@ -1,6 +1,7 @@
 """Warnings and errors about values concern the value that was sent, and name a fix that works."""
 
-from dataclasses import dataclass
+import threading
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -134,6 +135,19 @@ class Line:
 def test_a_field_that_changes_in_the_worker_is_logged_once(kind, value, price, monkeypatch, caplog):
     assert deliver(list[kind], [value], lambda: monkeypatch.setitem(PRICES, "item", price))[0].total == price
     assert [f"changed {kind.__name__}.total after" in line for line in caplog.messages] == [True] * (price != 10)
+
+
+@dataclass
+class ComputedLine(Line):
+    total: int = field(init=False)
+    unit: str = field(init=False, default="EUR")
+    cache: dict = field(init=False, default_factory=dict)
+    lock: Any = field(init=False, default_factory=threading.Lock)
+
+
+def test_a_field_that_is_computed_again_is_logged_once(monkeypatch, caplog):
+    assert deliver(list[ComputedLine], [ComputedLine()], lambda: monkeypatch.setitem(PRICES, "item", 12))[0].total == 12
+    assert [line.split(",")[0] for line in caplog.messages] == ["ComputedLine.total has init=False"]
 
 
 def test_bytes_in_a_dict_reach_a_plain_worker(app, client, queue):

@@ -10,7 +10,7 @@ from typing import Any
 
 from ._models import adapter, keys_of, model_class, warn_once
 from ._reader import _instance
-from ._type_notes import COLLECTIONS, TEXTS, _children
+from ._type_notes import COLLECTIONS, TEXTS, _children, _contents
 from ._values import _is_model, registration_of, to_json
 
 _SCALARS = (str, int, float, bool)
@@ -99,6 +99,14 @@ def _compare_fields(plain: Any, record: Any, changed: set[str]) -> None:
         value = getattr(record, name, stored) if state is None else state.get(name, stored)
         if _differs(stored, value, changed) and not _is_unchanged(record, name, stored):
             changed.add(f"{kind.__name__}.{name}")
+    for field in dataclasses.fields(record) if state is None else ():
+        value = getattr(record, field.name, field.default)
+        # The sender's value is unknown. A constant, an empty container and a helper such as a lock cannot differ.
+        if not (field.init or field.name in plain or value is field.default or _contents(value) in ([], [None])):
+            warn_once(
+                f"{kind.__name__}.{field.name} has init=False, so it is computed again and may differ from the "
+                "sender's value; to keep that value, remove init=False and compute the field only when it is missing"
+            )
 
 
 def _is_unchanged(record: Any, name: str, stored: Any) -> bool:
