@@ -165,6 +165,8 @@ pub const REPORT_GRACE: Feature = Feature(5);
 
 /// The write epochs of clients are stored, so that a new leader also rejects abandoned writes.
 pub const WRITE_EPOCHS: Feature = Feature(6);
+/// A queue can belong to an invited host.
+pub const INVITED_HOSTS: Feature = Feature(6);
 /// A job with the label `punctual.transient` leaves no history.
 pub const TRANSIENT_JOBS: Feature = Feature(6);
 /// A channel can leave HTTP response bodies out of its messages.

@@ -173,3 +173,13 @@ pub struct RetireHost {
     pub tenant: Option<TenantId>,
     pub name: String,
 }
+
+/// Marks a queue as that of an invited host, and creates it if needed. The mark ends when the queue is deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestrictQueue {
+    pub queue: QueueId,
+    /// The tenant that the host serves.
+    pub tenant: TenantId,
+    /// Reject a new mark with `QueueInUse` if the queue has open executions or schedules.
+    pub if_unused: bool,
+}

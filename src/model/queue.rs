@@ -84,6 +84,8 @@ pub struct Queue {
     /// Notification settings for all jobs in the queue. They are outside `spec`, so that an older client cannot erase
     /// them.
     pub notify: Option<Box<Notify>>,
+    /// Set if this is the queue of an invited host: the tenant that the host serves. Fewer tokens may use such a queue.
+    pub invited_for: Option<TenantId>,
 }
 
 /// The dead letter limit of a queue, and how many dead letters the server removed from it.

@@ -111,6 +111,7 @@ impl<'a> Cost<'a> {
             Admin::AdvanceLabelIndex(_) => self.items(crate::label_index::STEP_ROWS),
             Admin::DeleteLogs(it) => self.items(1 + it.logs.len()),
             Admin::EndHolds(it) => self.items(1 + 2 * it.names.len()),
+            Admin::RestrictQueue(it) => self.grows(|state| growth::host_queue(state, it)),
             Admin::PurgeRecord(_) => self.items(10),
             Admin::NoteHosts(it) => self.items(it.workers.len()),
             Admin::NoteAccess(it) => {

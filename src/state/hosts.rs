@@ -13,12 +13,35 @@ use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{QueueId, TenantId, TenantNo, TokenId};
 use punctual_base::limits::{HOST_BYTES, HOST_WORKERS, HOSTS};
 use punctual_base::time::Timestamp;
+use punctual_model::access::Role;
 use punctual_model::command::outcome::{Effect, GroupEvent, Outcome, Refusal, Written};
 use punctual_model::host::{self, Host, HostWorker, NoteHosts, RetireHost};
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
+
+impl MemoryState {
+    /// If `queue` belongs to an invited host, the tenant that the host serves.
+    #[must_use]
+    pub fn invited_for(&self, queue: &str) -> Option<&TenantId> {
+        let row = self.queues.get(self.queue_numbers.get(queue)?)?;
+        row.invited_for.as_ref()
+    }
+
+    /// If `queue` belongs to an invited host, a valid worker token that names it.
+    #[must_use]
+    pub fn host_token(&self, queue: &QueueId, now: Timestamp) -> Option<&TokenId> {
+        self.invited_for(queue.as_str())?;
+        let found = self.tokens.values().find(|row| {
+            let mut queues = row.spec.queues.iter().flatten();
+            row.is_valid_at(now)
+                && row.spec.roles.contains(&Role::Worker)
+                && queues.any(|name| name == queue.as_str())
+        });
+        found.map(|row| &row.id)
+    }
+}
 
 fn stored(view: &dyn View, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
     page(view, tenant, None, HOSTS.longest())

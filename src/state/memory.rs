@@ -249,6 +249,7 @@ impl MemoryState {
                 created_by: None,
                 notify: None,
                 log_max_bytes: None,
+                invited_for: None,
             };
             self.insert_queue(QueueNo::DEFAULT, row);
         }

@@ -220,6 +220,7 @@ impl Model {
             created_by: None,
             notify: None,
             log_max_bytes: None,
+            invited_for: None,
         };
         Self {
             now: Timestamp::EPOCH,
@@ -470,6 +471,7 @@ impl Model {
                 .filter(|_| self.cluster.has(feature::TENANT_SHARES)),
             notify: None,
             log_max_bytes: None,
+            invited_for: None,
         };
         self.queues.insert(no, row);
         no

@@ -265,6 +265,8 @@ const ROWS: &[Added] = &[
     row("ScheduleSpec", "", 9, 5),
     row("TriggerSchedule", "", 5, 5),
     // Added in feature level 6.
+    row("Queue", "", 10, 6),
+    row("RestrictQueue", "", 0, 6),
     row("StartWriteEpoch", "", 0, 6),
 ];
 

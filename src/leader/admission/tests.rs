@@ -43,6 +43,7 @@ impl AdmissionFixture {
             created_by: None,
             notify: None,
             log_max_bytes: None,
+            invited_for: None,
         };
         memory.insert_queue(Q, queue);
         for (no, weight) in (2_u32..).zip(weights) {

@@ -10,7 +10,7 @@ use crate::circuit_breaker::{BrakeScope, BrakeSpec};
 use crate::cluster::{BackupAttempt, StateLimits};
 use crate::command::Expect;
 use crate::due::Level;
-pub use crate::host::{NoteHosts, RetireHost};
+pub use crate::host::{NoteHosts, RestrictQueue, RetireHost};
 pub use crate::label_index::{AdvanceLabelIndex, PutIndexedLabels};
 pub use crate::notification::SetMute;
 use crate::policy::{PauseInfo, RateLimit};
@@ -59,6 +59,8 @@ pub enum AdminCommand {
     NoteHosts(NoteHosts),
     /// Forgets a host.
     RetireHost(RetireHost),
+    /// Marks a queue as that of an invited host.
+    RestrictQueue(RestrictQueue),
     /// Acknowledges a problem.
     AcknowledgeProblem(crate::problem::AcknowledgeProblem),
     /// Announces problems that began or ended.

@@ -271,6 +271,7 @@ macro_rules! commands {
             47, 1: Execution(ExecutionCommand::SteerBatch(SteerBatch));
             250, 1: Admin(AdminCommand::NoteHosts(NoteHosts));
             251, 1: Admin(AdminCommand::RetireHost(RetireHost));
+            203, 1: Admin(AdminCommand::RestrictQueue(RestrictQueue));
             270, 1: Admin(AdminCommand::AcknowledgeProblem(AcknowledgeProblem));
             271, 1: Admin(AdminCommand::ReviewProblems(ReviewProblems));
             60, 1: Lease(LeaseCommand::Grant(GrantLeases));

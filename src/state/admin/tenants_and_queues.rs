@@ -8,7 +8,7 @@ use crate::preconditions;
 use crate::prefetch::PrefetchKeys;
 use crate::quotas::within;
 use punctual_base::ids::{QueueNo, TenantNo};
-use punctual_model::command::admin::{DeleteQueue, PutQueue, PutTenant};
+use punctual_model::command::admin::{DeleteQueue, PutQueue, PutTenant, RestrictQueue};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::tenant::Tenant;
 
@@ -125,18 +125,10 @@ impl Apply for DeleteQueue {
         if no == QueueNo::DEFAULT {
             return Err(Refusal::Protected.into());
         }
-        let (open, schedules) =
-            context
-                .state
-                .tenant_counts(no)
-                .fold((0, 0), |(open, named), (_, counts)| {
-                    (
-                        counts.open().saturating_add(open),
-                        counts.schedules.saturating_add(named),
-                    )
-                });
-        if open > 0 || schedules > 0 {
-            return Err(Refusal::QueueInUse { open }.into());
+        check_unused(context.state, no)?;
+        // The next job would create the queue again, without its mark.
+        if context.state.host_token(&self.queue, context.now).is_some() {
+            return Err(Refusal::QueueInUse { open: 0 }.into());
         }
         context.remove_queue(no);
         context.audit(NO_TENANT, "queue.delete", self.queue.to_string())?;
@@ -145,5 +137,40 @@ impl Apply for DeleteQueue {
             written: Written::Deleted,
             revision: context.revision(),
         })
+    }
+}
+
+fn check_unused(state: &MemoryState, queue: QueueNo) -> Result<(), Refusal> {
+    let counts = || state.tenant_counts(queue).map(|(_, counts)| counts);
+    let open = counts().fold(0, |sum, it| it.open().saturating_add(sum));
+    match open > 0 || counts().any(|it| it.schedules > 0) {
+        true => Err(Refusal::QueueInUse { open }),
+        false => Ok(()),
+    }
+}
+
+impl Apply for RestrictQueue {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        context.tenant(&self.tenant)?;
+        if context.state.invited_for(self.queue.as_str()) == Some(&self.tenant) {
+            return Ok(written(Written::Unchanged, context.revision()));
+        }
+        match context.queue(&self.queue) {
+            Some(no) if self.if_unused => check_unused(context.state, no)?,
+            Some(_) => {}
+            None => within(Quota::Queues, QUEUES_MAX, context.state.queues.len() as u64)?,
+        }
+        let no = context.ensure_queue(&self.queue, None);
+        if let Some(row) = context.queue_mut(no) {
+            row.invited_for = Some(self.tenant.clone());
+        }
+        context.audit(NO_TENANT, "queue.restrict", self.queue.to_string())?;
+        Ok(written(Written::Updated, context.revision()))
     }
 }

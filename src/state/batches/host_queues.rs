@@ -28,7 +28,10 @@ pub(super) fn of_worker(
     let queue = worker.host_queue()?;
     let no = context.queue(&queue);
     let is_allowed = no.is_none_or(|no| context.tenant_may_use(no, run.tenant));
-    (is_allowed && worker.takes(&queue, &run.template)).then_some(queue)
+    // The API checks a caller's rights only on the hosts that were invited for the run's tenant.
+    let invited_for = context.state.invited_for(queue.as_str());
+    let is_served = invited_for.is_none_or(|tenant| context.tenant(tenant) == Ok(run.tenant));
+    (is_allowed && is_served && worker.takes(&queue, &run.template)).then_some(queue)
 }
 
 /// The queue for the job of the host `name`. `None` keeps the run's own queue.

@@ -85,6 +85,7 @@ impl Context<'_> {
             created_by: by.filter(|_| self.state.cluster.has(feature::TENANT_SHARES)),
             notify: None,
             log_max_bytes: None,
+            invited_for: None,
         };
         self.state.insert_queue(no, row);
         self.dirty.queues.insert(no);

@@ -11,6 +11,7 @@ use punctual_base::width;
 use punctual_model::channel::{PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::admin::{PauseScope, PutBrake, PutKey, PutQueue, PutTenant, SetPause};
 use punctual_model::command::schedules::PutCalendar;
+use punctual_model::host::RestrictQueue;
 
 /// An existing definition may always grow to this length, so that a limit or a pause can always be set.
 const FREE_BYTES: usize = 256;
@@ -49,6 +50,10 @@ pub(super) fn queue(state: &MemoryState, put: &PutQueue) -> Option<Growth> {
     let row = no.and_then(|no| state.queues.get(no));
     let owner = row.and_then(|it| it.created_by);
     replacing(owner, row.map(|it| &it.spec), &put.spec)
+}
+
+pub(super) fn host_queue(state: &MemoryState, put: &RestrictQueue) -> Option<Growth> {
+    (!state.queue_numbers.contains_key(&put.queue)).then(|| (None, length(put)))
 }
 
 pub(super) fn subscription(state: &MemoryState, put: &PutSubscription) -> Option<Growth> {

@@ -5,11 +5,12 @@ use super::{
 };
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::access::Role;
 use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::Actor;
 use punctual_model::command::admin::{
-    AdminCommand, AdvanceRetention, PauseScope, PutKey, PutQueue, PutSettings, PutTenant, SetPause,
-    StartWriteEpoch,
+    AdminCommand, AdvanceRetention, PauseScope, PutKey, PutQueue, PutSettings, PutTenant,
+    RestrictQueue, SetPause, StartWriteEpoch,
 };
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome, Quota, Refusal, Written};
 use punctual_model::due::Level;
@@ -69,6 +70,7 @@ impl Model {
             AdminCommand::AdvanceLabelIndex(c) => Ok(self.advance_label_index(c)),
             AdminCommand::NoteHosts(c) => self.note_hosts(c),
             AdminCommand::RetireHost(c) => self.retire_host(c),
+            AdminCommand::RestrictQueue(c) => self.restrict_queue(c),
             AdminCommand::PutKey(c) => self.put_key(c),
             AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
             AdminCommand::PutThrottle(c) => self.put_throttle(c),
@@ -204,6 +206,30 @@ impl Model {
         wrote(did, self.revision())
     }
 
+    fn check_unused(&self, no: u32) -> Result<(), Refusal> {
+        let open = self.open.values().filter(|o| o.row.queue.0 == no).count();
+        let named = self.schedules.values().any(|s| s.row.queue.0 == no);
+        if open > 0 || named {
+            return Err(Refusal::QueueInUse { open: open as u64 });
+        }
+        Ok(())
+    }
+
+    fn restrict_queue(&mut self, command: &RestrictQueue) -> CommandResult {
+        self.tenant(&command.tenant)?;
+        let no = self.queue_for(&command.queue, None);
+        let mark = Some(command.tenant.clone());
+        if self.queues[&no].invited_for == mark {
+            return wrote(Written::Unchanged, self.revision());
+        }
+        if command.if_unused {
+            self.check_unused(no)?;
+        }
+        self.queues.get_mut(&no).expect("there").invited_for = mark;
+        self.audit(0, "queue.restrict", command.queue.to_string());
+        wrote(Written::Updated, self.revision())
+    }
+
     fn delete_queue(
         &mut self,
         id: &QueueId,
@@ -214,10 +240,14 @@ impl Model {
         if id.as_str() == "default" {
             return Err(Refusal::Protected);
         }
-        let open = self.open.values().filter(|o| o.row.queue.0 == no).count();
-        let named = self.schedules.values().any(|s| s.row.queue.0 == no);
-        if open > 0 || named {
-            return Err(Refusal::QueueInUse { open: open as u64 });
+        self.check_unused(no)?;
+        let has_host = self.tokens.values().any(|row| {
+            row.is_valid_at(self.now)
+                && row.spec.roles.contains(&Role::Worker)
+                && row.spec.queues.iter().flatten().any(|it| it == id.as_str())
+        });
+        if has_host && self.queues[&no].invited_for.is_some() {
+            return Err(Refusal::QueueInUse { open: 0 });
         }
         self.queues.remove(&no);
         self.breakers.remove(&BrakeScope::Queue(id.clone()));

@@ -344,6 +344,7 @@ mod tests {
             created_by: None,
             notify: None,
             log_max_bytes: None,
+            invited_for: None,
         };
         let again = queue_spec(&mut issues, queue_out(&row, wire::Backlog::default()), &id);
         assert_eq!(again, spec);

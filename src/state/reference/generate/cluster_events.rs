@@ -1,14 +1,23 @@
-//! Generates random commands that record membership changes, scheduled backups, memory limits and write epochs.
+//! Generates random commands that record membership changes, scheduled backups, memory limits, write epochs and
+//! invited hosts.
 
 use super::{Model, TestRng};
 use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{
-    PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
+    PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
 };
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
+    if model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4) {
+        let command = RestrictQueue {
+            queue: super::queue(dice),
+            tenant: super::tenant(dice),
+            if_unused: dice.once_in(2),
+        };
+        return command.into();
+    }
     if dice.once_in(2) {
         let members = (1..4).filter_map(|node| dice.maybe(|dice| (node, dice.once_in(2))));
         let members = members.collect();
