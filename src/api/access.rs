@@ -12,6 +12,7 @@
 
 mod combined;
 pub mod first_token;
+pub mod invited_hosts;
 pub mod recorder;
 pub mod token_scope;
 

@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use crate::provider_plan::provider_item;
+use punctual_api::access::invited_hosts::HostGuard;
 use punctual_api::actions::schedules::{PutRequest, ScheduleBody, is_due};
 use punctual_api::actions::{self, WriteContext};
 use punctual_api::leases::queue_name_of;
@@ -122,12 +123,24 @@ pub(crate) fn checker(
     Ok(checker)
 }
 
+/// Checks that the caller may change a schedule of an invited host. Adopting it, or moving it to or from a provider,
+/// involves no write that would be checked otherwise.
+pub(super) fn check_host(api: &Api, call: &Call, name: &ResourceName) -> Result<(), Error> {
+    match HostGuard::of(api, &call.rights) {
+        Some(guard) if name.kind == ResourceKind::Schedule => {
+            guard.check_schedule(api, call, schedule_id(name)?)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Builds the writes for one change. Returns `None` if the schedule has a due occurrence that must be processed first.
 pub(super) fn plan_item(
     api: &Api,
     call: &Call,
     change: &PlannedChange,
 ) -> Result<Option<PlanItem>, Error> {
+    check_host(api, call, &change.name)?;
     // No revision is expected here, because the state machine checks that the object is unchanged since planning.
     let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
     let (spec, subscribe) = channels::split_change(&api.state(call), change)?;

@@ -11,6 +11,7 @@ use super::{chains, grants, quota, repairs, responses, rollout, unhealthy_jobs};
 use crate::provider_checks;
 use crate::stored_resources::{self, SpecAllowance};
 use punctual_api::Api;
+use punctual_api::access::invited_hosts::HostGuard;
 use punctual_api::access::{CallerPermissions, principal_name};
 use punctual_api::actions::{ROUNDS, WriteContext, unexpected};
 use punctual_api::memory::PlannedDefinitions;
@@ -459,6 +460,10 @@ fn dry_run_parts(
             let item = plan_item(api, &call, change)
                 .map_err(|error| asked.locate_error(&change.name, error))?;
             for write in item.unwrap_or_default().writes {
+                if let Some(guard) = HostGuard::of(api, &call.rights) {
+                    let verdict = guard.check(api, &call, &write.command())?;
+                    verdict.map_err(|why| asked.locate_error(&change.name, why.into()))?;
+                }
                 names.push(&change.name);
                 commands.push(api.envelope(&call, &purpose, ForceWrite { write }.into()));
             }

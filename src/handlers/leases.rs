@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_api::access::Permission;
+use punctual_api::access::invited_hosts::HostGuard;
 use punctual_api::actions;
 use punctual_api::logs::write::{self, JobOutput, last_logs};
 use punctual_api::memory;
@@ -151,19 +152,27 @@ async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     claim(api, call, None).await
 }
 
+fn check_queues(api: &Api, call: &Call, queues: &[QueueId]) -> Result<(), Error> {
+    for queue in queues {
+        call.check_queue(queue)?;
+    }
+    if queues.is_empty() && !call.rights.allows_all_queues() {
+        let detail = "the token can access only some queues; name them instead of \"*\"";
+        return Err(Error::new(Code::QueueNotAllowed, detail));
+    }
+    if let Some(guard) = HostGuard::of(api, &call.rights) {
+        guard.check_claim(queues)?;
+    }
+    Ok(())
+}
+
 async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
     let mut issues = ValidationErrors::default();
     let mut body: v1::Claim = call.body()?;
     let logs = write::outputs(&mut issues, std::mem::take(&mut body.logs));
     let claim = lease::claim(&mut issues, body, queue, &mut || api.random_u32());
     let mut claim = issues.finish_with(claim)?;
-    for queue in &claim.queues {
-        call.check_queue(queue)?;
-    }
-    if claim.queues.is_empty() && !call.rights.allows_all_queues() {
-        let detail = "the token can access only some queues; name them instead of \"*\"";
-        return Err(Error::new(Code::QueueNotAllowed, detail));
-    }
+    check_queues(&api, &call, &claim.queues)?;
     check_level(&api, &claim)?;
     if call.request.prefers(memory::NO_WAIT) {
         claim.wait = Millis::ZERO;
@@ -367,11 +376,20 @@ async fn put_logs_first(
 
 /// Removes reports on leases that the caller cannot access. Returns, for each original item, whether it was kept.
 fn retain_allowed(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
-    if call.rights.is_unscoped() || items.is_empty() {
+    let guard = HostGuard::of(api, &call.rights);
+    if (call.rights.is_unscoped() && guard.is_none()) || items.is_empty() {
         return vec![true; items.len()];
     }
     let memory = api.replica.memory();
-    let is_heard = |item: &ReportItem| call.rights.allows_report(&memory, &item.lease);
+    let is_heard = |item: &ReportItem| {
+        let is_denied = |guard: &HostGuard| {
+            memory.leases_on(&item.lease.execution).any(|it| {
+                it.fencing_token == item.lease.fencing_token
+                    && guard.denies_work_in(&memory, it.queue)
+            })
+        };
+        call.rights.allows_report(&memory, &item.lease) && !guard.iter().any(is_denied)
+    };
     let heard: Vec<bool> = items.iter().map(is_heard).collect();
     let mut left = heard.iter().copied();
     items.retain(|_| left.next().unwrap_or(true));

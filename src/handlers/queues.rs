@@ -234,6 +234,13 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 /// Adds the name of a schedule that uses the queue, if there is one, to a `queue_in_use` error.
 async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error, Error> {
+    let now = api.leader.now();
+    if let Some(token) = api.replica.memory().host_token(&queue, now) {
+        let detail = format!(
+            "the queue belongs to an invited host; first run `punctual token revoke {token}`"
+        );
+        return Ok(Error { detail, ..refusal });
+    }
     let found = api.long_read(move |api| {
         let listing = ListReader::of(&api.replica);
         let (no, tenant) = {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use punctual_api::Api;
+use punctual_api::access::invited_hosts::HostGuard;
 use punctual_api::access::token_scope::workers_of;
 use punctual_api::access::{CallerPermissions, Permission, covers};
 use punctual_api::actions::WriteContext;
@@ -182,6 +183,9 @@ fn not_found(worker: &WorkerId) -> Error {
 fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<KnownWorker> {
     let mut found = workers_of(api, &call.rights, Some(worker));
     found.retain(|seen| seen.owner.is_some() || call.rights.may(Permission::Operate));
+    if let Some(guard) = HostGuard::of(api, &call.rights) {
+        found.retain(|seen| guard.check_claim(&seen.queues).is_ok());
+    }
     // A worker that stops itself must not also stop other tenants' workers that have the same worker id.
     let own = call.rights.owner();
     if found.iter().any(|seen| seen.owner == own) {
@@ -226,12 +230,20 @@ async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if found.is_empty() && !api.leader.find_workers(Some(&worker), |_| true).is_empty() {
         return Err(not_found(&worker));
     }
+    let guard = HostGuard::of(&api, &call.rights);
     let (scope, held) = {
         let reader = api.state(&call);
-        let scope = LeaseScope {
+        let mut scope = LeaseScope {
             tenants: call.rights.tenants_of(&reader),
             queues: call.rights.queues_of(&reader),
         };
+        if let Some(guard) = guard {
+            let all = || reader.queues.keys().copied().collect();
+            scope
+                .queues
+                .get_or_insert_with(all)
+                .retain(|queue| !guard.denies_work_in(&reader, *queue));
+        }
         let keys = reader.leases_by_worker.get(&worker).into_iter().flatten();
         let leases = keys.filter_map(|key| reader.lease(key.1, &key.0));
         let held = leases.filter(|lease| scope.covers(lease)).count();

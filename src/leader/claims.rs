@@ -84,6 +84,7 @@ impl PendingClaim {
             let is_its_queue = |id| memory.queue_numbers.get(id) == Some(&lease.queue);
             let tenants = claim.tenants.as_ref();
             (claim.queues.is_empty() || claim.queues.iter().any(is_its_queue))
+                && !claim.passes_over(memory, lease.queue)
                 && tenants.is_none_or(|tenants| tenants.contains(&lease.tenant))
         };
         let keys = keys.into_iter().flatten();

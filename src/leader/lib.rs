@@ -119,6 +119,20 @@ impl Claim {
     pub fn worker_key(&self) -> workers::WorkerKey {
         (self.worker.clone(), self.owner.clone())
     }
+
+    /// Whether `queue` belongs to an invited host, and this claim is for all queues. A token must name such a queue.
+    pub(crate) fn passes_over(
+        &self,
+        memory: &punctual_state::memory::MemoryState,
+        queue: punctual_base::ids::QueueNo,
+    ) -> bool {
+        self.queues.is_empty()
+            && self.owner.is_some()
+            && memory
+                .queues
+                .get(&queue)
+                .is_some_and(|row| row.invited_for.is_some())
+    }
 }
 
 /// The response to a claim.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::memory::{MemoryState, hash_prefix, number};
-use punctual_base::ids::{QueueId, QueueNo, TokenId};
+use punctual_base::ids::{QueueId, QueueNo, TenantId, TokenId};
 use punctual_model::access::{SecretHash, Token};
 use punctual_model::queue::{Queue, QueueDefaults};
 use punctual_store::{Family, WriteBatch, keys};
@@ -23,6 +23,8 @@ pub struct PublishedState {
     pub tokens: BTreeMap<TokenId, Arc<Token>>,
     tokens_by_hash: BTreeMap<u64, Arc<Token>>,
     pub queue_defaults: BTreeMap<QueueId, Box<QueueDefaults>>,
+    /// The queues of invited hosts, each with the tenant that its host serves.
+    pub invited_hosts: Arc<BTreeMap<QueueId, TenantId>>,
 }
 
 impl PublishedState {
@@ -63,9 +65,12 @@ impl PublishedState {
         for no in changed(keys::QUEUE).flat_map(|key| number(key, 0)) {
             match memory.queues.get(&QueueNo(no)) {
                 Some(row) => self.set_queue(row),
-                None => self
-                    .queue_defaults
-                    .retain(|id, _| memory.queue_numbers.contains_key(id)),
+                None => {
+                    self.queue_defaults
+                        .retain(|id, _| memory.queue_numbers.contains_key(id));
+                    Arc::make_mut(&mut self.invited_hosts)
+                        .retain(|id, _| memory.invited_for(id.as_str()).is_some());
+                }
             }
         }
     }
@@ -79,6 +84,11 @@ impl PublishedState {
     }
 
     fn set_queue(&mut self, row: &Queue) {
+        if let Some(tenant) = &row.invited_for
+            && self.invited_hosts.get(&row.id) != Some(tenant)
+        {
+            Arc::make_mut(&mut self.invited_hosts).insert(row.id.clone(), tenant.clone());
+        }
         match row.spec.defaults.clone() {
             Some(defaults) => self.queue_defaults.insert(row.id.clone(), defaults),
             None => self.queue_defaults.remove(&row.id),

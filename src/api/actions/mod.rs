@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Permission;
+use crate::access::invited_hosts::HostGuard;
 use crate::idempotency::IdempotencyGuard;
 use crate::memory::briefly;
 use crate::request::Call;
@@ -166,6 +167,17 @@ impl Api {
     /// # Errors
     /// If the commands could not be submitted, or their outcome is unknown.
     pub async fn submit_all(
+        self: &Arc<Self>,
+        call: &Call,
+        commands: Vec<Envelope>,
+    ) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
+        match HostGuard::of(self, &call.rights) {
+            None => self.submit_allowed(call, commands).await,
+            Some(guard) => Box::pin(self.submit_guarded(call, guard, commands)).await,
+        }
+    }
+
+    pub(crate) async fn submit_allowed(
         self: &Arc<Self>,
         call: &Call,
         commands: Vec<Envelope>,

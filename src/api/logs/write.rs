@@ -14,6 +14,7 @@ use base64::Engine;
 use tokio::time::{Instant, timeout_at};
 
 use super::rates::LogWriteSize;
+use crate::access::invited_hosts::HostGuard;
 use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::feature;
@@ -154,6 +155,7 @@ fn log_targets(
     outputs: &[JobOutput],
 ) -> Vec<Option<TargetLog>> {
     let now = api.leader.now();
+    let guard = HostGuard::of(api, &call.rights);
     let memory = api.replica.memory();
     let target = |output: &JobOutput| {
         let named = &output.lease;
@@ -161,6 +163,9 @@ fn log_targets(
             (lease.fencing_token, lease.attempt, &lease.worker)
                 == (named.fencing_token, named.attempt, worker)
                 && call.rights.allows_lease(&memory, lease)
+                && !guard
+                    .iter()
+                    .any(|it| it.denies_work_in(&memory, lease.queue))
         })?;
         let is_stored = memory.cluster.has(feature::JOB_LOGS) && call.dry_run.is_none();
         Some(TargetLog {

@@ -267,6 +267,7 @@ const ROWS: &[Added] = &[
     // Added in feature level 6.
     row("Queue", "", 10, 6),
     row("RestrictQueue", "", 0, 6),
+    row("Refusal", "InvitedHost", 0, 6),
     row("StartWriteEpoch", "", 0, 6),
 ];
 

@@ -195,6 +195,7 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     );
     let is_repeat = api.stored_outcome(purpose.key, "")?.is_some();
     let before = steered_resource(&api, &call, is_repeat)?;
+    crate::native_resources::check_host(&api, &call, &before.name)?;
     if action == ResourceAction::Approve
         && before.held_until.is_none()
         && !call.rights.sees_payloads()

@@ -250,6 +250,7 @@ impl ClaimServer {
             return numbers.collect();
         }
         let mut all: Vec<QueueNo> = self.admission.queues().collect();
+        all.retain(|queue| !claim.passes_over(memory, *queue));
         if !all.is_empty() {
             let turn = width::to_usize(self.turns) % all.len();
             all.rotate_left(turn);
@@ -304,6 +305,10 @@ impl ClaimServer {
             let behind = self.claims.next_after(&row.id, id, &waiter.filter);
             if waiter.is_gone() {
                 self.claims.remove(id);
+                asked.extend(behind);
+                continue;
+            }
+            if waiter.claim.passes_over(memory, no) {
                 asked.extend(behind);
                 continue;
             }

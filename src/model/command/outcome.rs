@@ -17,7 +17,9 @@ use crate::lease::Lease;
 use crate::policy::Preference;
 use crate::schedule::SkipReason;
 use crate::suspicion::Suspicion;
-use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo, WorkerId};
+use punctual_base::ids::{
+    ExecutionId, Kind, QueueId, QueueNo, Revision, ScheduleId, TenantNo, WorkerId,
+};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::LostReason;
 
@@ -283,6 +285,9 @@ pub enum Refusal {
     NotAMember { holder: ExecutionId },
     /// A schedule of the chain already waits to run the time that is to be backfilled.
     ChainUnderWay,
+    /// The caller has no right on the invited host with this queue. `is_unfiltered` means that a bulk operation reaches it
+    /// only because it names no queue. The API decides this, not the state machine.
+    InvitedHost { queue: QueueId, is_unfiltered: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -230,7 +230,10 @@ impl Model {
             for id in &planned.status.open {
                 let open = self.open.get_mut(&(planned.row.tenant.0, id.to_string()));
                 let open = open.expect("open");
-                if open.lease.is_none() && open.row.queue != queue {
+                let run = open.row.occurrence.as_ref().expect("a run");
+                let stays = self.queues[&queue.0].invited_for.is_some()
+                    && (run.nominal_at.is_none() || run.generation != newest - 1);
+                if open.lease.is_none() && open.row.queue != queue && !stays {
                     (open.row.queue, open.row.revision) = (queue, revision);
                 }
             }

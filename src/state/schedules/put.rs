@@ -309,12 +309,18 @@ fn move_open_executions(
     {
         return Ok(());
     }
+    let queue = context.state.queues.get(&schedule.queue);
+    let is_invited = queue.is_some_and(|row| row.invited_for.is_some());
     for id in &status.open {
         if context.state.lease(schedule.tenant, id).is_some() {
             continue;
         }
         let mut execution = overlap::row(context, schedule.tenant, id)?;
-        if execution.queue != schedule.queue {
+        // Any token of the old queue may have given another command to a triggered or outdated run.
+        let occurrence = execution.occurrence.as_ref();
+        let is_as_defined = occurrence
+            .is_some_and(|it| it.nominal_at.is_some() && it.generation == former.generation);
+        if execution.queue != schedule.queue && (is_as_defined || !is_invited) {
             context.change_queue(&mut execution, schedule.queue)?;
             execution.revision = context.revision();
             let key = keys::execution(schedule.tenant, id);

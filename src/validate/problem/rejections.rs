@@ -24,6 +24,10 @@ impl From<Refusal> for Error {
         let (code, detail) = match refusal {
             Refusal::NotInOffice => return leader_changed(),
             Refusal::Control(refusal) => return refusal.into(),
+            Refusal::InvitedHost {
+                queue,
+                is_unfiltered,
+            } => return invited_host(queue.as_str(), is_unfiltered),
             Refusal::Superseded => return contended(),
             Refusal::RevisionMismatch { current } => return changed(current),
             Refusal::AlreadyExists { revision } => return exists(revision),
@@ -209,6 +213,20 @@ fn queue_in_use(open: u64) -> Error {
         n => format!("the queue has {n} open executions; wait for them to finish, or cancel them"),
     };
     Error::new(Code::QueueInUse, detail)
+}
+
+fn invited_host(queue: &str, is_unfiltered: bool) -> Error {
+    let host = punctual_base::command_job::host_of(queue).unwrap_or(queue);
+    let fix = match is_unfiltered {
+        true => "name one queue in /filter/queue (--queue), or use an operator's token".to_owned(),
+        false => {
+            format!("use an operator's token, or ask an admin for a token with --for-queue {queue}")
+        }
+    };
+    let detail = format!(
+        "the request could affect jobs on the invited host {host}, which this token may not use; {fix}"
+    );
+    Error::new(Code::QueueNotAllowed, detail)
 }
 
 fn calendar_in_use(schedules: u64) -> Error {

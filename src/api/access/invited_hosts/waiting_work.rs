@@ -1,0 +1,103 @@
+//! Lists what would run on a host once it has joined. Before the invitation, any producer may have written it.
+
+use crate::Api;
+use crate::reads::tenant_no;
+use punctual_base::command_job::ALL_HOSTS_QUEUE;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo};
+use punctual_state::reader::lists::{ListPage, ListReader, PageLimits};
+use punctual_validate::problem::Error;
+
+/// Maximum number of schedules, and of jobs, that are named. The others are counted.
+const NAMED_MAX: usize = 10;
+/// Maximum number of pages that are searched in each list.
+const PAGES_MAX: usize = 10;
+
+/// Describes each piece of work, such as `schedule backup`. Nothing is listed if the host is already invited for `tenant`.
+/// Blocks on the disk.
+///
+/// # Errors
+/// `tenant_not_found`, and any storage fault.
+pub fn waiting_work(api: &Api, tenant: &TenantId, queue: &QueueId) -> Result<Vec<String>, Error> {
+    let reaches = |name: &QueueId| name == queue || name.as_str() == ALL_HOSTS_QUEUE;
+    let memory = api.replica.memory();
+    let no = tenant_no(&memory, tenant)?;
+    if memory.invited_for(queue.as_str()) == Some(tenant) {
+        return Ok(Vec::new());
+    }
+    let moves = memory.operations.values().filter(|row| {
+        let target = row.spec.changes.as_ref().and_then(|set| set.queue.as_ref());
+        row.tenant == no && row.ended_at().is_none() && target.is_some_and(reaches)
+    });
+    let mut found: Vec<String> = moves
+        .map(|row| format!("bulk operation {}", row.id))
+        .collect();
+    let used = memory.counts.iter().filter(|((queue, owner), _)| {
+        *owner == no && memory.queue_name(*queue).is_some_and(reaches)
+    });
+    let used: Vec<_> = used
+        .map(|((queue, _), counts)| (*queue, counts.schedules, counts.open()))
+        .collect();
+    drop(memory);
+    let lists = ListReader::of(&api.replica);
+    for counts in used {
+        found.extend(in_queue(&lists, no, counts)?);
+    }
+    let size = PageLimits::of(punctual_state::reader::lists::EXAMINED_MAX);
+    let (batches, is_complete) = search(usize::MAX, |from| {
+        lists.batches(no, from, size, |it| {
+            it.ended_at.is_none() && !it.follow_ups.is_empty()
+        })
+    })?;
+    for batch in batches {
+        let jobs = api.replica.read().follow_ups(no, &batch.id)?;
+        if jobs.iter().any(|job| reaches(&job.queue)) && found.len() < 5 * NAMED_MAX {
+            found.push(format!("the follow-up of batch {}", batch.id));
+        }
+    }
+    found.extend((!is_complete).then(|| "possibly the follow-ups of older batches".to_owned()));
+    Ok(found)
+}
+
+fn in_queue(
+    lists: &ListReader,
+    tenant: TenantNo,
+    (queue, schedules, jobs): (QueueNo, u64, u64),
+) -> Result<Vec<String>, Fault> {
+    let [schedules, jobs] = [schedules, jobs].map(punctual_base::width::to_usize);
+    let size = PageLimits::of(NAMED_MAX);
+    let (rows, _) = search(schedules.min(NAMED_MAX), |from| {
+        lists.schedules(tenant, "", from, size, |row, _| row.queue == queue)
+    })?;
+    let mut found: Vec<_> = rows
+        .iter()
+        .map(|(row, _)| format!("schedule {}", row.id))
+        .collect();
+    let (rows, _) = search(jobs.min(NAMED_MAX), |from| {
+        lists.open_executions(tenant, from, size, |it| it.execution().queue == queue)
+    })?;
+    found.extend(rows.iter().map(|it| format!("job {}", it.execution().id)));
+    let others = (schedules + jobs).saturating_sub(found.len());
+    found.extend((others > 0).then(|| format!("{others} other jobs or schedules")));
+    Ok(found)
+}
+
+/// Reads pages until it has `wanted` items. Also returns whether it reached the end of the list.
+fn search<T>(
+    wanted: usize,
+    read: impl Fn(Option<&[u8]>) -> Result<ListPage<T>, Fault>,
+) -> Result<(Vec<T>, bool), Fault> {
+    let (mut found, mut from) = (Vec::new(), None::<Vec<u8>>);
+    for _ in 0..PAGES_MAX {
+        if found.len() >= wanted {
+            break;
+        }
+        let page = read(from.as_deref())?;
+        found.extend(page.items);
+        from = page.next;
+        if from.is_none() {
+            return Ok((found, true));
+        }
+    }
+    Ok((found, false))
+}
