@@ -517,6 +517,9 @@ impl Api {
             return Err(Error::new(Code::NoLeader, detail));
         }
         let unknown = || {
+            if self.token_of_file.get() == Some(hash) {
+                return unauthenticated(first_token::UNUSED_FILE);
+            }
             unauthenticated(
                 "the token is not valid: it was revoked, has expired, or does not belong to this cluster",
             )

@@ -128,6 +128,8 @@ pub struct Api {
     pub locks: ObjectLocks,
     pub logs: logs::JobLogLimits,
     pub access: access::AccessRecorder,
+    /// The hash of the token in this node's `admin_token_file`.
+    token_of_file: OnceLock<punctual_model::access::SecretHash>,
     pub problems: problems::ProblemWatch,
     /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Pool>,
@@ -170,6 +172,7 @@ impl Api {
             locks: ObjectLocks::default(),
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),
+            token_of_file: OnceLock::new(),
             problems: problems::ProblemWatch::default(),
             backups: Pool::new(BACKUPS_AT_ONCE.longest(), 0, Sharing::Separate),
             threads: Pool::new(offload::THREADS, 0, Sharing::Separate),

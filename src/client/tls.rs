@@ -117,6 +117,15 @@ fn describe_tls_error(error: &rustls::Error) -> String {
             "{certificate} is signed by an untrusted CA; pass that CA's certificate with --ca-file or PUNCTUAL_CA_FILE. \
              For HTTP jobs and notifications, install ca-certificates on the node, or set SSL_CERT_FILE there"
         ),
+        // rustls has no variant of its own for this error.
+        rustls::Error::InvalidCertificate(CertificateError::Other(why))
+            if format!("{why:?}").contains("CaUsedAsEndEntity") =>
+        {
+            format!(
+                "{certificate} is marked as a certificate authority; create it again with the openssl option \
+             -addext basicConstraints=critical,CA:FALSE"
+            )
+        }
         rustls::Error::InvalidCertificate(why) => format!("{certificate} was rejected: {why}"),
         rustls::Error::InvalidMessage(_) => {
             "the server does not support HTTPS on this port; try http:// instead of https://"

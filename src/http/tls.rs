@@ -26,6 +26,7 @@ use punctual_base::time::{Millis, Timestamp};
 
 mod expiry;
 mod peers;
+mod usage;
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -77,6 +78,10 @@ impl CertificateFiles {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain = certificates(&self.certificate, &texts.certificate)?;
         let ends_at = chain.iter().filter_map(|part| expiry::ends_at(part)).min();
+        let mistake = chain
+            .first()
+            .filter(|_| self.authority.is_none())
+            .and_then(|own| usage::mistake(own));
         let private = PrivateKeyDer::from_pem_slice(&texts.key)
             .map_err(|error| format!("{key} contains no private key in PEM format: {error}"))?;
         let certified = CertifiedKey::from_der(chain, private, &provider())
@@ -96,6 +101,7 @@ impl CertificateFiles {
             acceptor: Arc::new(server).into(),
             connector,
             ends_at,
+            mistake: mistake.map(|why| format!("the certificate in {certificate} {why}")),
         })
     }
 }
@@ -127,6 +133,7 @@ struct LoadedCertificate {
     /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,
     ends_at: Option<Timestamp>,
+    mistake: Option<String>,
 }
 
 pub struct Tls {
@@ -173,13 +180,20 @@ impl Tls {
         ))
     }
 
-    /// Logs the expiry warning, at most once a day.
+    /// Returns every reason why clients reject the certificate, or soon will.
+    #[must_use]
+    pub fn warnings(&self, now: Timestamp) -> Vec<String> {
+        let mistake = self.loaded.read().mistake.clone();
+        self.warning(now).into_iter().chain(mistake).collect()
+    }
+
+    /// Logs the warnings, at most once a day.
     fn remind(&self, now: Timestamp) {
         let mut reminded = self.reminded.lock();
         if reminded.is_some_and(|at| now < at.plus(WARN_INTERVAL)) {
             return;
         }
-        if let Some(warning) = self.warning(now) {
+        for warning in self.warnings(now) {
             *reminded = Some(now);
             tracing::warn!("{warning}");
         }

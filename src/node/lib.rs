@@ -26,6 +26,7 @@ mod disk_watchdog;
 pub mod embedded;
 mod environment;
 mod erasure;
+mod file_access;
 mod full_disk;
 mod http_calls;
 mod identity;
@@ -45,6 +46,7 @@ mod store_maintenance;
 pub use data_dir_lock::{DataDir, DataDirError};
 pub use disk::size_of_disk;
 pub use environment::environment;
+pub use file_access::unreadable_files;
 pub use full_disk::DISK_FULL_STATUS;
 pub use http_calls::http_handler;
 pub use punctual_leader::clock::BOOT_SYNC_TIME;
@@ -226,11 +228,11 @@ pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
     token.into_iter().chain(shown).chain(issuers).collect()
 }
 
-/// Returns a warning for each configured certificate that expires soon.
+/// Returns a warning for each configured certificate that expires soon, or that clients would reject.
 #[must_use]
 pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String> {
     let all = Certificates::open(config).map_or(Vec::new(), |opened| opened.all());
-    all.iter().filter_map(|tls| tls.warning(now)).collect()
+    all.iter().flat_map(|tls| tls.warnings(now)).collect()
 }
 
 fn runtime(name: &'static str, threads: usize) -> Result<tokio::runtime::Runtime, NodeError> {

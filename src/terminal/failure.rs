@@ -166,6 +166,9 @@ fn unavailable_lines(error: &Error, response: Option<&Problem>) -> Vec<String> {
         Some(it) if matches!(it.code.as_str(), "no_quorum" | "no_leader") => {
             "the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md"
         }
+        None if error.to_string().contains("the server's certificate") => {
+            "--server must use a name that the certificate lists; `punctual config check` on the node finds other mistakes in it"
+        }
         _ => "check that the server is running and that --server or PUNCTUAL_SERVER is correct",
     };
     vec![

@@ -25,6 +25,9 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between checks that an admin token still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+pub(super) const UNUSED_FILE: &str = "the token in this node's admin_token_file is not valid: the cluster took its first token \
+     from another node, or this one was revoked or rotated; copy a valid admin token into the file";
+
 /// The source of the first admin token, and how to show it to the operator.
 pub struct BootstrapToken {
     /// A token supplied by the operator. If `None`, a random token is generated and shown.
@@ -45,6 +48,11 @@ pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
 /// requests to the Raft log. Never returns.
 pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
     let mut made = None;
+    let mut unchecked = first
+        .given
+        .as_deref()
+        .filter(|_| api.config.login == AuthMode::Required)
+        .map(|secret| *api.token_of_file.get_or_init(|| hash(secret)));
     let mut since_notes = Duration::ZERO;
     loop {
         let has_admin = api.config.login != AuthMode::Required || has_admin(&api);
@@ -55,6 +63,15 @@ pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
             && first.given.is_none()
         {
             (first.announce)(&secret);
+        }
+        // Catch up first, because this node may not have heard of the token yet.
+        if let Some(given) = unchecked.filter(|_| has_admin)
+            && (api.rights_of(&given).is_some() || api.consensus.read_barrier().await.is_ok())
+        {
+            unchecked = None;
+            if api.rights_of(&given).is_none() {
+                tracing::warn!("{UNUSED_FILE}");
+            }
         }
         let pause = if has_admin {
             CHECK_INTERVAL

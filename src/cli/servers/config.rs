@@ -25,9 +25,10 @@ pub(crate) fn run(verb: &ConfigCommand, output: &Output) -> Result<Code, Failure
         ConfigCommand::Check(settings) => {
             let loaded = settings.load()?;
             let config = loaded.config;
-            let late = node::certificate_warnings(&config, SystemClock.wall());
+            let mut files = node::certificate_warnings(&config, SystemClock.wall());
+            files.extend(node::unreadable_files(&config, settings.config.as_deref()));
             let warnings = warnings(&config).into_iter().map(str::to_owned);
-            let warnings: Vec<String> = warnings.chain(late).chain(loaded.warnings).collect();
+            let warnings: Vec<String> = warnings.chain(files).chain(loaded.warnings).collect();
             if output.is_json() {
                 output.json(&json!({"node_id": config.node_id, "warnings": warnings}));
                 return Ok(Code::Ok);

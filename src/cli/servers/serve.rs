@@ -33,7 +33,7 @@ pub(crate) struct ServeArgs {
 pub(crate) struct NodeConfigArgs {
     /// TOML configuration file. `punctual serve --print-reference` lists every key. Variables such as PUNCTUAL_DATA_DIR override it.
     #[arg(long, short, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Development mode: a single node on loopback, without authentication.
     #[arg(long)]
     dev: bool,
