@@ -167,7 +167,11 @@ fn the_packaged_worker_is_a_host_even_if_its_name_has_capitals() {
     let site = Site::start();
     for (options, host) in [("", "DB1"), ("--label host=primary", "primary")] {
         let _worker = spawn(&mut site.command(&line.replace("$OPTIONS", options)));
-        assert!(site.shows("host list", host).contains("cron-db1"));
+        let listed = site.shows("host list", host);
+        assert!(
+            listed.contains("cron-db1") && listed.trim_end().ends_with(env!("CARGO_PKG_VERSION")),
+            "{listed}"
+        );
     }
 }
 

@@ -72,3 +72,48 @@ fn the_command_line_accepts_only_trusted_certificates() {
         "https://",
     );
 }
+
+#[test]
+fn a_certificate_authority_used_as_the_servers_certificate_is_explained() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    // This is what a plain `openssl req -x509` creates.
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let made = params.self_signed(&key).expect("a certificate");
+    let address = free_address();
+    let config = format!(
+        "dev = true\nlisten = '{address}'\n[tls]\ncertificate_file = 'ca.pem'\nkey_file = 'key.pem'\n"
+    );
+    for (name, text) in [
+        ("ca.pem", made.pem()),
+        ("key.pem", key.serialize_pem()),
+        ("node.toml", config),
+    ] {
+        std::fs::write(dir.join(name), text).expect("a file");
+    }
+    let checked = punctual(&["config", "check", "--config", "node.toml"])
+        .current_dir(dir)
+        .output()
+        .expect("the binary starts");
+    let warnings = String::from_utf8_lossy(&checked.stderr);
+    assert!(
+        checked.status.success() && warnings.contains("CA:FALSE -addext subjectAltName"),
+        "{warnings}"
+    );
+
+    let node = punctual(&["serve", "--config", "node.toml"])
+        .current_dir(dir)
+        .stderr(Stdio::null())
+        .spawn();
+    let _node = Process(node.expect("the binary starts"));
+    let (url, began) = (format!("https://{address}"), Instant::now());
+    loop {
+        let (_, errors) = status(dir, &["--server", &url, "--ca-file", "ca.pem"]);
+        if errors.contains("CA:FALSE") && !errors.contains("server is running") {
+            break;
+        }
+        assert!(began.elapsed() < TIMEOUT, "{errors}");
+    }
+}

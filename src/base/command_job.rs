@@ -12,6 +12,8 @@ pub const DIRECTORY_LABEL: (&str, &str) = ("command-directory", "yes");
 pub const SECRETS_LABEL: (&str, &str) = ("command-secrets", "yes");
 /// The label of workers that understand a command's `success_codes`.
 pub const SUCCESS_CODES_LABEL: (&str, &str) = ("command-success-codes", "yes");
+/// The label with which `punctual worker` reports its release, if it runs on a named host.
+pub const VERSION_LABEL: &str = "punctual.version";
 /// The label that the jobs of `punctual cron` require, so that no other worker claims them.
 pub const CRONTAB_LABEL: &str = "crontab";
 /// The queue of commands that run on every host. Each host gets its job in its own queue, so access to this queue is

@@ -5,6 +5,7 @@
 
 mod copy;
 mod job_type;
+pub(crate) mod new_host;
 mod outdated_runs;
 mod redirect;
 mod request;
@@ -530,6 +531,7 @@ pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError>
         "/sign-in" => return session::sign_in(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,
         "/do/subscription" => return subscription::posted(visitor).await,
+        "/hosts/new" => return new_host::page(visitor).await,
         "/do/selected" => return selection::posted(visitor).await,
         _ => {}
     }

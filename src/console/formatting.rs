@@ -178,8 +178,8 @@ impl StatusBadge {
             return Self::of(state);
         }
         let (class, mark) = match word {
-            "active" | "ok" | "in_sync" | "approved" => ("ok", '✓'),
-            "paused" | "muted" => ("late", '‖'),
+            "active" | "ok" | "in_sync" | "approved" | "online" => ("ok", '✓'),
+            "paused" | "muted" | "draining" => ("late", '‖'),
             "completed" | "skipped" | "rejected" | "draft" | "deleting" | "unused" => ("off", '–'),
             "awaiting_approval" | "awaiting_window" => ("late", '○'),
             "open" | "unfinished" => ("run", '●'),

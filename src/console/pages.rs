@@ -58,6 +58,7 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
         ["find"] => search::page(visitor).await,
         ["forecast"] => forecast::page(visitor).await,
         ["do", _] => form::page(visitor).await,
+        ["hosts", "new"] => form::new_host::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
         ["operations", operation] => operations::one(visitor, operation).await,
         ["plans"] => plans::all(visitor).await,

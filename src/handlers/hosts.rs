@@ -3,6 +3,8 @@
 //! A host has one stored record for the tenant's own workers, and one for workers that serve all tenants. Responses
 //! merge the two.
 
+mod activity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
+use punctual_base::command_job::VERSION_LABEL;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
 use punctual_validate::problem::{Code, Error};
@@ -27,6 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list, List))
             .summary("hosts", "Lists the known values of the worker label `host`, by name.")
             .reads()
+            .param("activity", "boolean", "Also return each host's running jobs, last failure and next run.")
             .page_response::<wire::Host>("A page of hosts.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("DELETE", "/v1/tenants/{tenant}/hosts/{host}", "retireHost", handler!(retire, Small))
@@ -63,14 +67,15 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
     let described = rows
         .iter()
         .filter(|row| row.tenant.is_some() || rights.allows_all_tenants());
-    let workers: Vec<&HostWorker> = described
-        .flat_map(|row| &row.workers)
-        .map(|(w, _)| w)
-        .collect();
+    let workers: Vec<&(HostWorker, _)> = described.flat_map(|row| &row.workers).collect();
+    let versions = workers
+        .iter()
+        .filter_map(|(worker, seen_at)| Some((seen_at, worker.labels.get(VERSION_LABEL)?)));
+    let version = versions.max().map(|(_, version)| version.clone());
     let mut labels: BTreeMap<&String, BTreeSet<&str>> = BTreeMap::new();
     let mut queues = BTreeSet::new();
-    for worker in workers {
-        for (label, value) in &worker.labels {
+    for (worker, _) in workers {
+        for (label, value) in worker.labels.iter().filter(|it| it.0 != VERSION_LABEL) {
             labels.entry(label).or_default().insert(value);
         }
         let named = worker.queues.iter().map(QueueId::as_str);
@@ -93,6 +98,8 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
             .map(Into::into),
         last_seen_at: last_seen_at.map(Into::into),
         forget_at: last_seen_at.map(|at| at.plus(FORGET_AFTER).into()),
+        version,
+        activity: None,
     }
     .into()
 }
@@ -101,11 +108,16 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
     let page = api.long_read(move |api| {
         let hosts = known(api, &call, &tenant)?;
-        let all = hosts.iter();
-        page_of(
-            &query,
-            all.map(|(name, rows)| (name, host_out(&call.rights, name, rows))),
-        )
+        let is_wanted = call.flag("activity")? || query.filter("activity") == Some("true");
+        let work = is_wanted
+            .then(|| activity::TenantWork::read(api, &call.rights, &tenant))
+            .transpose()?;
+        let all = hosts.iter().map(|(name, rows)| {
+            let mut host = host_out(&call.rights, name, rows);
+            host.activity = work.as_ref().map(|work| work.on(rows));
+            (name, host)
+        });
+        page_of(&query, all)
     });
     page.await
 }

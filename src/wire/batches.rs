@@ -142,5 +142,32 @@ object! {
         pub last_seen_at: Option<Instant>,
         /// When the host is forgotten unless it is seen again.
         pub forget_at: Option<Instant>,
+        /// The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub version: Option<String>,
+        /// The tenant's work on the host. Returned only with `activity=true`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub activity: Option<HostActivity>,
     }
+}
+
+/// A tenant's work in a host's own queues, whose names start with `cron-`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HostActivity {
+    /// Number of running jobs.
+    pub running: u64,
+    /// Ids of up to eight workers that run them.
+    pub workers: Vec<String>,
+    /// When a job last became a dead letter, or a schedule's run expired.
+    pub failed_at: Option<Instant>,
+    /// The id of that job, unless it was discarded.
+    pub failed_execution_id: Option<String>,
+    /// When the next run is due, including runs on every host.
+    pub next_at: Option<Instant>,
+    /// The schedule of that run.
+    pub next_schedule_id: Option<String>,
+    /// Whether the tenant has too many schedules or dead letters to search them all.
+    pub truncated: bool,
 }

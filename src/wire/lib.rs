@@ -89,7 +89,9 @@ mod worker;
 
 pub use audit::{AuditLink, LinkedRecord};
 pub use backup::BackupStatus;
-pub use batches::{Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
+pub use batches::{
+    Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host, HostActivity,
+};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
 pub use chain::{Chain, ChainedSchedule, ParentResult};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};

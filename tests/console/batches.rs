@@ -258,3 +258,51 @@ fn a_run_on_every_host_is_a_grid_and_a_host_is_retired() {
     team.submits("/do/retireHost?tenant=billing&host=%3Ci%3Edb", &[]);
     team.shows("/hosts", &["web-1"], &["host=%3Ci%3Edb"]);
 }
+
+#[test]
+fn a_host_shows_its_state_and_its_work() {
+    let teams = TenantFixture::start();
+    let (admin, page) = (&teams.admin, "/t/billing/hosts");
+    let backup = json!({"rule": {"cron": "@yearly"}, "command": {"shell": "id", "host": "db1", "user": "root"}});
+    teams.api("PUT", "tenants/billing/schedules/backup", &backup);
+    let labels = json!({"host": "db1", "user": "*", "punctual.version": "9.8.7"});
+    let claim = json!({"worker_id": "w", "wait_ms": 20_000, "lease_ms": 600_000, "labels": labels});
+    let mut last = String::new();
+    for verb in ["complete", "fail"] {
+        teams.api(
+            "POST",
+            "tenants/billing/schedules/backup:trigger",
+            &json!({}),
+        );
+        let lease = &teams.api("POST", "queues/cron-db1/leases:claim", &claim)["leases"][0];
+        admin.waits_for(page, "state=leased\">1<");
+        let mut item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
+        if verb == "fail" {
+            item["error"] = json!({"message": "no space"});
+            last = format!(
+                "executions/{}",
+                lease["execution_id"].as_str().expect("an id")
+            );
+        }
+        teams.api(
+            "POST",
+            &format!("leases:{verb}"),
+            &json!({"worker_id": "w", "leases": [item]}),
+        );
+    }
+    let shown = [
+        "online",
+        "9.8.7",
+        &last,
+        "schedules/backup",
+        "schedules?queue=cron-db1",
+    ];
+    admin.shows(page, &shown, &["user=", "state=leased\">1<"]);
+    admin.shows(
+        "/t/billing/schedules?queue=cron-db1",
+        &["✓</b><b class=\"bad"],
+        &[],
+    );
+    admin.submits("/do/signOffWorker?worker=w", &[]);
+    admin.shows(page, &["offline"], &["online"]);
+}

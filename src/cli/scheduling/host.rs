@@ -36,7 +36,14 @@ pub(crate) async fn run(
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_hosts(Some(size), cursor.as_deref()).await
             };
-            let headings = ["HOST", "QUEUES", "LABELS", "LAST SEEN", "FORGOTTEN AT"];
+            let headings = [
+                "HOST",
+                "QUEUES",
+                "LABELS",
+                "LAST SEEN",
+                "FORGOTTEN AT",
+                "VERSION",
+            ];
             paging::list(&page, output, &headings, fetch, row).await?;
         }
         HostCommand::Retire { host, reason } => {
@@ -56,5 +63,6 @@ fn row(host: &Host) -> Vec<String> {
         labels.join(" "),
         format_time(host.last_seen_at),
         format_time(host.forget_at),
+        host.version.clone().unwrap_or_else(|| "-".to_owned()),
     ]
 }

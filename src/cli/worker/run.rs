@@ -18,7 +18,8 @@ use crate::worker::signals::drain_on_hangup;
 pub(crate) use crate::worker::signals::on_signals;
 use crate::worker::token;
 use punctual_base::command_job::{
-    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, host_of, host_queue,
+    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, VERSION_LABEL, host_of,
+    host_queue,
 };
 use punctual_base::ids::QueueId;
 use punctual_base::time::Millis;
@@ -276,6 +277,11 @@ impl RunWorkerArgs {
         ];
         for label in optional.into_iter().flatten() {
             settings.add_optional_label(label);
+        }
+        if settings.labels.contains_key(HOST_LABEL)
+            && settings.labels.len() < punctual_base::limits::LABELS.longest()
+        {
+            settings.add_optional_label((VERSION_LABEL, env!("CARGO_PKG_VERSION")));
         }
         Ok(settings)
     }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use punctual_api::reply::Reply;
+use punctual_base::command_job::host_of;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_wire::v1::Token;
-use punctual_wire::{Batch, BatchMember, Host, Page};
+use punctual_wire::{Batch, BatchMember, Host, HostActivity, Instant, Page, Worker};
 
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, of_tenant, render};
@@ -16,22 +18,94 @@ use crate::visitor::{PageError, RequestContext};
 const GRID_RUNS: &str = "12";
 const GRID_HOSTS: usize = 50;
 
+/// A live worker that is not waiting for jobs makes a request at least this often.
+const WORKER_SILENCE: Millis = Millis::minutes(1);
+/// The same for a host's stored record, which is updated about once a minute.
+const HOST_SILENCE: Millis = Millis::minutes(3);
+
 #[derive(Template)]
 #[template(path = "hosts.html")]
 struct HostListPage<'a> {
     f: &'a Layout,
-    list: PagedList<TenantRows<(Host, Button)>>,
+    list: PagedList<TenantRows<HostRow>>,
+    may_add: bool,
+}
+
+struct HostRow {
+    host: Host,
+    work: HostActivity,
+    state: &'static str,
+    /// The queue whose schedules and jobs the row links to.
+    queue: String,
+    retire: Button,
+}
+
+impl HostRow {
+    /// `workers` is `None` if the visitor cannot see all workers that may be on the host.
+    fn new(mut host: Host, workers: Option<&[Worker]>, now: Timestamp, retire: Button) -> Self {
+        let mut work = host.activity.take().unwrap_or_default();
+        let is_within = |at: Option<Instant>, span| at.is_some_and(|at| now.since(at.0) < span);
+        // A new leader does not know the labels of a worker that has been busy since the election.
+        let live: Vec<&Worker> = workers
+            .into_iter()
+            .flatten()
+            .filter(|it| {
+                it.labels.get("host") == Some(&host.host)
+                    || (it.labels.is_empty() && work.workers.contains(&it.worker_id))
+            })
+            .filter(|it| it.polling > 0 || is_within(it.last_seen_at, WORKER_SILENCE))
+            .collect();
+        let state = match workers {
+            None if is_within(host.last_seen_at, HOST_SILENCE) => "online",
+            _ if live.is_empty() => "offline",
+            _ if live.iter().all(|it| it.draining) => "draining",
+            _ => "online",
+        };
+        let own = host.queues.iter().find(|it| host_of(it).is_some());
+        if own.is_none() {
+            work.running = live.iter().map(|it| u64::from(it.leased)).sum();
+        }
+        let queue = own
+            .or_else(|| host.queues.iter().find(|it| *it != "*"))
+            .cloned()
+            .unwrap_or_default();
+        Self {
+            host,
+            work,
+            state,
+            queue,
+            retire,
+        }
+    }
+}
+
+fn has_work(host: &Host) -> bool {
+    host.activity
+        .as_ref()
+        .is_some_and(|it| it.running > 0 || it.next_at.or(it.failed_at).is_some())
 }
 
 pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
-    let (list, _) = cross_tenant::list::<Host>(visitor, tenant, "hosts", &[]).await?;
+    let (mut list, _) =
+        cross_tenant::list::<Host>(visitor, tenant, "hosts", &[("activity", "true")]).await?;
+    list.is_filtered = visitor.param("cursor").is_some();
+    let workers: Option<Page<Worker>> = visitor
+        .try_get("/v1/workers", &[("page_size", "1000")])
+        .await;
     let own: Option<Token> = match visitor.has_token() {
         true => visitor.try_get("/v1/tokens:self", &[]).await,
         false => None,
     };
     let has_all_tenants = own.is_none_or(|token| token.tenants.is_none());
-    // A host that serves all tenants appears in each tenant's list. Show it only once.
-    let mut shared = BTreeSet::new();
+    let has_all_workers =
+        !visitor.is_scoped() && workers.as_ref().is_some_and(|it| it.next_cursor.is_none());
+    let workers = workers.map(|page| page.items).unwrap_or_default();
+    // A host that serves all tenants appears in each tenant's list. Show it where it has work, or else once.
+    let hosts = list.items.iter().flat_map(|part| &part.items);
+    let mut shared: BTreeSet<String> = hosts
+        .filter(|it| has_work(it))
+        .map(|it| it.host.clone())
+        .collect();
     let rows = |part: TenantRows<Host>| {
         let row = |host: Host| {
             let named = [
@@ -42,12 +116,21 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
                 true => visitor.button("retireHost", &named),
                 false => Button::none(),
             };
-            (host, retire)
+            let is_visible = has_all_workers
+                || workers
+                    .iter()
+                    .any(|it| it.labels.get("host") == Some(&host.host));
+            HostRow::new(
+                host,
+                is_visible.then_some(workers.as_slice()),
+                visitor.now(),
+                retire,
+            )
         };
         let hosts = part.items.into_iter();
         TenantRows {
             items: hosts
-                .filter(|it| !it.shared || shared.insert(it.host.clone()))
+                .filter(|it| !it.shared || has_work(it) || shared.insert(it.host.clone()))
                 .map(row)
                 .collect(),
             tenant: part.tenant,
@@ -57,6 +140,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     render(&HostListPage {
         f: &Layout::new(visitor, "Hosts", "Hosts").await.for_list(),
         list: list.map(rows),
+        may_add: visitor.may("createInvitation"),
     })
 }
 

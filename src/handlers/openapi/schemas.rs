@@ -26,6 +26,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
     ("Batch", &["hosts"]),
     ("ChannelStatus", &["muted_until"]),
+    ("Host", &["version", "activity"]),
     ("CommandSummary", &["host"]),
     (
         "Execution",

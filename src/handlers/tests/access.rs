@@ -399,3 +399,22 @@ async fn a_token_for_some_queues_can_notify_a_channel_but_no_other_queues_worker
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_explains_why_the_token_in_its_own_file_is_rejected() {
+    let (node, _) = guarded().await;
+    let [own, other] = ["a", "b"].map(|digit| format!("punctual_{}", digit.repeat(64)));
+    let first = BootstrapToken {
+        given: Some(own.clone()),
+        announce: Box::new(|_| {}),
+    };
+    let task = punctual_api::access::first_token::maintain_access(Arc::clone(&node.api), first);
+    let _endless = tokio::time::timeout(std::time::Duration::from_secs(2), task).await;
+    for (token, is_explained) in [(own, true), (other, false)] {
+        let denied = ask(&node, &token, "GET", "/v1/queues", "").await.must(401);
+        assert_eq!(
+            denied.body.to_string().contains("admin_token_file"),
+            is_explained
+        );
+    }
+}
