@@ -67,3 +67,11 @@ fn clusters_tenants_and_schedules_do_not_share_an_incident() {
     assert_ne!(key, dedup_key(1, "b", "schedule/s"));
     assert_ne!(key, dedup_key(1, "a", "schedule/t"));
 }
+
+#[test]
+fn a_problem_keeps_its_incident_key() {
+    assert_eq!(
+        dedup_key(1, "default", "problem/85e5e01f8eb79b79"),
+        "punctual-9bfb8d58d4b0b9324d570eb62b6d6fb2"
+    );
+}

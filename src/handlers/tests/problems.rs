@@ -1,6 +1,7 @@
 //! Tests that due work which has not succeeded is listed with its cause, until it is fixed or acknowledged.
 
 mod alerts;
+mod identifiers;
 mod purge;
 
 use serde_json::{Value, json};
