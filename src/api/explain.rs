@@ -279,45 +279,12 @@ fn failing_for_breaker(
 }
 
 /// Names the object that a condition applies to, such as "queue mail".
-pub(crate) fn object_name(
+fn object_name(
     memory: &MemoryState,
     condition: GrantCondition,
     subject: GrantSubject<'_>,
 ) -> String {
-    let queue = || {
-        let name = subject.queue.and_then(|no| memory.queue_name(no));
-        name.map_or_else(|| "the queue".to_owned(), |name| format!("queue {name}"))
-    };
-    match condition {
-        GrantCondition::ClusterPause | GrantCondition::ClusterThrottle => "the cluster".to_owned(),
-        GrantCondition::TenantPause
-        | GrantCondition::TenantLimit
-        | GrantCondition::TenantThrottle
-        | GrantCondition::TenantRate => {
-            format!("tenant {}", tenant_name(memory, subject.tenant))
-        }
-        GrantCondition::QueuePause
-        | GrantCondition::QueueAccess
-        | GrantCondition::QueueLimit
-        | GrantCondition::QueueThrottle
-        | GrantCondition::QueueBreaker
-        | GrantCondition::QueueRate => queue(),
-        GrantCondition::KindPause | GrantCondition::KindThrottle | GrantCondition::KindBreaker => {
-            match subject.kind {
-                Some(kind) => format!("kind {kind}"),
-                None => "the kind".to_owned(),
-            }
-        }
-        GrantCondition::KeyPause
-        | GrantCondition::QueueKeyLimit
-        | GrantCondition::QueueKeyRate
-        | GrantCondition::KeyThrottle
-        | GrantCondition::KeyLimit
-        | GrantCondition::KeyBreaker
-        | GrantCondition::KeyRate => {
-            format!("key {}", subject.key.unwrap_or_default())
-        }
-    }
+    punctual_problems::Scope::of(memory, condition, subject).to_string()
 }
 
 fn tenant_name(memory: &MemoryState, tenant: Option<TenantNo>) -> String {

@@ -17,6 +17,7 @@ use punctual_base::time::Millis;
 use punctual_budget::thresholds::{SMALL_BODY, SMALL_REQUEST};
 use punctual_budget::{MemoryBudget, Part, Permit};
 use punctual_model::command::Envelope;
+use punctual_problems::text::{LEASE_SHORTAGE, remedy};
 use punctual_state::cost::{copies_job, rows::UNIT_BYTES};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
@@ -34,19 +35,6 @@ const PLAN_PART_BYTES: usize = 192 * 1024;
 
 /// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
 type RequestMemory = [Option<Permit>; 2];
-
-/// What a tenant can do when its share of `part` is used up.
-#[must_use]
-pub const fn remedy(part: Part) -> &'static str {
-    match part {
-        Part::Definitions => {
-            "delete unused queues, calendars, channels, circuit breakers, chained schedules or tokens, remove the limits and pauses of keys"
-        }
-        Part::Queues => "keep open jobs and schedules in fewer queues",
-        Part::Leases => "run fewer jobs at once, send less progress",
-        _ => "send fewer or smaller requests at a time",
-    }
-}
 
 /// The error for a part of the budget that is used up.
 #[must_use]
@@ -113,9 +101,10 @@ impl Api {
     /// Says so if the leader has lately withheld leases of `tenant`, or dropped progress, for lack of memory.
     #[must_use]
     pub fn lease_shortage(&self, tenant: TenantNo) -> Option<&'static str> {
-        let text = "the tenant's share of the memory for running jobs is used up, so ready jobs can wait and progress can be lost";
         let usage = &self.budget().state;
-        usage.is_short(Part::Leases, Some(tenant)).then_some(text)
+        usage
+            .is_short(Part::Leases, Some(tenant))
+            .then_some(LEASE_SHORTAGE)
     }
 
     /// Takes the memory for a request.

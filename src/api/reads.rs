@@ -10,7 +10,6 @@ use crate::chains;
 use crate::command_warnings::stored_job_warnings;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
-use crate::problems::Diagnosis;
 use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::fault::Fault;
@@ -23,6 +22,7 @@ use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
+use punctual_problems::{Diagnosis, text};
 use punctual_state::memory::MemoryState;
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_validate::convert::{execution, queue, rule, schedule};
@@ -358,7 +358,7 @@ pub fn read_schedule_of(
     let open = open_counts(&reader, current.tenant, &status)?;
     let diagnosis = Diagnosis::new(&reader, now);
     let outdated = diagnosis.outdated_runs(&current, &status)?;
-    let outdated_warning = diagnosis.outdated_runs_warning(&current, &outdated);
+    let outdated_warning = text::outdated_runs_warning(tenant.as_str(), &current.id, &outdated);
     drop(reader);
     let mut view = view_schedule(api, call, tenant, &current, &status);
     for record in view.lapsed(&status, now) {

@@ -15,11 +15,12 @@ use punctual_model::control::{
     ChangePlan, DesiredState, ResourceKind, ResourceName, ResourceSpec, plan_id,
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
+use punctual_problems::facts::ManagedGroup;
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::health_state::PAUSED;
 use punctual_wire::v1::ResourceHealth;
-use punctual_wire::{Concern, ConcernObject, Severity, SyncState};
+use punctual_wire::{ConcernObject, Severity, SyncState};
 
 /// Maximum number of resources or plans that one problem names.
 const NAMED: usize = 10;
@@ -160,28 +161,8 @@ impl Findings {
     }
 }
 
-fn describe(first: &Finding, group: &[&Finding]) -> String {
-    let noun = match (first.object, first.condition.as_str()) {
-        (_, UNFINISHED) => {
-            return format!(
-                "Plan {} of collection {} is only partly applied",
-                first.name, first.collection
-            );
-        }
-        (ConcernObject::Plans, _) => "plan",
-        (_, PAUSED) => "managed schedule",
-        _ => "managed resource",
-    };
-    let names = Vec::from_iter(group.iter().take(NAMED).map(|it| it.name.as_str())).join(", ");
-    match group.len() {
-        1 => format!("1 {noun}: {names}"),
-        count @ ..=NAMED => format!("{count} {noun}s: {names}"),
-        count => format!("{count} {noun}s: {names} and {} more", count - NAMED),
-    }
-}
-
 /// Lists the control plane's problems that the caller may see: one for each tenant and condition. May block on the store.
-pub fn concerns(api: &Api, rights: &CallerPermissions) -> Result<Vec<Concern>, Error> {
+pub fn concerns(api: &Api, rights: &CallerPermissions) -> Result<Vec<ManagedGroup>, Error> {
     let (survey, mut groups) = (recent_survey(api)?, BTreeMap::<_, Vec<_>>::new());
     let is_seen = |owner: &Owner| owner.is_seen_by(rights);
     for it in &survey.findings.all {
@@ -198,24 +179,24 @@ pub fn concerns(api: &Api, rights: &CallerPermissions) -> Result<Vec<Concern>, E
     }
     let mut all = Vec::new();
     for ((object, tenant, id), group) in groups {
-        all.extend(group.first().map(|first| Concern {
+        all.extend(group.first().map(|first| ManagedGroup {
             object,
             tenant: tenant.cloned(),
             id: id.clone(),
             condition: first.condition.clone(),
-            count: group.len() as u64,
-            detail: describe(first, &group),
+            count: group.len(),
+            names: group.iter().take(NAMED).map(|it| it.name.clone()).collect(),
+            unfinished_in: (first.condition == UNFINISHED).then(|| first.collection.clone()),
         }));
     }
     for it in survey.summary.providers.iter().filter(|it| it.stale) {
         let mut users = survey.findings.users.get(&it.name).into_iter().flatten();
         if grants::can_access_provider(rights, &it.name) || users.any(is_seen) {
-            all.push(Concern {
+            all.push(ManagedGroup {
                 object: ConcernObject::Provider,
                 id: it.name.clone(),
                 condition: "stale".to_owned(),
-                detail: format!("Provider {} has no recent complete scan", it.name),
-                ..Concern::default()
+                ..ManagedGroup::default()
             });
         }
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use super::native_resources;
 use super::step_reports::truncate_text;
-use punctual_api::problems::{Diagnosis, HUNG_IF_NEW, HUNG_MAX};
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
@@ -19,6 +18,8 @@ use punctual_model::provider::{
     ObservedJob, ProviderSettings, Reconciliation, RunProblem, StepKind, StepPurpose, StepStatus,
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
+use punctual_problems::diagnosis::{Diagnosis, HUNG_IF_NEW, HUNG_MAX};
+use punctual_problems::text;
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::JobRuns;
@@ -255,7 +256,11 @@ pub(super) fn in_this_scheduler(
                 ProblemCause::Paused => PAUSED,
                 _ => NOT_RUNNING,
             },
-            problem: it.sentence("the schedule", false),
-            fix: it.next_step,
+            problem: text::sentence("the schedule", &it.description, false),
+            fix: text::next_step(
+                &it.next_step,
+                &it.description.symptom,
+                spec.name.tenant().unwrap_or_default(),
+            ),
         }))
 }

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 
 use super::{deleted_reply, precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::access::{CallerPermissions, may_define_channel};
+use punctual_api::access::may_define_channel;
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::http_jobs::{channel_warnings, lacks_channel_senders};
@@ -17,7 +17,6 @@ use punctual_api::request::{Call, invalid_name};
 use punctual_api::routes::{Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ChannelId, ExecutionId, Kind, Revision, TenantNo};
-use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::{feature, http_job};
 use punctual_model::channel::{Channel, KIND, LABEL, PutChannel};
@@ -27,7 +26,7 @@ use punctual_model::execution::ExecutionState;
 use punctual_validate::convert::channel;
 use punctual_validate::field_errors::FieldPath;
 use punctual_validate::problem::{Code, Error, serialisation_error};
-use punctual_wire::{self as wire, Concern, ConcernObject, Json, Span};
+use punctual_wire::{self as wire, Json, Span};
 
 const ALL: &str = "/v1/tenants/{tenant}/channels";
 const ITEM: &str = "/v1/tenants/{tenant}/channels/{channel}";
@@ -302,43 +301,4 @@ async fn wait_for_test(
         ExecutionState::Expired => Some(NOT_STARTED.to_owned()),
         state => error.or_else(|| Some(format!("the test message is {}", state.as_str()))),
     })
-}
-
-/// Lists the channels that cannot deliver, for the overview. They count as cluster problems, because the released enum
-/// `ConcernObject` cannot gain a variant.
-pub(super) fn concerns(api: &Api, rights: &CallerPermissions) -> Vec<Concern> {
-    let (now, state) = (api.leader.now(), api.replica.memory());
-    let mut all = Vec::new();
-    let mut add = |tenant: &str, id: &ChannelId, problem: String| {
-        if rights.any(|it| it.allows_tenant(tenant)) {
-            all.push(Concern {
-                object: ConcernObject::Cluster,
-                tenant: Some(tenant.to_owned()),
-                id: id.to_string(),
-                condition: punctual_model::problem::ProblemCause::Channel
-                    .as_str()
-                    .to_owned(),
-                count: 0,
-                detail: format!("Channel {tenant}/{id} {problem}"),
-            });
-        }
-    };
-    for row in state.channels.values() {
-        if let Some((failure, tenant)) = row.failure.as_ref().zip(state.tenants.get(&row.tenant)) {
-            let (since, error) = (rough(now.since(failure.since)), &failure.error);
-            add(
-                tenant.id.as_str(),
-                &row.id,
-                format!("has been failing for {since}: {error}"),
-            );
-        }
-    }
-    for tenant in state.tenants.values() {
-        let named = tenant.notify.iter().flat_map(|notify| &notify.channels);
-        for id in named.filter(|id| state.channel(&tenant.id, id).is_none()) {
-            let problem = "does not exist, but the tenant's notification settings name it";
-            add(tenant.id.as_str(), id, problem.to_owned());
-        }
-    }
-    all
 }

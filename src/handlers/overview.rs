@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::problems::{self, Finder};
+use crate::problems;
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::reply::Reply;
@@ -11,6 +11,7 @@ use punctual_api::routes::{Route, handler};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_leader::recent_activity::ActivityCounts;
+use punctual_problems::{FoundProblem, merged};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
@@ -28,7 +29,7 @@ pub(super) fn route() -> Route {
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let found = api.long_read(move |api| {
-        let mut all = problems::merged(Finder::new(api, &call.rights).all()?);
+        let mut all = merged(problems::find_all(api, &call.rights)?);
         all.retain(|problem| problem.shown.acknowledged_by.is_none());
         let mut answer = wire::Overview::default();
         if call.rights.is_unscoped() {
@@ -43,10 +44,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
         answer.more = width::to_u64(all.len().saturating_sub(SHOWN));
         all.truncate(SHOWN);
-        answer.concerns = all
-            .into_iter()
-            .map(problems::FoundProblem::into_concern)
-            .collect();
+        answer.concerns = all.into_iter().map(FoundProblem::into_concern).collect();
         Ok(answer)
     });
     Reply::json(200, &found.await?)

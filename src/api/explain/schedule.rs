@@ -4,12 +4,12 @@ use super::chains_and_hosts::chain_notes;
 use super::{BLOCKERS_SHOWN, Explainer, failing, failing_for_pause, failing_until, passing};
 use crate::Api;
 use crate::access::CallerPermissions;
-use crate::problems::{ConnectedWorkers, Diagnosis};
 use crate::reads::schedule_rows;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_problems::{ConnectedWorkers, Diagnosis, text};
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_state::{overlap, quotas};
 use punctual_validate::problem::Error;
@@ -181,14 +181,16 @@ pub fn explain_schedule(
         now: sight.now,
     };
     let problem = diagnosis.schedule(&schedule, &status)?;
-    let problem = problem.map(|it| it.with_memory_shortage(api, schedule.tenant));
+    let problem =
+        problem.map(|it| it.with_memory_shortage(api.lease_shortage(schedule.tenant).is_some()));
     sight.notes.extend(last_skip(&status));
     sight.notes.extend(chain_notes);
     let otherwise = "its next occurrence is firing now";
     let mut explanation = sight.finish(state, since, conditions, otherwise);
     explanation.waiting = waiting;
     // A problem does not block the next occurrence, so it is never what the schedule waits for.
-    let problem = problem.map(|it| failing("latest_run", it.sentence("it", false)));
+    let problem =
+        problem.map(|it| failing("latest_run", text::sentence("it", &it.description, false)));
     explanation.gates.extend(problem);
     Ok(explanation)
 }

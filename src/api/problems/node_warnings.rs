@@ -10,6 +10,7 @@ use crate::request::Request;
 use crate::{Api, forward};
 use punctual_base::time::Millis;
 use punctual_model::problem::ProblemCause;
+use punctual_problems::text::{certificate_warning, disk_warning};
 
 /// The internal path of a report. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-warnings";
@@ -56,17 +57,12 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
     let reserve = api.config.disk_reserve;
     let disk =
         (api.free_bytes)().and_then(|free| DiskSpace::of(free, reserve).warning(free, reserve));
-    let disk = disk.map(|warning| {
-        (
-            ProblemCause::Disk,
-            format!("The disk of node {node} {warning}"),
-        )
-    });
+    let disk = disk.map(|warning| (ProblemCause::Disk, disk_warning(node, &warning)));
     let soon = api.runtime.clock().wall().plus(CERTIFICATE_WARNING);
     let certificate = (api.certificate_expiry)()
         .filter(|end| *end < soon)
         .map(|end| {
-            let text = format!("A certificate of node {node} is valid only until {end}");
+            let text = certificate_warning(node, end);
             (ProblemCause::Certificate, text)
         });
     disk.into_iter().chain(certificate).collect()

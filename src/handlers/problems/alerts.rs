@@ -6,9 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finder, FoundProblem, NO_TENANT, concern};
-use punctual_api::problems::CLUSTER_PAUSE;
-use punctual_base::command_job::host_of;
+use punctual_api::Api;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::limits::CHANNEL_SOURCES;
 use punctual_base::time::{Millis, Timestamp};
@@ -17,7 +15,7 @@ use punctual_model::alert::{AlertAction, AlertChange, AlertMessage, AlertTopic, 
 use punctual_model::channel::Channel;
 use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::problem::ProblemCause;
-use punctual_state::problems::problem_id;
+use punctual_problems::{Finder, FoundProblem, NO_TENANT, Subject, text};
 use punctual_validate::problem::Error;
 use punctual_wire::ConcernObject as About;
 
@@ -32,14 +30,13 @@ const ALERT_BYTES: u64 = 768;
 const ALERTS_MIN: usize = 4;
 /// Maximum length of a text in a message, in bytes.
 const TEXT_MAX: usize = 900;
-/// The subject of the alert that stands for the problems beyond a channel's limit.
-const SUMMARY: &str = "summary";
 
 /// Problems by id.
 type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
 
 /// One round of decisions.
 pub(super) struct AlertReview<'a> {
+    pub(super) api: &'a Api,
     pub(super) finder: &'a Finder<'a>,
     /// The problems whose acknowledgement has just ended.
     pub(super) reopened: BTreeSet<(TenantNo, &'a str)>,
@@ -56,7 +53,7 @@ struct Follower<'a> {
 
 impl AlertReview<'_> {
     pub(super) fn changes(&mut self, all: &[FoundProblem]) -> Result<Vec<AlertChange>, Error> {
-        let (api, now) = (self.finder.api, self.finder.now);
+        let (api, now) = (self.api, self.finder.now);
         let by_tenant = self.by_tenant(all)?;
         let (keys, limits) = {
             let state = api.replica.memory();
@@ -122,10 +119,8 @@ impl AlertReview<'_> {
         for problem in all {
             let mut tenants = vec![problem.tenant];
             if problem.shown.object == About::Provider {
-                let users = punctual_control::concerns::tenants_of_provider(
-                    self.finder.api,
-                    &problem.shown.name,
-                )?;
+                let users =
+                    punctual_control::concerns::tenants_of_provider(self.api, &problem.shown.name)?;
                 let users = self
                     .finder
                     .tenants
@@ -148,7 +143,7 @@ impl AlertReview<'_> {
         &self,
         key: &(TenantNo, punctual_base::ids::ChannelId),
     ) -> Option<(Channel, Option<Notify>)> {
-        let state = self.finder.api.replica.memory();
+        let state = self.api.replica.memory();
         let channel = state
             .channels
             .get(key)
@@ -168,7 +163,7 @@ impl AlertReview<'_> {
         let Follower {
             channel, problems, ..
         } = follower;
-        let summary_id = problem_id(SUMMARY);
+        let summary_id = Subject::Summary.id();
         let mut free = follower.alerts_max.saturating_sub(channel.alerts.len());
         let mut actions = Vec::new();
         let mut unsent = Vec::new();
@@ -199,7 +194,7 @@ impl AlertReview<'_> {
             }
         }
         if !unsent.is_empty() {
-            let summary = summary(channel.tenant, &unsent);
+            let summary = FoundProblem::summary(channel.tenant, &unsent);
             if channel
                 .alerts
                 .get(&summary_id)
@@ -265,14 +260,14 @@ impl AlertReview<'_> {
         // Without a recent scan, the state of a provider's jobs is unknown.
         let hides = |it: &&FoundProblem| {
             it.cause() == Some(TooMany)
-                || (it.shown.object == About::Provider && alert.topic.name == RESOURCES)
+                || (it.shown.object == About::Provider && is_of_resources(tenant, id, alert))
         };
         if follower.problems.values().any(hides)
             || self.flapping.contains_key(&(tenant, id.to_owned()))
         {
             return Ok(false);
         }
-        let reader = self.finder.api.replica.read();
+        let reader = self.api.replica.read();
         let is_unknown = matches!(
             cause,
             Some(Behind | Certificate | Compaction | Disk | Host | Memory)
@@ -290,25 +285,15 @@ impl AlertReview<'_> {
     }
 }
 
-const RESOURCES: &str = "a managed resource";
-
-fn title(problem: &FoundProblem) -> String {
-    let name = &problem.shown.name;
-    match (problem.shown.object, problem.cause()) {
-        _ if problem.shown.id == problem_id(CLUSTER_PAUSE) => "the cluster".to_owned(),
-        (About::Schedule, _) if name.is_empty() => "a group of schedules".to_owned(),
-        (About::Schedule | About::DeadLetters, _) => name.clone(),
-        (About::Queue, _) => {
-            host_of(name).map_or_else(|| format!("queue {name}"), |host| format!("host {host}"))
-        }
-        (About::Operation, _) => format!("operation {name}"),
-        (About::Provider, _) => format!("provider {name}"),
-        (About::Resources, _) => RESOURCES.to_owned(),
-        (About::Plans, _) => "a plan".to_owned(),
-        (About::Cluster, Some(ProblemCause::Channel)) => format!("channel {name}"),
-        (About::Cluster, Some(ProblemCause::Blocked)) => format!("batch {name}"),
-        (About::Cluster, _) => "the cluster".to_owned(),
-    }
+/// Whether the alert `id` is about managed resources. They are grouped by their condition, which is also the alert's cause.
+fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
+    let subject = |tenant| Subject::Object {
+        tenant,
+        object: About::Resources,
+        name: alert.topic.cause.clone(),
+        condition: alert.topic.cause.clone(),
+    };
+    subject(tenant).id() == id || subject(NO_TENANT).id() == id
 }
 
 fn send(problem: &FoundProblem) -> (String, AlertAction) {
@@ -319,19 +304,14 @@ fn send(problem: &FoundProblem) -> (String, AlertAction) {
     let shown = &problem.shown;
     let message = AlertMessage {
         topic: AlertTopic {
-            name: problem.title.clone().unwrap_or_else(|| title(problem)),
+            name: text::alert_name(problem),
             cause: shown.cause.clone(),
             count: shown.count,
             schedule: ScheduleId::new(&shown.name)
                 .ok()
                 .filter(|_| shown.object == About::Schedule),
         },
-        detail: shortened(
-            problem
-                .neutral_detail
-                .clone()
-                .unwrap_or_else(|| problem.detail()),
-        ),
+        detail: shortened(text::alert_detail(problem)),
         next_step: shortened(shown.next_step.clone()),
         execution: shown
             .execution_id
@@ -339,28 +319,4 @@ fn send(problem: &FoundProblem) -> (String, AlertAction) {
             .and_then(|id| ExecutionId::new(id).ok()),
     };
     (shown.id.clone(), AlertAction::Send(message))
-}
-
-fn summary(tenant: TenantNo, unsent: &[&FoundProblem]) -> FoundProblem {
-    let mut counts = BTreeMap::<&str, usize>::new();
-    for problem in unsent {
-        *counts.entry(&problem.shown.cause).or_default() += 1;
-    }
-    let causes = Vec::from_iter(
-        counts
-            .iter()
-            .map(|(cause, count)| format!("{count} {cause}")),
-    );
-    let detail = format!(
-        "This channel has reached its limit of open alerts. Further problems: {}",
-        causes.join(", ")
-    );
-    let mut problem = FoundProblem::new(
-        tenant,
-        SUMMARY,
-        concern(About::Cluster, "", ProblemCause::TooMany, detail),
-    );
-    problem.shown.next_step = "run `punctual problem list`".to_owned();
-    problem.title = Some("the list of problems".to_owned());
-    problem
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Finder, merged};
+use super::{finder, system_facts};
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::actions::{WriteContext, WriteResult};
@@ -13,6 +13,7 @@ use punctual_base::ids::ScheduleId;
 use punctual_base::limits::PROBLEMS_LISTED;
 use punctual_base::{feature, width};
 use punctual_model::problem::AcknowledgeProblem;
+use punctual_problems::merged;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::OpenProblems;
 
@@ -73,7 +74,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     // A leader without a majority must not report that all is well.
     api.consensus.read_barrier().await?;
     let found = api.long_read(move |api| {
-        let (mut finder, mut tenant) = (Finder::new(api, &call.rights), None);
+        let (mut finder, mut tenant) = (finder(api, &call.rights), None);
         if let Some(name) = call.param("tenant")? {
             finder.tenants.retain(|_, id| id.as_str() == name);
             let missing = || {
@@ -85,7 +86,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             tenant = Some(*finder.tenants.keys().next().ok_or_else(missing)?);
         }
         let Some(name) = call.param("schedule")? else {
-            return finder.all();
+            return Ok(finder.all(&system_facts(api, &call.rights)?)?);
         };
         let tenant = tenant
             .ok_or_else(|| Error::parameter("query:tenant", "name the schedule's tenant too"))?;
@@ -120,7 +121,7 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let (id, rights) = (call.part("problem"), Arc::clone(&call.rights));
     let mut parts = api
-        .long_read(move |api| Finder::new(api, &rights).parts())
+        .long_read(move |api| Ok(finder(api, &rights).parts(&system_facts(api, &rights)?)?))
         .await?;
     parts.retain(|part| part.shown.id == id);
     // Below that level, the leader rejects the command and says why.

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::alerts::AlertReview;
-use super::{EXAMINED_MAX, Finder};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::metrics::NodeMetric;
-use punctual_api::problems::LATE_IF_BUSY;
 use punctual_api::problems::node_warnings::report_warnings;
-use punctual_api::problems::observations::Observations;
 use punctual_base::feature;
 use punctual_leader::metric::{MetricSample, Value};
 use punctual_leader::outcome_metrics::OTHER;
 use punctual_model::command::Envelope;
 use punctual_model::notification::NoticeEvent;
 use punctual_model::problem::{Acknowledgement, ProblemCause, ReviewProblems};
+use punctual_problems::diagnosis::LATE_IF_BUSY;
+use punctual_problems::observations::Observations;
+use punctual_problems::{EXAMINED_MAX, Finder, text};
 use punctual_state::problems::ProblemRow;
 use punctual_validate::problem::Error;
 
@@ -107,7 +107,8 @@ fn forget_old_observations(api: &Api) {
 
 /// Release 0.3.0 sent the event `problem` for these waits, so its subscribers may still count on a message.
 fn log_unreported_waits(finder: &Finder<'_>, seen: &mut Observations) {
-    for (key, cause) in &finder.unreported_waits {
+    for (key, wait) in &finder.unreported_waits {
+        let cause = text::unreported_wait(*wait);
         if seen.logged_waits.len() < LOGGED_WAITS_MAX
             && let Some(tenant) = finder.tenants.get(&key.0)
             && seen.logged_waits.insert(key.clone())
@@ -124,7 +125,7 @@ fn log_unreported_waits(finder: &Finder<'_>, seen: &mut Observations) {
 fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     forget_old_observations(api);
     let rights = CallerPermissions::everything();
-    let mut finder = Finder::new(api, &rights);
+    let mut finder = super::finder(api, &rights);
     // Read the acknowledgements first, so that one given during the search is kept.
     let mut ended: Vec<(_, String, Acknowledgement)> = Vec::new();
     for tenant in finder.indexed_tenants()? {
@@ -140,7 +141,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
             ended.extend(row.map(|row| (tenant, id, row)));
         }
     }
-    let all = finder.parts()?;
+    let all = finder.parts(&super::system_facts(api, &rights)?)?;
     let listed = all.iter().map(|it| ((it.tenant, &it.shown.id), &it.shown));
     let listed: BTreeMap<_, _> = listed.collect();
     let incomplete = all
@@ -151,7 +152,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
         Some(problem) => problem.acknowledged_by.is_none(),
         None => !incomplete.contains(tenant),
     });
-    // Work on a copy, because requests take this lock while they hold the state's.
+    // Work on a copy, so that requests do not wait for this round.
     let mut seen = api.problems.observations.lock().clone();
     log_unreported_waits(&finder, &mut seen);
     seen.first_seen.retain(|key, _| finder.timed.contains(key));
@@ -164,6 +165,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
         evidence.extend(finder.backlog_changes(&mut seen)?);
         evidence.extend(finder.old_outcomes(&mut seen.old_outcomes_from)?);
         let mut alerts = AlertReview {
+            api,
             finder: &finder,
             reopened: ended
                 .iter()
@@ -209,7 +211,7 @@ pub(crate) fn problem_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<
             ],
             0,
         )]);
-        let found = Finder::new(api, &CallerPermissions::everything()).all()?;
+        let found = super::find_all(api, &CallerPermissions::everything())?;
         for it in found
             .into_iter()
             .map(|it| it.shown)

@@ -365,9 +365,7 @@ async fn a_tenant_with_many_late_queues_does_not_hide_the_problems_of_another() 
     }
     tokio::time::sleep(std::time::Duration::from_secs(11)).await;
     let rights = punctual_api::access::CallerPermissions::everything();
-    let all = crate::problems::Finder::new(&node.api, &rights)
-        .all()
-        .unwrap();
+    let all = crate::problems::find_all(&node.api, &rights).unwrap();
     let causes = |tenant| {
         let own = all
             .iter()

@@ -6,12 +6,9 @@ use super::Diagnosis;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ExecutionId;
 use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus};
-use punctual_wire::Warning;
 
 /// How many of a schedule's oldest runs are examined.
 const EXAMINED_MAX: usize = 100;
-/// How many runs a warning names.
-const NAMED_MAX: usize = 3;
 
 impl Diagnosis<'_> {
     /// Whether the job of the definition `generation` differs from the present one in how or where it runs.
@@ -64,22 +61,5 @@ impl Diagnosis<'_> {
             }
         }
         Ok(outdated)
-    }
-
-    /// The warning that names `runs` after an edit.
-    #[must_use]
-    pub fn outdated_runs_warning(&self, row: &Schedule, runs: &[ExecutionId]) -> Option<Warning> {
-        let names = Vec::from_iter(runs.iter().take(NAMED_MAX).map(ExecutionId::as_str)).join(", ");
-        let (subject, object) = match runs.len() {
-            0 => return None,
-            1 => (format!("the open run {names} keeps"), "it"),
-            2..=NAMED_MAX => (format!("the open runs {names} keep"), "them"),
-            _ => (format!("the open runs {names} and more keep"), "them"),
-        };
-        let cancel = self.command(row.tenant, &format!("schedule stop {} --outdated", row.id));
-        Some(Warning {
-            code: "outdated_run".to_owned(),
-            detail: format!("{subject} the earlier definition; to cancel {object}, run {cancel}"),
-        })
     }
 }

@@ -1,21 +1,25 @@
 //! Finds the schedules and open jobs that may have a problem, and has each diagnosed.
 
-use super::dead_letters::{failed_subject, target_note};
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
-use punctual_api::problems::{
-    CLUSTER_PAUSE, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, silent_since, waiting_since,
+use crate::diagnosis::{
+    Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, silent_since, waiting_since,
 };
+use crate::facts::Access;
+use crate::found::Counted;
+use crate::symptom::Title;
+use crate::{Subject, Symptom, text};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::limits::EXPLAIN_READY;
 use punctual_base::time::Millis;
 use punctual_base::width;
+use punctual_budget::Part;
 use punctual_model::execution::{Execution, UNLISTED_LABEL};
 use punctual_model::problem::{ProblemCause, ProblemChange};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::http_target::http_target;
+use punctual_state::problems::ProblemRow;
 use punctual_state::problems::failed_jobs::name_if_dead;
-use punctual_state::problems::{ProblemRow, problem_id};
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_state::wants_problems;
 use punctual_wire::ConcernObject as About;
@@ -60,89 +64,83 @@ impl Finder<'_> {
             .flatten()
             .filter_map(|name| ExecutionId::new(name).ok())
         {
-            let reader = &self.api.replica.read();
-            if let Some((job, _)) = self.suspect(reader, tenant, &id)?
-                && job.occurrence.is_none()
-                // A failing channel is a problem of its own.
-                && job.template.kind.as_str() != punctual_model::channel::KIND
-            {
-                self.retrying_job(reader, &job)?;
+            self.open_job(tenant, &id)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the attempts of a one-off job. A scheduled run gets the same checks when its schedule is examined.
+    fn open_job(&mut self, tenant: TenantNo, id: &ExecutionId) -> Result<(), Fault> {
+        let reader = &self.replica.read();
+        let Some((job, _)) = self.suspect(reader, tenant, id)? else {
+            return Ok(());
+        };
+        // A failing channel is a problem of its own.
+        let is_delivery = job.template.kind.as_str() == punctual_model::channel::KIND;
+        if job.occurrence.is_some() || is_delivery || !self.checked.insert((tenant, id.clone())) {
+            return Ok(());
+        }
+        for mut found in self
+            .diagnosis(reader)
+            .attempts(&job, reader.lease(tenant, id), None)
+        {
+            let subject = self.group(reader, &job, &mut found)?;
+            found.shared = Some(SharedCause::Queue(job.queue, subject.clone()));
+            let problem = self.problem(reader, (tenant, job.queue), subject, None, found);
+            let known = self.found.get(&(tenant, problem.shown.id.clone()));
+            if known.is_none_or(|it| it.shown.object != About::DeadLetters) {
+                self.add_late(problem);
             }
         }
         Ok(())
     }
 
-    /// A one-off job that keeps failing has the problem that its dead letter will have.
-    fn retrying_job(&mut self, reader: &StateReader<'_>, job: &Execution) -> Result<(), Fault> {
-        let Some(mut found) = self.diagnosis(reader).retrying(job) else {
-            return Ok(());
-        };
-        let payload = job
-            .template
-            .is_http_job()
-            .then(|| reader.payload(job))
-            .transpose()?;
-        let target = payload.and_then(|it| http_target(&job.template, &it));
-        found.title = Some(
-            target
-                .clone()
-                .unwrap_or_else(|| job.template.kind.to_string()),
-        );
-        let name = name_if_dead(job, target);
-        let queue = reader
-            .queue_name(job.queue)
-            .map(ToString::to_string)
-            .unwrap_or_default();
-        found.what = format!("in queue {queue} failed repeatedly and will be retried");
-        found.error += &target_note(&name);
-        found.shared = Some(SharedCause::Queue(
-            job.queue,
-            failed_subject(job.tenant, &name),
-        ));
-        let problem = self.problem(reader, job.tenant, job.queue, None, found);
-        let known = self.found.get(&(job.tenant, problem.shown.id.clone()));
-        if known.is_none_or(|it| it.failed_jobs.is_none()) {
-            self.add_late(problem);
-        }
-        Ok(())
-    }
-
-    fn old_lease(&mut self, tenant: TenantNo, id: &ExecutionId) -> Result<(), Fault> {
-        let reader = &self.api.replica.read();
-        let one_off = self
-            .suspect(reader, tenant, id)?
-            .filter(|(job, _)| job.occurrence.is_none());
-        let Some(((job, _), lease)) = one_off.zip(reader.lease(tenant, id)) else {
-            return Ok(());
-        };
-        if let Some(found) = self.diagnosis(reader).lost_contact(&job, lease) {
-            let problem = self.problem(reader, tenant, job.queue, None, found);
-            self.add_late(problem);
-        } else if let Some(mut found) = self.diagnosis(reader).hung(&job, lease, None) {
-            let kind = &job.template.kind;
-            let queue = reader
-                .queue_name(job.queue)
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            found.what = format!(
-                "of kind {kind} in queue {queue} did not finish; {id} {}",
-                found.what
-            );
-            found.shared = Some(SharedCause::Queue(
-                job.queue,
-                format!("queue {queue} hung {} {kind}", tenant.0),
-            ));
-            found.title = Some(kind.to_string());
-            found.missed_at = Some(lease.granted_at);
-            let problem = self.problem(reader, tenant, job.queue, None, found);
-            self.add_late(problem);
-        }
-        Ok(())
+    /// Makes a one-off job's finding stand for all similar jobs, and returns their subject.
+    fn group(
+        &self,
+        reader: &StateReader<'_>,
+        job: &Execution,
+        found: &mut Finding,
+    ) -> Result<Subject, Fault> {
+        let tenant = job.tenant;
+        let kind = job.template.kind.to_string();
+        let queue = self.diagnosis(reader).queue_name(job.queue);
+        Ok(match found.cause {
+            // A job that keeps failing has the problem that its dead letter will have.
+            ProblemCause::Retrying => {
+                let payload = job
+                    .template
+                    .is_http_job()
+                    .then(|| reader.payload(job))
+                    .transpose()?;
+                let target = payload.and_then(|it| http_target(&job.template, &it));
+                found.title = Some(Title::Name(target.clone().unwrap_or(kind)));
+                found.description.symptom = Symptom::RetryingJobs { queue };
+                found.description.target.clone_from(&target);
+                Subject::FailedJobs(tenant, name_if_dead(job, target))
+            }
+            ProblemCause::Hung => {
+                found.title = Some(Title::Name(kind.clone()));
+                found.missed_at = reader.lease(tenant, &job.id).map(|it| it.granted_at);
+                found.description.symptom = Symptom::HungJobs {
+                    kind: kind.clone(),
+                    queue: queue.clone(),
+                    example: job.id.clone(),
+                    symptom: Box::new(found.description.symptom.clone()),
+                };
+                Subject::HungJobs {
+                    tenant,
+                    queue,
+                    kind,
+                }
+            }
+            _ => Subject::Workers(queue),
+        })
     }
 
     /// Finds ready jobs that have waited for too long.
     pub(super) fn late_jobs(&mut self) -> Result<(), Fault> {
-        let replica = &self.api.replica;
+        let replica = self.replica;
         let (mut waiting, keys): (Vec<_>, Vec<_>) = {
             let memory = replica.memory();
             let waiting = memory.counts.iter().filter(|((queue, tenant), counts)| {
@@ -186,7 +184,7 @@ impl Finder<'_> {
         max: usize,
     ) -> Result<(), Fault> {
         let ids = {
-            let reader = &self.api.replica.read();
+            let reader = &self.replica.read();
             let limit = self.diagnosis(reader).late_after(queue);
             match reader.ready_since(queue, tenant, self.now.minus(limit), max)? {
                 // A job that is not late yet still shows whether the queue has a worker.
@@ -207,7 +205,7 @@ impl Finder<'_> {
     }
 
     fn late_job(&mut self, tenant: TenantNo, id: &ExecutionId, count: u64) -> Result<(), Fault> {
-        let reader = &self.api.replica.read();
+        let reader = &self.replica.read();
         let job = self.suspect(reader, tenant, id)?;
         let Some((job, false)) =
             job.filter(|it| !it.0.template.labels.contains_key(UNLISTED_LABEL))
@@ -234,8 +232,10 @@ impl Finder<'_> {
             .transpose()?
             .flatten();
         let status = rows.as_ref().map(|(_, status)| status);
-        if let Some(found) = self.diagnosis(reader).waiting(&job, status)? {
-            let mut problem = self.problem(reader, tenant, job.queue, schedule, found);
+        if let Some(found) = self.diagnosis(reader).waiting(&job, status)?
+            && let Some(subject) = found.shared.as_ref().map(|it| it.subject(tenant))
+        {
+            let mut problem = self.problem(reader, queue, subject, schedule, found);
             problem.shown.count = count;
             problem.is_muted = status.is_some_and(|it| it.muted_until > Some(self.now));
             self.add_late(problem);
@@ -249,21 +249,14 @@ impl Finder<'_> {
                 .iter()
                 .all(|it| it.not_succeeded_within.is_none())
         {
-            let cause = match wait {
-                Wait::Turn(Some(_)) => "waits for a concurrency key or a limit",
-                Wait::Turn(None) => "waits for a busy worker",
-                Wait::Planned => "waits for a pause or throttle with an end time",
-                Wait::NoWorker | Wait::Stopped(_) => "is within its start timeout",
-            };
-            self.unreported_waits
-                .insert((tenant, row.id.clone()), cause);
+            self.unreported_waits.insert((tenant, row.id.clone()), wait);
         }
         Ok(())
     }
 
     /// Marks the schedules with old leases or stopped parents, and those that the cluster noted below feature level 4.
     pub(super) fn unindexed_suspects(&mut self) -> Result<(), Fault> {
-        let replica = &self.api.replica;
+        let replica = self.replica;
         let (leases, parents): (Vec<_>, Vec<_>) = {
             let (memory, is_examined) = (replica.memory(), |no: &TenantNo| {
                 self.tenants.contains_key(no)
@@ -289,7 +282,7 @@ impl Finder<'_> {
             )
         };
         for (tenant, id) in leases {
-            self.old_lease(tenant, &id)?;
+            self.open_job(tenant, &id)?;
         }
         for (tenant, parent) in parents {
             let reader = replica.read();
@@ -309,8 +302,8 @@ impl Finder<'_> {
     }
 
     /// Examines one schedule.
-    pub(super) fn schedule(&mut self, tenant: TenantNo, id: &ScheduleId) -> Result<(), Fault> {
-        let reader = &self.api.replica.read();
+    pub fn schedule(&mut self, tenant: TenantNo, id: &ScheduleId) -> Result<(), Fault> {
+        let reader = &self.replica.read();
         let rows = reader.schedule(tenant, id)?;
         let Some((row, status)) = rows.filter(|(row, _)| self.sees(reader, tenant, row.queue))
         else {
@@ -336,11 +329,18 @@ impl Finder<'_> {
         found: &Finding,
     ) -> Result<(), Fault> {
         let tenant = row.tenant;
-        let mut problem = self.problem(reader, tenant, row.queue, Some(&row.id), found.clone());
+        let mut problem = self.problem(
+            reader,
+            (tenant, row.queue),
+            found.subject(tenant, &row.id),
+            Some(&row.id),
+            found.clone(),
+        );
         if let Some(SharedCause::Parent(parent)) = &found.shared {
             let (root, subject) = self.diagnosis(reader).root_cause(tenant, parent)?;
             self.suspects.insert((tenant, root));
-            problem.shown.id = problem_id(&subject);
+            problem.shown.id = subject.id();
+            problem.subject = subject;
             // After the parent's repair, it takes a moment until the child has a run.
             self.must_last(&mut problem, LASTING);
         } else {
@@ -360,7 +360,7 @@ impl Finder<'_> {
         {
             problem.shown.count = 0;
             if known.shown.execution_id == problem.shown.execution_id {
-                known.shown.next_step.clone_from(&problem.shown.next_step);
+                known.next_step.clone_from(&problem.next_step);
             }
         }
         self.add(problem);
@@ -389,17 +389,14 @@ impl Finder<'_> {
             None => announced.is_some() && status.open.is_empty(),
         };
         if is_news {
-            let text = |it: &Finding| {
-                (
-                    it.cause.as_str().to_owned(),
-                    format!("{}. Next: {}", it.sentence("it", true), it.next_step),
-                )
-            };
+            let tenant = self.tenant_name(row.tenant).unwrap_or_default();
+            let problem =
+                found.map(|it| (it.cause.as_str().to_owned(), text::event_detail(it, tenant)));
             self.changes.push(ProblemChange {
                 tenant: row.tenant,
                 schedule: row.id.clone(),
                 succeeded: status.succeeded,
-                problem: found.map(text),
+                problem,
             });
         }
     }
@@ -407,32 +404,34 @@ impl Finder<'_> {
     pub(super) fn problem(
         &mut self,
         reader: &StateReader<'_>,
-        tenant: TenantNo,
-        queue: QueueNo,
+        (tenant, queue): (TenantNo, QueueNo),
+        subject: Subject,
         schedule: Option<&ScheduleId>,
         found: Finding,
     ) -> FoundProblem {
-        let found = found.with_memory_shortage(self.api, tenant);
+        let found = found.with_memory_shortage(self.is_short(tenant, Part::Leases));
         let own = schedule.map(ScheduleId::as_str).unwrap_or_default();
-        let subject = found.subject(tenant, schedule);
         let (object, name, counted) = match &found.shared {
             None => (About::Schedule, own, None),
             Some(SharedCause::Queue(queue, _) | SharedCause::Queues(queue, _)) => {
                 let name = reader.queue_name(*queue).map(|name| name.as_str());
-                (About::Queue, name.unwrap_or_default(), Some("job"))
+                (About::Queue, name.unwrap_or_default(), Some(Counted::Jobs))
             }
-            Some(_) if subject == CLUSTER_PAUSE => (About::Cluster, "", Some("schedule")),
-            Some(_) => (About::Schedule, own, Some("schedule")),
+            Some(_) if subject == Subject::ClusterPause => {
+                (About::Cluster, "", Some(Counted::Schedules))
+            }
+            Some(_) => (About::Schedule, own, Some(Counted::Schedules)),
         };
-        let detail = found.sentence(
-            if counted.is_some() { "" } else { own },
-            self.sees_payloads(reader, tenant, queue),
-        );
         let mut problem = FoundProblem::new(
             tenant,
-            &subject,
-            concern(object, name, found.cause, detail.trim_start().to_owned()),
+            subject,
+            concern(object, name, found.cause),
+            found.description.clone(),
         );
+        if !self.sees_payloads(reader, tenant, queue) {
+            problem.description.error.clear();
+        }
+        problem.next_step = found.next_step.clone();
         let shown = &mut problem.shown;
         shown.execution_id = found.execution.as_ref().map(ToString::to_string);
         problem.incident = format!(
@@ -441,11 +440,11 @@ impl Finder<'_> {
             found.since.millis(),
             shown.execution_id.as_deref().unwrap_or_default()
         );
-        (shown.count, shown.next_step, shown.since) =
-            (1, found.next_step.clone(), Some(found.since.into()));
+        shown.count = 1;
+        shown.since = Some(found.since.into());
         shown.schedules.extend(schedule.map(ToString::to_string));
         // A cause that spans queues includes schedules that a token for some queues cannot see.
-        shown.can_acknowledge = self.rights.allows_all_queues()
+        shown.can_acknowledge = self.viewer.may(Access::AllQueues)
             || !matches!(
                 found.shared,
                 Some(SharedCause::Queues(..) | SharedCause::Schedules(_))
@@ -481,13 +480,7 @@ impl Finder<'_> {
                 .unwrap_or(false);
             return (!is_growing).then_some(CATCH_UP_TIME);
         }
-        let was_excused = self
-            .api
-            .problems
-            .observations
-            .lock()
-            .excused
-            .contains(&queue);
+        let was_excused = self.facts.excused.contains(&queue);
         (was_excused && found.cause == ProblemCause::NoWorker).then_some(LATE_IF_BUSY)
     }
 }

@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::NAMED_MAX;
+use crate::finder::{NAMED_MAX, concern};
+use crate::symptom::{Description, SystemSymptom, Title};
+use crate::{NextStep, Subject, Symptom, text};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::problem::{Acknowledgement, ProblemCause};
-use punctual_state::problems::problem_id;
 use punctual_validate::convert::filters::group_name;
 use punctual_wire::v1::OpenProblem;
 use punctual_wire::{Concern, ConcernObject as About};
@@ -15,54 +16,117 @@ use punctual_wire::{Concern, ConcernObject as About};
 /// An acknowledgement covers further missed runs for this long.
 const ACKNOWLEDGED_FOR: Millis = Millis::days(1);
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Counted {
+    Jobs,
+    Schedules,
+}
+
 /// One tenant's part of a problem.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FoundProblem {
-    pub(crate) shown: OpenProblem,
-    pub(super) tenant: TenantNo,
+#[derive(Clone, Debug)]
+pub struct FoundProblem {
+    pub subject: Subject,
+    pub description: Description,
+    pub next_step: NextStep,
+    /// The form for the API. Its texts are rendered when the search is complete.
+    pub shown: OpenProblem,
+    pub tenant: TenantNo,
     /// Changes when the problem returns or gets worse, which ends an acknowledgement.
-    pub(super) incident: String,
-    /// For a shared cause, the noun for what is counted. `shown.detail` then lacks its subject until [`merged`].
-    pub(super) counted: Option<&'static str>,
+    pub incident: String,
+    /// For a shared cause, what `shown.count` counts.
+    pub(crate) counted: Option<Counted>,
     /// When a shared cause last reached another schedule, or was renewed.
-    pub(super) grew_at: Option<Timestamp>,
+    pub(crate) grew_at: Option<Timestamp>,
     /// The latest time at which it cost a run.
-    pub(super) missed_at: Option<Timestamp>,
+    pub(crate) missed_at: Option<Timestamp>,
     /// The latest success of a schedule that has been affected since. It shows that the cause went away and came back.
-    pub(super) worked_at: Option<Timestamp>,
-    pub(super) error_group: Option<u64>,
+    pub worked_at: Option<Timestamp>,
+    pub(crate) error_group: Option<u64>,
     /// The name of the stored count of failed jobs.
-    pub(super) failed_jobs: Option<String>,
+    pub failed_jobs: Option<String>,
     /// Whether another case of the same problem would describe it better, as a parent does for its child.
-    pub(super) is_consequence: bool,
+    pub(crate) is_consequence: bool,
     /// Whether it concerns only muted schedules.
-    pub(super) is_muted: bool,
+    pub is_muted: bool,
     /// Names it in the title of a message, if `shown.name` does not.
-    pub(super) title: Option<String>,
-    /// The description for channels, if `shown.detail` can name other tenants.
-    pub(super) neutral_detail: Option<String>,
+    pub(crate) title: Option<Title>,
+    pub(crate) may_name_other_tenants: bool,
 }
 
 impl FoundProblem {
-    /// `subject` determines the id.
-    pub(super) fn new(tenant: TenantNo, subject: &str, concern: Concern) -> Self {
-        let mut shown = OpenProblem::from(concern);
-        shown.id = problem_id(subject);
+    pub(crate) fn new(
+        tenant: TenantNo,
+        subject: Subject,
+        about: Concern,
+        description: Description,
+    ) -> Self {
+        let mut shown = OpenProblem::from(about.clone());
+        shown.id = subject.id();
         shown.can_acknowledge = true;
         Self {
+            subject,
+            description,
+            next_step: NextStep::Inspect(about),
             shown,
             tenant,
-            ..Self::default()
+            incident: String::new(),
+            counted: None,
+            grew_at: None,
+            missed_at: None,
+            worked_at: None,
+            error_group: None,
+            failed_jobs: None,
+            is_consequence: false,
+            is_muted: false,
+            title: None,
+            may_name_other_tenants: false,
         }
     }
 
+    pub(crate) fn of_system(
+        tenant: TenantNo,
+        subject: Subject,
+        cause: ProblemCause,
+        symptom: SystemSymptom,
+    ) -> Self {
+        Self::new(
+            tenant,
+            subject,
+            concern(About::Cluster, "", cause),
+            Symptom::System(symptom).into(),
+        )
+    }
+
+    /// Stands for the problems that exceed a channel's limit of open alerts.
+    #[must_use]
+    pub fn summary(tenant: TenantNo, unsent: &[&Self]) -> Self {
+        let mut counts = BTreeMap::new();
+        for problem in unsent {
+            *counts.entry(problem.shown.cause.clone()).or_default() += 1;
+        }
+        let mut problem = Self::of_system(
+            tenant,
+            Subject::Summary,
+            ProblemCause::TooMany,
+            SystemSymptom::TooManyAlerts(counts),
+        );
+        problem.next_step = NextStep::ListProblems;
+        problem.render_next_step();
+        problem
+    }
+
+    pub(crate) fn render_next_step(&mut self) {
+        let tenant = self.shown.tenant.as_deref().unwrap_or_default();
+        self.shown.next_step = text::next_step(&self.next_step, &self.description.symptom, tenant);
+    }
+
     /// `None` for most states of managed resources and plans.
-    pub(super) fn cause(&self) -> Option<ProblemCause> {
+    pub fn cause(&self) -> Option<ProblemCause> {
         ProblemCause::from_word(&self.shown.cause)
     }
 
     /// Adds another case of the same cause. Normally the older one describes both.
-    pub(super) fn absorb(&mut self, mut other: Self) {
+    pub(crate) fn absorb(&mut self, mut other: Self) {
         let rank = |it: &Self| (it.is_consequence, it.shown.pending, it.shown.since);
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
@@ -90,7 +154,7 @@ impl FoundProblem {
     }
 
     /// Whether the problem is still what the operator saw.
-    pub(super) fn is_covered_by(&self, seen: &Acknowledgement, now: Timestamp) -> bool {
+    pub(crate) fn is_covered_by(&self, seen: &Acknowledgement, now: Timestamp) -> bool {
         if self.missed_at > Some(seen.at) && now.since(seen.at) >= ACKNOWLEDGED_FOR {
             return false;
         }
@@ -106,30 +170,8 @@ impl FoundProblem {
         }
     }
 
-    /// The description, with the number of affected schedules or jobs.
-    pub(super) fn detail(&self) -> String {
-        let OpenProblem {
-            detail,
-            count,
-            schedules,
-            name,
-            ..
-        } = &self.shown;
-        let others = Vec::from_iter(schedules.iter().map(String::as_str).filter(|it| it != name));
-        match (self.counted, count, schedules.as_slice()) {
-            (None, ..) if others.is_empty() => detail.clone(),
-            (None, ..) => format!("{detail} (also stopped: {})", others.join(", ")),
-            (Some(_), 1, [only]) => format!("{only} {detail}"),
-            (Some(noun), 1, _) => format!("1 {noun} {detail}"),
-            (Some(noun), _, []) => format!("{count} {noun}s {detail}"),
-            (Some(noun), _, names) => {
-                format!("{count} {noun}s, including {}, {detail}", names.join(", "))
-            }
-        }
-    }
-
     /// Converts to the overview's form, which keeps the objects and conditions that released clients know.
-    pub(crate) fn into_concern(self) -> Concern {
+    pub fn into_concern(self) -> Concern {
         use ProblemCause::{Failed, Hung, Late, Paused, PausedItself, Retrying};
         let cause = self.cause();
         let it = self.shown;
@@ -159,7 +201,7 @@ impl FoundProblem {
 }
 
 /// Joins the tenants' parts of each problem, and sorts the problems by severity.
-pub(crate) fn merged(parts: Vec<FoundProblem>) -> Vec<FoundProblem> {
+pub fn merged(parts: Vec<FoundProblem>) -> Vec<FoundProblem> {
     let mut all = BTreeMap::new();
     for part in parts {
         let key = (part.shown.id.clone(), part.shown.acknowledged_by.is_some());
@@ -167,7 +209,7 @@ pub(crate) fn merged(parts: Vec<FoundProblem>) -> Vec<FoundProblem> {
     }
     let mut all: Vec<FoundProblem> = all.into_values().collect();
     for problem in &mut all {
-        problem.shown.detail = problem.detail();
+        problem.shown.detail = text::detail(problem);
     }
     all.sort_by_key(|FoundProblem { shown, .. }| {
         (
@@ -180,7 +222,7 @@ pub(crate) fn merged(parts: Vec<FoundProblem>) -> Vec<FoundProblem> {
     all
 }
 
-pub(super) fn add_to<K: Ord>(all: &mut BTreeMap<K, FoundProblem>, key: K, new: FoundProblem) {
+pub(crate) fn add_to<K: Ord>(all: &mut BTreeMap<K, FoundProblem>, key: K, new: FoundProblem) {
     match all.get_mut(&key) {
         Some(known) => known.absorb(new),
         None => drop(all.insert(key, new)),

@@ -1,7 +1,8 @@
 //! Describes a schedule's due work that ended without success.
 
-use super::waits::workers_subject;
-use super::{CLUSTER_PAUSE, Diagnosis, Finding, SharedCause, Wait, is_plain, latest_time};
+use super::{Diagnosis, Finding, SharedCause, Wait, latest_time};
+use crate::symptom::{Skip, Title};
+use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::command_job::host_queue;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
@@ -12,6 +13,7 @@ use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_state::problems::{has_run_out, miss_of_outcome, stoppage};
 use punctual_state::quotas;
 use punctual_validate::convert::command_job::summary;
+use punctual_wire::CommandSummary;
 
 /// The misses that no success has made up for, latest first.
 fn unrepaired(status: &ScheduleStatus) -> Vec<Miss> {
@@ -64,19 +66,15 @@ impl Diagnosis<'_> {
             .last()
             .filter(|id| self.reader.lease(row.tenant, id).is_some());
         for miss in unrepaired(status) {
-            let mut found =
-                self.missed(row, status, &miss, &self.rerun_command(row, status, &miss)?);
+            let mut found = self.missed(row, status, &miss, self.rerun(row, status, &miss)?);
             found.missed_at = Some(miss.due_at.shifted(status.offset));
             if let Some(run) = running.filter(|_| miss.cause != MissCause::Overlap) {
-                found.next_step = format!(
-                    "wait for {} to finish the run {run}, which is running now",
-                    row.id
-                );
+                found.next_step = NextStep::WaitForRun(row.id.clone(), run.clone());
             }
             if found.is_consequence && !status.open.is_empty() {
                 // The parent has been repaired, and the chain is catching up.
                 found.notify_at = Timestamp::MAX;
-                found.next_step = format!("wait for the open run of {}", row.id);
+                found.next_step = NextStep::WaitForChain(row.id.clone());
             }
             all.push(found);
         }
@@ -93,10 +91,6 @@ impl Diagnosis<'_> {
         host: &str,
         since: Timestamp,
     ) -> Finding {
-        let retire = self.command(
-            row.tenant,
-            &format!("host retire {}", if is_plain(host) { host } else { "NAME" }),
-        );
         let miss = status.evidence.as_ref().and_then(|it| it.miss.as_ref());
         let run = miss.and_then(|it| it.execution.clone());
         // A replay leaves out the hosts that succeeded.
@@ -104,21 +98,19 @@ impl Diagnosis<'_> {
             .as_ref()
             .filter(|id| matches!(self.reader.execution(row.tenant, id), Ok(Some(_))))
         {
-            Some(run) => self.command(row.tenant, &format!("execution replay {run} --force")),
-            None => self.trigger(row),
+            Some(run) => NextStep::ReplayHosts(run.clone()),
+            None => NextStep::trigger(&row.id),
         };
-        let next_step = format!(
-            "start the host's worker, then run {again}; if the host is gone for good, run {retire}"
-        );
+        let next_step = NextStep::StartHost(host.to_owned(), Box::new(again));
         Finding {
             execution: run,
-            shared: Some(SharedCause::Schedules(workers_subject(&host_queue(host)))),
+            shared: Some(SharedCause::Schedules(Subject::Workers(host_queue(host)))),
             missed_at: latest_time(status),
-            title: Some(format!("host {host}")),
+            title: Some(Title::Host(host.to_owned())),
             ..Finding::new(
                 ProblemCause::MissedHost,
                 since,
-                format!("did not run on host {host}"),
+                Symptom::MissedHost(host.to_owned()),
                 next_step,
             )
         }
@@ -130,7 +122,7 @@ impl Diagnosis<'_> {
         row: &Schedule,
         since: Timestamp,
         blocker: &Blocker,
-        again: &str,
+        again: NextStep,
     ) -> Finding {
         let jobs = jobs_of(row, blocker);
         let wait = condition_of(blocker).map_or(Wait::NoWorker, Wait::Stopped);
@@ -138,20 +130,17 @@ impl Diagnosis<'_> {
         let (cause, next_step) = match wait {
             Wait::NoWorker if blocker.was_busy => (
                 ProblemCause::Expired,
-                format!(
-                    "check the queue's workers and limits, or raise timeouts.start, then run {again}"
-                ),
+                NextStep::CheckQueueOrTimeout.then(again),
             ),
-            Wait::Stopped(_) if stoppage(self.reader, self.now, jobs).is_none() => (
-                obstacle.cause,
-                format!("wait for the next run, or run {again}"),
-            ),
+            Wait::Stopped(_) if stoppage(self.reader, self.now, jobs).is_none() => {
+                (obstacle.cause, NextStep::WaitOr(Box::new(again)))
+            }
             _ => (
                 obstacle.cause,
-                format!("{}, then run {again}", obstacle.fix),
+                NextStep::Unblock(obstacle.awaited.clone(), None).then(again),
             ),
         };
-        let what = format!("expired while waiting for {}", obstacle.awaited);
+        let what = Symptom::Expired(obstacle.awaited);
         Finding {
             shared: Some(obstacle.shared),
             title: obstacle.object,
@@ -159,90 +148,88 @@ impl Diagnosis<'_> {
         }
     }
 
-    fn missed(&self, row: &Schedule, status: &ScheduleStatus, miss: &Miss, again: &str) -> Finding {
+    fn missed(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        miss: &Miss,
+        again: NextStep,
+    ) -> Finding {
         if let (MissCause::Expired, Some(blocker)) = (&miss.cause, &miss.blocker) {
             return Finding {
                 execution: miss.execution.clone(),
                 ..self.not_started(row, miss.since.shifted(status.offset), blocker, again)
             };
         }
-        let command = |words: String| self.command(row.tenant, &words);
-        let (id, count, at) = (&row.id, miss.count, miss.due_at);
+        let (count, at) = (miss.count, miss.due_at);
         let (cause, what, next_step) = match &miss.cause {
-            MissCause::Failed => {
-                let times = (count > 1).then(|| format!(" {count} times in a row"));
-                let what = self.command_of(row) + "failed" + &times.unwrap_or_default();
-                (
-                    ProblemCause::Failed,
-                    what,
-                    format!("fix the job, then run {again}"),
-                )
-            }
+            MissCause::Failed => (
+                ProblemCause::Failed,
+                Symptom::Failed { count },
+                NextStep::FixJob.then(again),
+            ),
             MissCause::Expired if row.spec.each.is_some() => (
                 ProblemCause::MissedHost,
-                format!("did not run on every host for {at}"),
-                format!("start the hosts' workers or retire the hosts, then run {again}"),
+                Symptom::MissedHosts(at),
+                NextStep::StartHosts.then(again),
             ),
             MissCause::Expired => (
                 ProblemCause::Expired,
-                format!("did not start its run for {at} within timeouts.start"),
-                format!("check the queue's workers and limits, then run {again}"),
+                Symptom::NotStarted(at),
+                NextStep::CheckQueue.then(again),
             ),
             MissCause::Cancelled => (
                 ProblemCause::Cancelled,
-                format!("did not finish its run for {at}, which was cancelled"),
-                format!("if the run is still needed, run {again}"),
+                Symptom::Cancelled(at),
+                NextStep::IfStillNeeded(Box::new(again)),
             ),
             MissCause::Overlap => (
                 ProblemCause::Overlap,
-                format!("lost {count} runs in a row to its overlap policy"),
-                format!(
-                    "make the job faster or run it less often; see {}",
-                    command(format!("schedule explain {id}"))
-                ),
+                Symptom::Overlaps { count },
+                NextStep::SpeedUp(row.id.clone()),
             ),
             MissCause::Calendar => (
                 ProblemCause::Calendar,
-                "cannot run, because its calendars exclude every future time".to_owned(),
-                "correct its calendars".to_owned(),
+                Symptom::NoTimesLeft,
+                NextStep::CorrectCalendars,
             ),
             _ => return self.skipped(row, status, miss),
         };
-        let has_error = matches!(miss.cause, MissCause::Failed | MissCause::Expired);
-        Finding {
-            error: if has_error {
-                miss.error.clone()
-            } else {
-                String::new()
-            },
-            execution: miss
-                .execution
-                .clone()
-                .filter(|_| miss.cause != MissCause::Overlap),
-            error_group: miss.error_group,
-            ..Finding::new(cause, miss.since.shifted(status.offset), what, next_step)
+        let mut found = Finding::new(cause, miss.since.shifted(status.offset), what, next_step);
+        if matches!(miss.cause, MissCause::Failed | MissCause::Expired) {
+            found.description.error.clone_from(&miss.error);
         }
+        if miss.cause == MissCause::Failed {
+            found.description.command = self.command_of(row);
+        }
+        found.execution = miss
+            .execution
+            .clone()
+            .filter(|_| miss.cause != MissCause::Overlap);
+        found.error_group = miss.error_group;
+        found
     }
 
-    /// Names a schedule's program and host, such as `(pg_dump on db1) `. Empty for other jobs.
-    pub(super) fn command_of(&self, row: &Schedule) -> String {
+    /// The schedule's program and host, if it runs a command.
+    pub(crate) fn command_of(&self, row: &Schedule) -> Option<CommandSummary> {
         let job = &row.spec.template;
-        let queue = self.reader.queue_name(row.queue);
-        let found = queue.and_then(|queue| summary(job, &job.payload, queue.as_str()));
-        found.map(|it| format!("({it}) ")).unwrap_or_default()
+        summary(
+            job,
+            &job.payload,
+            self.reader.queue_name(row.queue)?.as_str(),
+        )
     }
 
-    /// A replay would repeat the old job after a fix, so it is only the second choice.
-    fn rerun_command(
+    fn rerun(
         &self,
         row: &Schedule,
         status: &ScheduleStatus,
         miss: &Miss,
-    ) -> Result<String, Fault> {
-        let trigger = if status.open.is_empty() {
-            self.trigger(row)
-        } else {
-            self.trigger_instead(row)
+    ) -> Result<NextStep, Fault> {
+        let step = |or_replay| NextStep::Rerun {
+            schedule: row.id.clone(),
+            cancels_outdated: !status.open.is_empty(),
+            or_replay,
         };
         let run = miss
             .execution
@@ -253,16 +240,13 @@ impl Diagnosis<'_> {
             .transpose()?
             .flatten()
         else {
-            return Ok(trigger);
+            return Ok(step(None));
         };
         let run = run.execution();
         if self.is_outdated(row, run.occurrence.as_ref().map_or(0, |of| of.generation))? {
-            return Ok(trigger);
+            return Ok(step(None));
         }
-        let replay = self.command(row.tenant, &format!("execution replay {}", run.id));
-        Ok(format!(
-            "{trigger}; to repeat the failed run unchanged, run {replay}"
-        ))
+        Ok(step(Some(run.id.clone())))
     }
 
     /// Returns the cause, reason and next step for a skip with the reason `quota`.
@@ -270,23 +254,21 @@ impl Diagnosis<'_> {
         &self,
         row: &Schedule,
         name: &str,
-        catch_up: String,
-    ) -> (ProblemCause, String, String) {
+        catch_up: NextStep,
+    ) -> (ProblemCause, Skip, NextStep) {
         match quotas::check_new_execution(self.reader, row.tenant, Some(row.queue), None) {
-            Ok(()) => (
-                ProblemCause::Quota,
-                "a quota was full, or the queue was closed to the tenant".to_owned(),
-                catch_up,
-            ),
+            Ok(()) => (ProblemCause::Quota, Skip::FreedQuota, catch_up),
             Err(Refusal::QuotaExceeded { quota, .. }) => (
                 ProblemCause::Quota,
-                format!("the quota {} is full", quota.as_str()),
-                "raise the quota, or finish or cancel open executions".to_owned(),
+                Skip::FullQuota {
+                    name: quota.as_str(),
+                },
+                NextStep::RaiseQuota,
             ),
             Err(_) => (
                 ProblemCause::NotAllowed,
-                format!("tenant {name} may not use the queue"),
-                "add the tenant to the queue's allowed_tenants".to_owned(),
+                Skip::ClosedQueue(name.to_owned()),
+                NextStep::AllowTenant,
             ),
         }
     }
@@ -310,8 +292,8 @@ impl Diagnosis<'_> {
         });
         SharedCause::Schedules(match recorded {
             Some(SharedCause::Queue(_, subject) | SharedCause::Queues(_, subject)) => subject,
-            _ if is_all_paused => CLUSTER_PAUSE.to_owned(),
-            _ => format!("{} {}", row.tenant.0, cause.as_str()),
+            _ if is_all_paused => Subject::ClusterPause,
+            _ => Subject::Tenant(row.tenant, cause),
         })
     }
 
@@ -319,40 +301,36 @@ impl Diagnosis<'_> {
     fn skipped(&self, row: &Schedule, status: &ScheduleStatus, miss: &Miss) -> Finding {
         let tenant = self.reader.tenants.get(&row.tenant);
         let name = tenant.map(|it| it.id.as_str()).unwrap_or_default();
-        let catch_up = format!("wait for the next run, or run {}", self.trigger(row));
+        let catch_up = NextStep::WaitOr(Box::new(NextStep::trigger(&row.id)));
         let is_all_paused = miss.cause == MissCause::Paused && self.reader.cluster.paused.is_some();
         let (cause, why, next_step) = match &miss.cause {
             MissCause::Parent(parent) => (
                 ProblemCause::Parent,
-                format!("the parent {parent} had no successful run for the same time"),
-                format!("check {parent}, then {catch_up}"),
+                Skip::Parent(parent.clone()),
+                NextStep::CheckParent(parent.clone()).then(catch_up),
             ),
             _ if is_all_paused => (
                 ProblemCause::Paused,
-                "the cluster is paused".to_owned(),
-                "run `punctual cluster resume`".to_owned(),
+                Skip::ClusterPaused,
+                NextStep::Resume(Scope::Cluster),
             ),
             MissCause::Paused if tenant.is_some_and(|it| it.deletion.is_some()) => (
                 ProblemCause::Paused,
-                format!("tenant {name} is being deleted"),
-                "to keep it, abort its deletion; see `punctual operation list`".to_owned(),
+                Skip::TenantDeleted(name.to_owned()),
+                NextStep::AbortDeletion,
             ),
             MissCause::Paused if tenant.is_some_and(|it| it.paused.is_some()) => (
                 ProblemCause::Paused,
-                format!("tenant {name} is paused"),
-                format!("run `punctual tenant resume {name}`"),
+                Skip::TenantPaused(name.to_owned()),
+                NextStep::Resume(Scope::Tenant(name.to_owned())),
             ),
             MissCause::Paused => (
                 ProblemCause::Paused,
-                format!("tenant {name} or the cluster was paused"),
+                Skip::EndedPause(name.to_owned()),
                 catch_up,
             ),
             MissCause::Quota => self.full_quota(row, name, catch_up),
-            _ => (
-                ProblemCause::Misfire,
-                "the time was missed and the misfire policy dropped it".to_owned(),
-                catch_up,
-            ),
+            _ => (ProblemCause::Misfire, Skip::Misfire, catch_up),
         };
         let pauses = self
             .reader
@@ -360,7 +338,7 @@ impl Diagnosis<'_> {
             .paused
             .iter()
             .chain(tenant.and_then(|it| it.paused.as_ref()));
-        let what = format!("did not run, because {why}");
+        let what = Symptom::Skipped(why);
         Finding {
             paused_at: pauses.map(|pause| pause.since).max(),
             shared: Some(self.cause_of_skip(row, miss, cause, is_all_paused)),

@@ -1,11 +1,12 @@
 //! Finds the parent that keeps a chained schedule from running.
 
 use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause};
+use crate::symptom::ParentFault;
+use crate::{NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_state::problems::schedule_subject;
 
 /// How many schedules upstream are examined.
 const ANCESTORS_MAX: usize = 32;
@@ -17,7 +18,7 @@ impl Diagnosis<'_> {
         &self,
         tenant: TenantNo,
         parent: &ScheduleId,
-    ) -> Result<(ScheduleId, String), Fault> {
+    ) -> Result<(ScheduleId, Subject), Fault> {
         let mut id = parent.clone();
         for _ in 0..ANCESTORS_MAX {
             let rows = self.reader.schedule(tenant, &id)?;
@@ -26,12 +27,12 @@ impl Diagnosis<'_> {
                 break;
             };
             let Some(SharedCause::Parent(above)) = &found.shared else {
-                let subject = found.subject(tenant, Some(&id));
+                let subject = found.subject(tenant, &id);
                 return Ok((id, subject));
             };
             id = above.clone();
         }
-        let subject = schedule_subject(tenant, &id);
+        let subject = Subject::Schedule(tenant, id.clone());
         Ok((id, subject))
     }
 
@@ -50,27 +51,17 @@ impl Diagnosis<'_> {
                 break;
             };
             let parent = self.reader.schedule(row.tenant, &id)?;
-            let (cause, since, how, fix) =
+            let (cause, since, fault) =
                 match parent.as_ref().map(|(above, its)| (above, its, &its.state)) {
-                    None => (
-                        ProblemCause::Parent,
-                        row.created_at,
-                        "does not exist",
-                        "create",
-                    ),
+                    None => (ProblemCause::Parent, row.created_at, ParentFault::Missing),
                     Some((.., ScheduleState::Paused(pause))) if pause.until.is_some() => continue,
                     Some((.., ScheduleState::Paused(pause))) => {
-                        (ProblemCause::Paused, pause.since, "is paused", "resume")
+                        (ProblemCause::Paused, pause.since, ParentFault::Paused)
                     }
                     Some((.., ScheduleState::Completed { at }))
                         if status.created_count + status.parent_skips == 0 =>
                     {
-                        (
-                            ProblemCause::Parent,
-                            *at,
-                            "has completed",
-                            "give a new rule to",
-                        )
+                        (ProblemCause::Parent, *at, ParentFault::Completed)
                     }
                     Some((above, its, _)) => {
                         for id in above.spec.rule.parent_ids() {
@@ -88,12 +79,12 @@ impl Diagnosis<'_> {
                         } else {
                             ProblemCause::Parent
                         };
-                        (cause, stuck.since, "does not finish its run", "fix")
+                        (cause, stuck.since, ParentFault::Stuck)
                     }
                 };
             if self.now.since(since) >= LATE_IF_BUSY {
-                let what = format!("cannot run, because the parent {id} {how}");
-                let next_step = format!("{fix} {id}, or remove it from after_schedules");
+                let what = Symptom::ParentStopped(id.clone(), fault);
+                let next_step = NextStep::FixParent(id.clone(), fault);
                 return Ok(Some(Finding {
                     shared: Some(SharedCause::Parent(id)),
                     is_consequence: true,

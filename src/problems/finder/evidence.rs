@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{EXAMINED_MAX, Finder};
-use punctual_api::problems::observations::{BacklogTrend, Observations};
+use crate::observations::{BacklogTrend, Observations};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::problem::EvidenceChange;
@@ -16,15 +16,11 @@ const OUTCOMES_PER_PAGE: usize = 500;
 
 impl Finder<'_> {
     /// Samples the backlogs that [`Finder::all`] has seen, and returns the verdicts that differ from the stored ones.
-    pub(super) fn backlog_changes(
-        &self,
-        seen: &mut Observations,
-    ) -> Result<Vec<EvidenceChange>, Fault> {
+    pub fn backlog_changes(&self, seen: &mut Observations) -> Result<Vec<EvidenceChange>, Fault> {
         let mut stored = BTreeSet::new();
         for tenant in self.indexed_tenants()? {
             let names =
-                self.api
-                    .replica
+                self.replica
                     .read()
                     .problem_names(tenant, ProblemRow::Backlog, EXAMINED_MAX)?;
             stored.extend(
@@ -34,7 +30,7 @@ impl Finder<'_> {
             );
         }
         let size = |(tenant, queue): (TenantNo, QueueNo)| {
-            let state = self.api.replica.memory();
+            let state = self.replica.memory();
             state
                 .counts
                 .get(&(queue, tenant))
@@ -70,14 +66,14 @@ impl Finder<'_> {
     }
 
     /// Continues the one search, after an upgrade, for schedules that failed before the problem index existed.
-    pub(super) fn old_outcomes(
+    pub fn old_outcomes(
         &self,
         from: &mut (TenantNo, Option<Vec<u8>>),
     ) -> Result<Vec<EvidenceChange>, Fault> {
-        if !self.api.replica.memory().cluster.has_unexamined_outcomes {
+        if !self.replica.memory().cluster.has_unexamined_outcomes {
             return Ok(Vec::new());
         }
-        let listing = ListReader::of(&self.api.replica);
+        let listing = ListReader::of(self.replica);
         for _ in 0..TENANTS_PER_ROUND {
             let Some((&tenant, _)) = self.tenants.range(from.0..).next() else {
                 return Ok(vec![EvidenceChange::OldOutcomesExamined]);

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Diagnosis, FORGOTTEN_AFTER, Finding, SharedCause, is_plain, latest_time};
-use crate::Api;
-use crate::explain::object_name;
+use super::{Diagnosis, FORGOTTEN_AFTER, Finding, SharedCause, latest_time};
+use crate::symptom::{Awaited, Title, Workers};
+use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, QueueNo, TenantNo};
-use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
@@ -25,8 +24,6 @@ pub const LATE_IF_BUSY: Millis = Millis::minutes(5);
 const WAIT_MAX: Millis = Millis::days(1);
 /// If the workers are unknown, a job in a busy queue is taken to wait for its turn for this long.
 const TURN_MAX: Millis = Millis::hours(1);
-/// How many of a job's required labels the advice names.
-const LABELS_NAMED: usize = 5;
 /// A worker without a lease or an open request counts as gone after this long.
 const GONE_AFTER: Millis = Millis::minutes(1);
 
@@ -85,31 +82,26 @@ impl ConnectedWorkers {
     }
 }
 
-/// The words for a cause that keeps jobs from starting.
-pub struct Obstacle {
-    pub cause: ProblemCause,
-    /// Completes "waited for …".
-    pub awaited: String,
-    pub fix: String,
-    pub shared: SharedCause,
+/// A cause that keeps jobs from starting.
+pub(crate) struct Obstacle {
+    pub(crate) cause: ProblemCause,
+    pub(crate) awaited: Awaited,
+    pub(crate) shared: SharedCause,
     /// The paused or limited object.
-    pub object: Option<String>,
+    pub(crate) object: Option<Title>,
 }
 
 impl Finding {
     /// Names memory as the cause of a wait for a worker, if the leader is withholding the tenant's leases.
     #[must_use]
-    pub fn with_memory_shortage(mut self, api: &Api, tenant: TenantNo) -> Self {
-        if self.cause == ProblemCause::NoWorker
-            && self.is_waiting
-            && api.lease_shortage(tenant).is_some()
+    pub fn with_memory_shortage(mut self, is_short: bool) -> Self {
+        if is_short
+            && self.cause == ProblemCause::NoWorker
+            && let Symptom::Waiting { lacks_memory, .. } = &mut self.description.symptom
         {
+            *lacks_memory = true;
             self.cause = ProblemCause::Memory;
-            self.what += ", and the tenant's share of the memory for running jobs is used up";
-            self.next_step = format!(
-                "run fewer jobs at once, or raise memory_limit; if the jobs still wait, {}",
-                self.next_step
-            );
+            self.next_step = NextStep::RunFewerJobs(Box::new(self.next_step));
         }
         self
     }
@@ -119,11 +111,6 @@ impl Finding {
 #[must_use]
 pub fn waiting_since(job: &Execution) -> Timestamp {
     job.due_at.max(job.state_since)
-}
-
-/// Names the problem of a queue whose workers are missing or too few. A dead host has that of its queue.
-pub(super) fn workers_subject(queue: &str) -> String {
-    format!("queue {queue} no_worker queue {queue}")
 }
 
 impl Diagnosis<'_> {
@@ -237,27 +224,16 @@ impl Diagnosis<'_> {
         let age = self.now.since(since);
         let subject = GrantSubject::of(run);
         let mut obstacle = self.obstacle(run.tenant, run.queue, subject, wait);
-        let required = run
-            .template
-            .requires
-            .iter()
-            .filter(|it| is_plain(it.0) && is_plain(it.1));
-        let labels = Vec::from_iter(
-            required
-                .take(LABELS_NAMED)
-                .map(|(name, value)| format!("{name}={value}")),
-        );
-        if wait == Wait::NoWorker && !labels.is_empty() {
-            obstacle.fix += &format!(" (they require {})", labels.join(", "));
+        if let Awaited::Worker(_, labels) = &mut obstacle.awaited {
+            labels.extend(run.template.requires.clone());
         }
-        let what = format!("waited {} so far for {}", rough(age), obstacle.awaited);
-        let explain = self.command(run.tenant, &format!("execution explain {}", run.id));
-        let mut found = Finding::new(
-            obstacle.cause,
-            since,
-            what,
-            format!("{}; see {explain}", obstacle.fix),
-        );
+        let next_step = NextStep::Unblock(obstacle.awaited.clone(), Some(run.id.clone()));
+        let what = Symptom::Waiting {
+            age,
+            awaited: obstacle.awaited,
+            lacks_memory: false,
+        };
+        let mut found = Finding::new(obstacle.cause, since, what, next_step);
         // Workers need some time to restart, and to find a new leader.
         let reconnected_at = self.reader.cluster.took_office_at.plus(GONE_AFTER);
         found.notify_at = found
@@ -281,42 +257,31 @@ impl Diagnosis<'_> {
 
     /// Describes what jobs wait for. Jobs that wait, runs that expired and times that were skipped for one reason get the
     /// same shared cause.
-    #[must_use]
-    pub fn obstacle(
+    pub(crate) fn obstacle(
         &self,
         tenant: TenantNo,
         queue: QueueNo,
         job: GrantSubject<'_>,
         wait: Wait,
     ) -> Obstacle {
-        let name = self
-            .reader
-            .queue_name(queue)
-            .map(QueueId::as_str)
-            .unwrap_or_default();
-        let (cause, awaited, fix) = match wait {
-            Wait::Stopped(condition) => return self.stopped(tenant, queue, job, condition),
-            Wait::Turn(Some(limit)) => {
-                let object = object_name(self.reader, limit, job);
-                let fix = format!("check the running jobs, or raise the limit of {object}");
-                (ProblemCause::Limit, format!("a limit of {object}"), fix)
-            }
-            Wait::Turn(None) => (
-                ProblemCause::Backlog,
-                format!("a free slot in queue {name}"),
-                format!("add workers or slots to queue {name}, or submit fewer jobs"),
-            ),
-            Wait::NoWorker | Wait::Planned => (
-                ProblemCause::NoWorker,
-                format!("a worker of queue {name}"),
-                format!("start a worker that can take these jobs of queue {name}"),
-            ),
+        let workers = Workers {
+            queue: self.queue_name(queue),
         };
-        let shared = SharedCause::Queue(queue, workers_subject(name));
+        let shared = SharedCause::Queue(queue, Subject::Workers(workers.queue.clone()));
+        let (cause, awaited) = match wait {
+            Wait::Stopped(condition) => return self.stopped(tenant, queue, job, condition),
+            Wait::Turn(Some(limit)) => (
+                ProblemCause::Limit,
+                Awaited::Limit(Scope::of(self.reader, limit, job)),
+            ),
+            Wait::Turn(None) => (ProblemCause::Backlog, Awaited::Slot(workers)),
+            Wait::NoWorker | Wait::Planned => {
+                (ProblemCause::NoWorker, Awaited::Worker(workers, Vec::new()))
+            }
+        };
         Obstacle {
             cause,
             awaited,
-            fix,
             shared,
             object: None,
         }
@@ -332,87 +297,40 @@ impl Diagnosis<'_> {
         use GrantCondition::{
             ClusterPause, KeyPause, KindPause, QueueAccess, QueuePause, TenantPause,
         };
-        let object = object_name(self.reader, condition, job);
+        let scope = Scope::of(self.reader, condition, job);
         let is_deleted = self
             .reader
             .tenants
             .get(&tenant)
             .is_some_and(|it| it.deletion.is_some());
-        let paused = |fix: String| (ProblemCause::Paused, "the end of the pause of", fix);
-        let (cause, awaited, fix) = match condition {
-            TenantPause if is_deleted => (
-                ProblemCause::Paused,
-                "the deletion of",
-                format!("to keep these jobs, abort the operation that deletes {object}"),
-            ),
-            ClusterPause => paused("run `punctual cluster resume`".to_owned()),
-            TenantPause | QueuePause => paused(format!(
-                "run `punctual {}`",
-                object.replacen(' ', " resume ", 1)
-            )),
-            KindPause | KeyPause
-                if object
-                    .split_once(' ')
-                    .is_some_and(|(_, name)| is_plain(name)) =>
-            {
-                paused(format!(
-                    "run {}",
-                    self.command(tenant, &object.replacen(' ', " resume ", 1))
-                ))
+        let (cause, awaited): (_, fn(Scope) -> Awaited) = match condition {
+            TenantPause if is_deleted => (ProblemCause::Paused, Awaited::Deletion),
+            ClusterPause | TenantPause | QueuePause | KindPause | KeyPause => {
+                (ProblemCause::Paused, Awaited::Resume)
             }
-            KindPause | KeyPause => paused(format!("resume {object}")),
-            QueueAccess => (
-                ProblemCause::NotAllowed,
-                "access to",
-                format!("add the tenant to the allowed_tenants of {object}"),
-            ),
-            _ if GrantCondition::BREAKERS.contains(&condition) => (
-                ProblemCause::Breaker,
-                "the circuit breaker of",
-                format!("fix the failing jobs, or release the circuit breaker of {object}"),
-            ),
-            _ => (
-                ProblemCause::Limit,
-                "a limit of",
-                format!("raise the limit of {object}, which is 0"),
-            ),
+            QueueAccess => (ProblemCause::NotAllowed, Awaited::Access),
+            _ if GrantCondition::BREAKERS.contains(&condition) => {
+                (ProblemCause::Breaker, Awaited::Breaker)
+            }
+            _ => (ProblemCause::Limit, Awaited::ZeroLimit),
         };
-        let shared = self.shared_cause((tenant, queue), condition, cause, &object);
+        let name = self.queue_name(queue);
+        let shared = match (condition, &scope) {
+            (ClusterPause, _) => SharedCause::Queues(queue, Subject::ClusterPause),
+            (TenantPause, _) => SharedCause::Queues(queue, Subject::Tenant(tenant, cause)),
+            (_, Scope::Cluster | Scope::Tenant(_) | Scope::Kind(_)) => {
+                SharedCause::Queues(queue, Subject::Setting(cause, scope.clone()))
+            }
+            _ if cause == ProblemCause::Limit => {
+                SharedCause::Queue(queue, Subject::QueueLimit(name, condition))
+            }
+            _ => SharedCause::Queue(queue, Subject::QueueSetting(name, cause, scope.clone())),
+        };
         Obstacle {
             cause,
-            awaited: format!("{awaited} {object}"),
-            fix,
+            awaited: awaited(scope.clone()),
             shared,
-            object: Some(object),
-        }
-    }
-
-    fn shared_cause(
-        &self,
-        (tenant, queue): (TenantNo, QueueNo),
-        condition: GrantCondition,
-        cause: ProblemCause,
-        object: &str,
-    ) -> SharedCause {
-        use GrantCondition::{
-            ClusterPause, ClusterThrottle, KindBreaker, KindPause, KindThrottle, TenantLimit,
-            TenantPause, TenantThrottle,
-        };
-        let name = self
-            .reader
-            .queue_name(queue)
-            .map(QueueId::as_str)
-            .unwrap_or_default();
-        match condition {
-            ClusterPause => SharedCause::Queues(queue, super::CLUSTER_PAUSE.to_owned()),
-            TenantPause => SharedCause::Queues(queue, format!("{} paused", tenant.0)),
-            ClusterThrottle | TenantLimit | TenantThrottle | KindPause | KindThrottle
-            | KindBreaker => SharedCause::Queues(queue, format!("{} {object}", cause.as_str())),
-            // Keys are one cause, because a queue can have thousands of them.
-            _ if cause == ProblemCause::Limit => {
-                SharedCause::Queue(queue, format!("queue {name} {}", condition.as_str()))
-            }
-            _ => SharedCause::Queue(queue, format!("queue {name} {} {object}", cause.as_str())),
+            object: Some(Title::Scope(scope)),
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Decides whether an unfinished execution is running or waiting as usual.
 
-use super::waits::workers_subject;
 use super::{Diagnosis, Finding, SharedCause, latest_time};
+use crate::symptom::{Delay, Workers};
+use crate::{NextStep, Subject, Symptom};
 use punctual_base::command_job::HEARTBEAT_PREFIX;
 use punctual_base::fault::Fault;
-use punctual_base::time::duration::rough;
+use punctual_base::ids::ExecutionId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
@@ -104,16 +105,8 @@ impl Diagnosis<'_> {
         run: &Execution,
         lease: Option<&Lease>,
     ) -> Result<Option<Finding>, Fault> {
-        if let Some(found) = lease.and_then(|lease| self.lost_contact(run, lease)) {
-            return Ok(Some(found));
-        }
-        let own = match lease {
-            Some(lease) => self
-                .hung(run, lease, Some(status))
-                .or_else(|| self.retrying(run)),
-            None => self.retrying(run),
-        };
-        let own = match own.or_else(|| self.hung_before(run, status)) {
+        let own = match self.attempts(run, lease, Some(status)).next() {
+            Some(lost) if lost.cause == ProblemCause::NoWorker => return Ok(Some(lost)),
             None if lease.is_none() => self.waiting(run, Some(status))?,
             own => own,
         };
@@ -123,118 +116,70 @@ impl Diagnosis<'_> {
         own.is_overtaken = is_overtaken(run, status);
         own.missed_at = latest_time(status).filter(|_| !own.is_overtaken);
         if !own.is_waiting {
-            own.what.insert_str(0, &self.command_of(row));
+            own.description.command = self.command_of(row);
         }
         let generation = run
             .occurrence
             .as_ref()
             .map_or(row.generation, |of| of.generation);
-        let again = self.trigger_instead(row);
         let is_stopped = own.is_waiting && own.cause != ProblemCause::NoWorker;
         if !is_stopped && self.is_outdated(row, generation)? {
-            own.next_step = format!(
-                "the run has an earlier definition of {}; to replace it, run {again}",
-                row.id
-            );
+            own.next_step = NextStep::ReplaceOutdated(row.id.clone());
         } else if own.cause == ProblemCause::Retrying {
-            own.next_step = format!("fix the job; if that changes its definition, run {again}");
+            own.next_step = NextStep::FixRetrying(row.id.clone());
         }
         Ok(Some(own))
     }
 
-    fn about(&self, run: &Execution, cause: ProblemCause, what: &str, verb: &str) -> Finding {
-        let host = run
-            .host()
-            .map(|host| format!(" on host {host}"))
-            .unwrap_or_default();
-        let command = self.command(run.tenant, &format!("execution {verb} {}", run.id));
-        let since = run.started_at.unwrap_or(run.created_at);
-        Finding {
-            execution: Some(run.id.clone()),
-            ..Finding::new(
-                cause,
-                since,
-                format!("{what}{host}"),
-                format!("run {command}"),
-            )
-        }
+    /// Checks the attempts of any open job, and returns the most important finding first. `status` is that of the job's
+    /// schedule.
+    pub(crate) fn attempts(
+        &self,
+        run: &Execution,
+        lease: Option<&Lease>,
+        status: Option<&ScheduleStatus>,
+    ) -> impl Iterator<Item = Finding> + use<> {
+        let limit = hung_after(run, status);
+        let running = lease.and_then(|it| {
+            self.lost_contact(run, it)
+                .or_else(|| self.hung(run, it, limit))
+        });
+        let earlier = hung_before(run, limit).filter(|_| status.is_some());
+        [running, retrying(run), earlier].into_iter().flatten()
     }
 
     /// Reports a running job whose worker is missing, long before its lease expires.
-    #[must_use]
-    pub fn lost_contact(&self, run: &Execution, lease: &Lease) -> Option<Finding> {
+    fn lost_contact(&self, run: &Execution, lease: &Lease) -> Option<Finding> {
         let since = silent_since(self.reader, lease, self.now)?;
-        let queue = self.reader.queue_name(run.queue)?;
-        let what = format!(
-            "lost contact with a worker of queue {queue} {} ago",
-            rough(self.now.since(since))
-        );
-        let cancel = self.command(run.tenant, &format!("execution cancel {} --now", run.id));
-        let next_step = format!(
-            "check the worker's host and network; if the host will not return, run {cancel}"
-        );
+        let workers = Workers {
+            queue: self.queue_name(run.queue),
+        };
+        let subject = Subject::Workers(workers.queue.clone());
+        let what = Symptom::LostContact {
+            workers,
+            age: self.now.since(since),
+        };
         Some(Finding {
             execution: Some(run.id.clone()),
-            shared: Some(SharedCause::Queue(
-                run.queue,
-                workers_subject(queue.as_str()),
-            )),
+            shared: Some(SharedCause::Queue(run.queue, subject)),
             missed_at: Some(since),
-            ..Finding::new(ProblemCause::NoWorker, since, what, next_step)
+            ..Finding::new(
+                ProblemCause::NoWorker,
+                since,
+                what,
+                NextStep::CheckLostWorker(run.id.clone()),
+            )
         })
     }
 
-    /// Reports an attempt that takes much longer than usual. `status` is that of the job's schedule.
-    #[must_use]
-    pub fn hung(
-        &self,
-        run: &Execution,
-        lease: &Lease,
-        status: Option<&ScheduleStatus>,
-    ) -> Option<Finding> {
-        let limit = hung_after(run, status);
+    fn hung(&self, run: &Execution, lease: &Lease, limit: Millis) -> Option<Finding> {
         let age = self.now.since(lease.granted_at);
         (age >= limit).then(|| {
-            let mut found = self.about(
+            about(
                 run,
                 ProblemCause::Hung,
-                &format!("has been running for {}", rough(age)),
-                "cancel",
-            );
-            found
-                .next_step
-                .insert_str(0, "check its log; if it is stuck, ");
-            found
-        })
-    }
-
-    /// Losing its worker does not repair a run that hung.
-    fn hung_before(&self, run: &Execution, status: &ScheduleStatus) -> Option<Finding> {
-        let longest = run
-            .attempts
-            .iter()
-            .map(|it| it.ended_at.since(it.leased_at))
-            .max()?;
-        (run.is_watched && longest >= hung_after(run, Some(status))).then(|| {
-            let what = format!(
-                "hung for {}, and its retry has not finished",
-                rough(longest)
-            );
-            self.about(run, ProblemCause::Hung, &what, "explain")
-        })
-    }
-
-    /// Reports an execution whose attempts have failed repeatedly.
-    #[must_use]
-    pub fn retrying(&self, run: &Execution) -> Option<Finding> {
-        let failures = run.attempts_started.saturating_add(run.spared);
-        (failures >= REPEATED).then(|| Finding {
-            error: error_line(run, &[]),
-            ..self.about(
-                run,
-                ProblemCause::Retrying,
-                &format!("is retrying after {failures} failed attempts"),
-                "get",
+                Symptom::Hung(age),
+                NextStep::CancelIfStuck,
             )
         })
     }
@@ -256,14 +201,60 @@ impl Diagnosis<'_> {
             run.attempts_started.saturating_add(run.spared),
             run.releases,
         ) {
-            (0, 0) => (ProblemCause::Postponed, "was rescheduled"),
-            (0, _) => (ProblemCause::Postponed, "workers give back unfinished"),
-            _ => (ProblemCause::Retrying, "waits for a retry"),
+            (0, 0) => (ProblemCause::Postponed, Delay::Rescheduled),
+            (0, _) => (ProblemCause::Postponed, Delay::Released),
+            _ => (ProblemCause::Retrying, Delay::Retried),
         };
-        let what = format!("is {} late with a run that {how}", rough(age));
-        Some(Finding {
-            error: error_line(run, &[]),
-            ..self.about(run, cause, &what, "explain")
-        })
+        Some(about(
+            run,
+            cause,
+            Symptom::Delayed(age, how),
+            NextStep::ExplainRun,
+        ))
     }
+}
+
+fn about(
+    run: &Execution,
+    cause: ProblemCause,
+    symptom: Symptom,
+    step: fn(ExecutionId) -> NextStep,
+) -> Finding {
+    let since = run.started_at.unwrap_or(run.created_at);
+    let mut found = Finding::new(cause, since, symptom, step(run.id.clone()));
+    found.execution = Some(run.id.clone());
+    found.description.host = run.host().map(str::to_owned);
+    if cause != ProblemCause::Hung {
+        found.description.error = error_line(run, &[]);
+    }
+    found
+}
+
+/// Losing its worker does not repair a run that hung.
+fn hung_before(run: &Execution, limit: Millis) -> Option<Finding> {
+    let longest = run
+        .attempts
+        .iter()
+        .map(|it| it.ended_at.since(it.leased_at))
+        .max()?;
+    (run.is_watched && longest >= limit).then(|| {
+        about(
+            run,
+            ProblemCause::Hung,
+            Symptom::HungBefore(longest),
+            NextStep::ExplainRun,
+        )
+    })
+}
+
+fn retrying(run: &Execution) -> Option<Finding> {
+    let failures = run.attempts_started.saturating_add(run.spared);
+    (failures >= REPEATED).then(|| {
+        about(
+            run,
+            ProblemCause::Retrying,
+            Symptom::Retrying { failures },
+            NextStep::ShowRun,
+        )
+    })
 }

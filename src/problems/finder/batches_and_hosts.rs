@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::concern;
-use punctual_api::Api;
-use punctual_api::access::CallerPermissions;
-use punctual_api::access::token_scope::workers_of;
+use crate::facts::{Access, Viewer};
+use crate::symptom::SystemSymptom;
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
 use punctual_model::host;
 use punctual_model::problem::ProblemCause;
+use punctual_state::replica::Replica;
 use punctual_validate::convert::batch::blocked;
 use punctual_wire::{Concern, ConcernObject};
 
@@ -28,36 +28,39 @@ const WORKERS_COMPARED: usize = 8;
 /// Lists the batches that are stuck because they cannot submit a follow-up job, rerun one of their jobs, or start the
 /// job for a host.
 pub(super) fn blocked_batches(
-    api: &Api,
-    rights: &CallerPermissions,
-) -> Result<Vec<Concern>, Fault> {
+    replica: &Replica,
+    viewer: &dyn Viewer,
+) -> Result<Vec<(Concern, SystemSymptom)>, Fault> {
     let tenants: Vec<_> = {
-        let state = api.replica.memory();
+        let state = replica.memory();
         let busy = state.usage.iter().filter(|(_, usage)| usage.batches > 0);
         let named = busy.filter_map(|(no, _)| Some((*no, state.tenants.get(no)?.id.clone())));
         named
-            .filter(|(_, name)| rights.any(|it| it.allows_tenant(name.as_str())))
+            .filter(|(_, name)| viewer.may(Access::Tenant(name.as_str())))
             .collect()
     };
     let mut all = Vec::new();
     for (no, tenant) in tenants {
-        let is_visible = |queue: &str| {
-            rights.any(|it| it.allows_tenant(tenant.as_str()) && it.allows_queue(queue))
-        };
-        for batch in api.replica.read().blocked_batches(no, BATCHES_MAX)? {
+        let is_visible = |queue: &str| viewer.may(Access::Queue(tenant.as_str(), queue));
+        for batch in replica.read().blocked_batches(no, BATCHES_MAX)? {
             let Some(why) = blocked(&batch).filter(|_| is_visible(batch.queue.as_str())) else {
                 continue;
             };
-            let detail = format!("Batch {} cannot submit its next job: {why}", batch.id);
-            all.push(Concern {
+            let about = Concern {
                 tenant: Some(tenant.to_string()),
                 ..concern(
                     ConcernObject::Cluster,
                     batch.id.as_str(),
                     ProblemCause::Blocked,
-                    detail,
                 )
-            });
+            };
+            all.push((
+                about,
+                SystemSymptom::BatchBlocked {
+                    batch: batch.id.to_string(),
+                    error: why,
+                },
+            ));
         }
     }
     Ok(all)
@@ -65,11 +68,9 @@ pub(super) fn blocked_batches(
 
 /// Host names that live workers on several machines use. Only one of those machines gets the host's job.
 pub(super) fn shared_host_names(
-    api: &Api,
-    rights: &CallerPermissions,
+    workers: &[KnownWorker],
     now: Timestamp,
-) -> Vec<Concern> {
-    let workers = workers_of(api, rights, None);
+) -> Vec<(Concern, SystemSymptom)> {
     let mut hosts: BTreeMap<&str, Vec<&KnownWorker>> = BTreeMap::new();
     for seen in workers
         .iter()
@@ -85,16 +86,12 @@ pub(super) fn shared_host_names(
             .iter()
             .take(WORKERS_COMPARED)
             .find_map(|one| Some((one, live.iter().find(|other| are_in_conflict(one, other))?)))?;
-        let detail = format!(
-            "Workers {} and {} are on different machines but both have the label host={name}, so only one machine runs that \
-             host's jobs; give each machine its own name",
-            one.worker, other.worker
-        );
-        Some(concern(
-            ConcernObject::Cluster,
-            name,
-            ProblemCause::Host,
-            detail,
+        Some((
+            concern(ConcernObject::Cluster, name, ProblemCause::Host),
+            SystemSymptom::SharedHostName(
+                name.to_owned(),
+                [one.worker.clone(), other.worker.clone()],
+            ),
         ))
     };
     hosts.into_iter().filter_map(conflict).collect()

@@ -1,0 +1,80 @@
+//! Defines what a user should do about a problem.
+
+use crate::Scope;
+use crate::symptom::{Awaited, ParentFault};
+use punctual_base::ids::{ExecutionId, ScheduleId};
+use punctual_budget::Part;
+use punctual_wire::Concern;
+
+#[derive(Clone, Debug)]
+pub enum NextStep {
+    /// The first step, and then the second.
+    Then(Box<[Self; 2]>),
+    /// Run the schedule's present definition. A replay would repeat the old job, so it is only the second choice.
+    Rerun {
+        schedule: ScheduleId,
+        cancels_outdated: bool,
+        or_replay: Option<ExecutionId>,
+    },
+    /// Repeat a run on the hosts that did not succeed.
+    ReplayHosts(ExecutionId),
+    IfStillNeeded(Box<Self>),
+    WaitOr(Box<Self>),
+    FixJob,
+    FixRetrying(ScheduleId),
+    ResumeAndRerun(ScheduleId),
+    ReplaceOutdated(ScheduleId),
+    WaitForRun(ScheduleId, ExecutionId),
+    WaitForChain(ScheduleId),
+    /// Start the host and take the step, or retire the host.
+    StartHost(String, Box<Self>),
+    StartHosts,
+    CheckQueue,
+    CheckQueueOrTimeout,
+    SpeedUp(ScheduleId),
+    CorrectCalendars,
+    CheckParent(ScheduleId),
+    FixParent(ScheduleId, ParentFault),
+    Resume(Scope),
+    AbortDeletion,
+    RaiseQuota,
+    AllowTenant,
+    /// Provide what the jobs wait for. The execution is one of them.
+    Unblock(Awaited, Option<ExecutionId>),
+    /// Free memory for running jobs, and take the step if that does not help.
+    RunFewerJobs(Box<Self>),
+    CheckLostWorker(ExecutionId),
+    CancelIfStuck(ExecutionId),
+    ShowRun(ExecutionId),
+    ExplainRun(ExecutionId),
+    ExplainSchedule(ScheduleId),
+    /// Look at the object with its usual command.
+    Inspect(Concern),
+    ReplayOrDiscard {
+        may_have_expired: bool,
+    },
+    Resubmit,
+    FixLargest,
+    ListProblems,
+    CorrectCrontab,
+    UpdateZoneData,
+    FreeDisk,
+    FreeMemory(Part),
+    ReplaceCertificate,
+    SetPeerAddress,
+    FixBackup,
+}
+
+impl NextStep {
+    pub(crate) fn then(self, second: Self) -> Self {
+        Self::Then(Box::new([self, second]))
+    }
+
+    pub(crate) fn trigger(schedule: &ScheduleId) -> Self {
+        Self::Rerun {
+            schedule: schedule.clone(),
+            cancels_outdated: false,
+            or_replay: None,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Renders problems as text: their descriptions, their next steps and the names of their alerts.
+
+mod advice;
+mod jobs;
+mod system;
+
+pub use advice::{next_step, outdated_runs_warning, remedy};
+pub use jobs::{sentence, unreported_wait};
+pub use system::{LEASE_SHORTAGE, certificate_warning, disk_warning};
+
+use std::fmt;
+
+use crate::diagnosis::Finding;
+use crate::found::Counted;
+use crate::symptom::{SystemSymptom, Title};
+use crate::{FoundProblem, Scope, Subject, Symptom};
+use punctual_base::command_job::host_of;
+use punctual_model::problem::ProblemCause;
+use punctual_wire::ConcernObject as About;
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("the cluster"),
+            Self::Queue(name) if name.is_empty() => f.write_str("the queue"),
+            Self::Kind(name) if name.is_empty() => f.write_str("the kind"),
+            Self::Tenant(name) => write!(f, "tenant {name}"),
+            Self::Queue(name) => write!(f, "queue {name}"),
+            Self::Kind(name) => write!(f, "kind {name}"),
+            Self::Key(name) => write!(f, "key {name}"),
+        }
+    }
+}
+
+/// Describes a problem, with the number of affected schedules or jobs.
+pub(crate) fn detail(problem: &FoundProblem) -> String {
+    let shown = &problem.shown;
+    let about = |who: &str| sentence(who, &problem.description, true);
+    let noun = match problem.counted {
+        Some(Counted::Jobs) => "job",
+        Some(Counted::Schedules) => "schedule",
+        None => {
+            let others = Vec::from_iter(
+                shown
+                    .schedules
+                    .iter()
+                    .map(String::as_str)
+                    .filter(|it| *it != shown.name),
+            );
+            return match others.is_empty() {
+                true => about(&shown.name),
+                false => format!(
+                    "{} (also stopped: {})",
+                    about(&shown.name),
+                    others.join(", ")
+                ),
+            };
+        }
+    };
+    about(&match (shown.count, shown.schedules.as_slice()) {
+        (1, [only]) => only.clone(),
+        (1, _) => format!("1 {noun}"),
+        (count, []) => format!("{count} {noun}s"),
+        (count, names) => format!("{count} {noun}s, including {},", names.join(", ")),
+    })
+}
+
+/// Describes a problem for a tenant's channel, which must learn nothing about other tenants.
+#[must_use]
+pub fn alert_detail(problem: &FoundProblem) -> String {
+    match problem.description.symptom {
+        Symptom::System(SystemSymptom::NoMemoryForQueues { .. }) => {
+            "the memory for queues is used up, so jobs can start late or be rejected".to_owned()
+        }
+        _ if problem.may_name_other_tenants => {
+            "The details can concern other tenants, so only `punctual status` shows them".to_owned()
+        }
+        _ => detail(problem),
+    }
+}
+
+/// Names the object of an alert, such as `backup` or `queue mail`.
+#[must_use]
+pub fn alert_name(problem: &FoundProblem) -> String {
+    let name = &problem.shown.name;
+    match (&problem.title, &problem.subject) {
+        (Some(Title::Name(name)), _) => name.clone(),
+        (Some(Title::Host(host)), _) => format!("host {host}"),
+        (Some(Title::Scope(scope)), _) => scope.to_string(),
+        (Some(Title::Node(node)), _) => format!("node {node}"),
+        (None, Subject::ClusterPause) => Scope::Cluster.to_string(),
+        (None, Subject::Crontab) => "the crontab".to_owned(),
+        (None, Subject::Summary) => "the list of problems".to_owned(),
+        (None, _) => match (problem.shown.object, problem.cause()) {
+            (About::Schedule, _) if name.is_empty() => "a group of schedules".to_owned(),
+            (About::Schedule | About::DeadLetters, _) => name.clone(),
+            (About::Queue, _) => {
+                host_of(name).map_or_else(|| format!("queue {name}"), |host| format!("host {host}"))
+            }
+            (About::Operation, _) => format!("operation {name}"),
+            (About::Provider, _) => format!("provider {name}"),
+            (About::Resources, _) => "a managed resource".to_owned(),
+            (About::Plans, _) => "a plan".to_owned(),
+            (About::Cluster, Some(ProblemCause::Channel)) => format!("channel {name}"),
+            (About::Cluster, Some(ProblemCause::Blocked)) => format!("batch {name}"),
+            (About::Cluster, _) => Scope::Cluster.to_string(),
+        },
+    }
+}
+
+/// Describes a schedule's finding for the event `problem`.
+pub(crate) fn event_detail(found: &Finding, tenant: &str) -> String {
+    let advice = next_step(&found.next_step, &found.description.symptom, tenant);
+    format!(
+        "{}. Next: {advice}",
+        sentence("it", &found.description, true)
+    )
+}
