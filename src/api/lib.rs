@@ -28,6 +28,7 @@ pub mod explain;
 pub mod forward;
 pub mod http_jobs;
 pub mod idempotency;
+pub mod invitations;
 pub mod leases;
 pub mod locks;
 pub mod logs;
@@ -138,6 +139,8 @@ pub struct Api {
     threads: Arc<Pool>,
     pages: OnceLock<Arc<dyn WebPages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
+    /// Set on a node that has the cluster's certificate authority.
+    pub inviter: OnceLock<invitations::Inviter>,
     pub sso: parking_lot::RwLock<Sso>,
     /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
@@ -178,6 +181,7 @@ impl Api {
             threads: Pool::new(offload::THREADS, 0, Sharing::Separate),
             pages: OnceLock::new(),
             http_worker: OnceLock::new(),
+            inviter: OnceLock::new(),
             sso: parking_lot::RwLock::default(),
             member_changes: Arc::default(),
             expects_backups: AtomicBool::new(false),

@@ -30,5 +30,5 @@ pub use backup_directory::{Found, list};
 pub use check::{check, check_with_cache, manifest};
 pub use input_directory::Source;
 pub use receive::Incoming;
-pub use restore::{RestoreError, Restored, restore};
+pub use restore::{RestoreError, Restored, restore, restore_with_admin};
 pub use scheduled::on_schedule;

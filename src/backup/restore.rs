@@ -16,7 +16,9 @@ use punctual_raft::sole_member;
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::manifest::Manifest;
-use punctual_state::backup::restore::{NewClusterParams, RestorePlan, plan_restore};
+use punctual_state::backup::restore::{
+    NewClusterParams, RestorePlan, plan_admin_token, plan_restore,
+};
 use punctual_state::verify::verify;
 use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::{StateStore, View};
@@ -71,6 +73,20 @@ pub fn restore(
     wall: Timestamp,
     draw: u64,
 ) -> Result<Restored, RestoreError> {
+    restore_with_admin(path, config, wall, draw, None)
+}
+
+/// Like [`restore`], but also makes `admin` the secret of an admin token.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_with_admin(
+    path: &Path,
+    config: &ServeConfig,
+    wall: Timestamp,
+    draw: u64,
+    admin: Option<&str>,
+) -> Result<Restored, RestoreError> {
     let manifest = manifest(path)?;
     if wall < manifest.log_time {
         let log_time = manifest.log_time;
@@ -97,6 +113,12 @@ pub fn restore(
     };
     let renewed = plan_restore(&store as &dyn View, &new)?;
     store.write(renewed.writes.clone())?;
+    if let Some(secret) = admin {
+        store.write(plan_admin_token(
+            &store as &dyn View,
+            punctual_api::access::hash(secret),
+        )?)?;
+    }
     store.flush()?;
     drop(store);
     RocksLog::begin_after(data.path(), renewed.position)?;

@@ -17,6 +17,7 @@ use crate::servers::{backup, cluster};
 use crate::worker;
 use punctual_base::time::{Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
+use punctual_join::SavedSettings;
 pub(super) use punctual_terminal::input::span;
 use punctual_wire::v1::Token;
 use punctual_wire::{Instant, Pause, Span};
@@ -69,7 +70,7 @@ pub struct Arguments {
 /// The global options for connecting to a server.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Connection {
-    /// Server URL. Separate several with commas to fail over between them.
+    /// Server URL. Separate several with commas to fail over between them. `init` and `join` save another default.
     #[arg(
         long,
         global = true,
@@ -136,11 +137,33 @@ pub(super) struct Connection {
     /// Change or delete an object that a manifest manages. Needs the admin role and is recorded as drift.
     #[arg(long, global = true, help_heading = "Server")]
     pub(super) force_managed: bool,
+
+    /// The settings of `init` or `join`, if no server was named.
+    #[arg(skip)]
+    pub(super) saved: Option<SavedSettings>,
 }
 
 impl Connection {
+    /// Uses the settings that `init` or `join` saved, unless a flag or variable names a server.
+    pub(super) fn use_saved_settings(&mut self, matches: &clap::ArgMatches) {
+        let source = matches.value_source("server");
+        if self.server == DEFAULT_SERVER
+            && source.is_none_or(|it| it == clap::parser::ValueSource::DefaultValue)
+            && let Some(saved) = SavedSettings::find()
+        {
+            self.server.clone_from(&saved.servers);
+            self.saved = Some(saved);
+        }
+    }
+
+    /// The saved settings, unless a command has since chosen another server.
+    pub(super) fn saved(&self) -> Option<&SavedSettings> {
+        self.saved.as_ref().filter(|it| it.covers(&self.server))
+    }
+
     pub(super) fn authorities(&self) -> Result<Option<Authorities>, Failure> {
-        let Some(path) = &self.ca_file else {
+        let saved = self.saved().map(SavedSettings::ca_file);
+        let Some(path) = self.ca_file.as_ref().or(saved.as_ref()) else {
             return Ok(None);
         };
         let path_is = |why: String| Failure::usage(format!("{} {why}", path.display()));
@@ -167,11 +190,15 @@ impl Connection {
         token.map(Some).map_err(Failure::usage)
     }
 
-    /// Returns the explicitly given token, or else the one that `punctual login` saved. The saved token is ignored if a
+    /// Returns the explicitly given token, or else the one that `login`, `init` or `join` saved. That one is ignored if a
     /// JWT file is given.
     fn token(&self) -> Result<Option<ApiToken>, Failure> {
         match self.given_token()? {
-            None if self.jwt_file.is_none() => login::saved_tokens::token(&self.server),
+            None if self.jwt_file.is_none() => {
+                // Most users cannot read the machine's token, and some commands work without one.
+                let of_machine = || ApiToken::from_file(self.saved()?.token_file()).ok();
+                Ok(login::saved_tokens::token(&self.server)?.or_else(of_machine))
+            }
             given => Ok(given),
         }
     }
@@ -256,6 +283,13 @@ pub(super) enum CliCommand {
     /// List and acknowledge problems.
     #[command(subcommand)]
     Problem(crate::everyday::problem::ProblemCommand),
+    /// Set up the first node of a cluster, with TLS. With the package, also start it.
+    Init(punctual_join::InitArgs),
+    /// Invite a node or a host to the cluster.
+    #[command(subcommand)]
+    Invite(punctual_join::InviteCommand),
+    /// Set up this machine as a node or a host, with an invitation.
+    Join(punctual_join::JoinArgs),
     /// Run a server node.
     Serve(Box<crate::servers::serve::ServeArgs>),
     /// Run a crontab, with history, logs, alerts and the console. It needs no server or configuration.

@@ -92,10 +92,15 @@ fn run(words: &[OsString]) -> ExitCode {
         Err(error) => return output::usage(&error),
     };
     loop {
-        let arguments = match Arguments::from_arg_matches(&matches) {
+        let mut arguments = match Arguments::from_arg_matches(&matches) {
             Ok(arguments) => arguments,
             Err(error) => return output::usage(&error),
         };
+        // Without a named server, `punctual cron` runs its own node.
+        if !matches!(arguments.noun, CliCommand::Cron(_)) {
+            arguments.connection.use_saved_settings(&matches);
+        }
+        let saved_token = arguments.connection.saved().map(|it| it.token_file());
         if server_time::adopt(&arguments.connection) {
             return run(words);
         }
@@ -120,7 +125,16 @@ fn run(words: &[OsString]) -> ExitCode {
         if let Some(warning) = guesses::timeout_warning(&matches).filter(|_| done.is_ok()) {
             output.note(&warning);
         }
+        let lacks_token =
+            matches!(&done, Err(Failure::Request(error)) if error.status() == Some(401));
         let code = done.unwrap_or_else(|failure| report(failure, words, &output));
+        if let Some(path) = saved_token.filter(|_| lacks_token && !output.is_json())
+            && let Err(why) = punctual_client::ApiToken::from_file(path)
+        {
+            output.note(&format!(
+                "  tip: use sudo or a token of your own, because {why}"
+            ));
+        }
         // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
         if !is_watched
             || output.is_closed()
@@ -205,6 +219,12 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         }),
         CliCommand::Login(args) => block_on(login::login(&args, &connection, output)),
         CliCommand::Logout => block_on(login::logout(&connection, output)),
+        CliCommand::Init(args) => {
+            block_on(punctual_join::init(&args, output)).map(|()| exit::Code::Ok)
+        }
+        CliCommand::Join(args) => {
+            block_on(punctual_join::join(&args, output)).map(|()| exit::Code::Ok)
+        }
         CliCommand::Serve(serve) => serve::run(&serve, output),
         CliCommand::Cron(args) => block_on(platform::orphans::reaping(Box::pin(run_crontab::run(
             &args,
@@ -249,6 +269,9 @@ async fn run_with_client(
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
         CliCommand::Bench(bench) => bench::run(&bench, &client, output).await,
+        CliCommand::Invite(verb) => punctual_join::invite(verb, &client, output)
+            .await
+            .map(|()| exit::Code::Ok),
         CliCommand::Token(verb) => token::run(verb, &client, output).await,
         CliCommand::Audit(verb) => audit::run(verb, connection, output).await,
         CliCommand::Feed(verb) => feed::run(verb, &client, output).await,

@@ -62,7 +62,7 @@ struct State {
 }
 
 struct Failover {
-    servers: Vec<String>,
+    servers: super::servers::Urls,
     tls: rustls::ClientConfig,
     /// Whether a response was forwarded, which shows that a single address has several nodes behind it.
     has_forwarded: AtomicBool,
@@ -314,7 +314,7 @@ impl FailoverTransport {
         options: &super::Options,
     ) -> Result<Self, Error> {
         Ok(Self(Arc::new(Failover {
-            servers: servers.urls().to_vec(),
+            servers: servers.urls().clone(),
             tls: super::tls::config(options.authorities.as_ref(), servers.any_secured())?,
             has_forwarded: AtomicBool::new(false),
             state: Mutex::new(State {

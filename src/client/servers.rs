@@ -4,17 +4,37 @@
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::error::Error;
 use super::failover::is_silent;
 
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
+const REPLACEMENTS_MAX: usize = 1_000;
+
+/// A shared list of URLs that dereferences to its latest version. Earlier versions are kept, because callers borrow them.
+#[derive(Clone, Debug)]
+pub(super) struct Urls(Arc<(Vec<String>, OnceLock<Urls>)>);
+
+impl Urls {
+    fn versions(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |it| it.0.1.get())
+    }
+}
+
+impl std::ops::Deref for Urls {
+    type Target = [String];
+
+    fn deref(&self) -> &[String] {
+        &self.versions().last().unwrap_or(self).0.0
+    }
+}
 
 /// Base URLs of the nodes of one cluster. Any node accepts any request.
 #[derive(Debug)]
 pub struct ServerList {
-    urls: Vec<String>,
+    urls: Urls,
     current: AtomicUsize,
 }
 
@@ -37,8 +57,21 @@ impl ServerList {
         self.urls.iter().any(|url| other.urls.contains(url))
     }
 
-    pub(super) fn urls(&self) -> &[String] {
+    pub(super) fn urls(&self) -> &Urls {
         &self.urls
+    }
+
+    /// Replaces the servers of a running client. It is for `punctual worker`, and not part of the stable API.
+    #[doc(hidden)]
+    pub fn replace(&self, servers: &str) -> Result<(), Error> {
+        let new = servers.parse::<Self>()?.urls;
+        let mut versions = self.urls.versions().take(REPLACEMENTS_MAX);
+        match versions.any(|it| it.0.1.set(new.clone()).is_ok()) {
+            true => Ok(()),
+            false => Err(Error::Settings(
+                "the list of servers has changed too often; restart".into(),
+            )),
+        }
     }
 
     /// Whether any server uses HTTPS.
@@ -49,13 +82,14 @@ impl ServerList {
     /// Returns the index and URL of the current server.
     #[must_use]
     pub fn current(&self) -> (usize, &str) {
-        let at = self.current.load(Ordering::Relaxed) % self.urls.len().max(1);
-        (at, self.urls.get(at).map_or("", String::as_str))
+        let urls = &*self.urls;
+        let at = self.current.load(Ordering::Relaxed) % urls.len().max(1);
+        (at, urls.get(at).map_or("", String::as_str))
     }
 
     /// Like [`ServerList::current`], but first moves past servers that were just found silent.
     pub(super) fn responsive(&self) -> (usize, &str) {
-        for _ in &self.urls {
+        for _ in &*self.urls {
             match self.current() {
                 (at, server) if is_silent(server, None) => self.leave(at),
                 current => return current,
@@ -66,11 +100,19 @@ impl ServerList {
 
     /// Switches from the server at index `at` to the next one, unless another task has already switched.
     pub fn leave(&self, at: usize) {
-        let next = (at + 1) % self.urls.len().max(1);
+        let count = self.urls.len().max(1);
+        // The stored index can be beyond the end of a list that was replaced.
+        let current = self.current.load(Ordering::Relaxed);
+        if current % count != at {
+            return;
+        }
         // If this fails, another task has already switched servers, and its choice is kept.
-        let _moved = self
-            .current
-            .compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+        let _moved = self.current.compare_exchange(
+            current,
+            (at + 1) % count,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
     }
 }
 
@@ -92,7 +134,7 @@ impl FromStr for ServerList {
             ));
         }
         Ok(Self {
-            urls,
+            urls: Urls(Arc::new((urls, OnceLock::new()))),
             current: AtomicUsize::new(0),
         })
     }
@@ -121,7 +163,7 @@ mod tests {
 
     fn read(text: &str) -> Result<Vec<String>, String> {
         text.parse::<ServerList>()
-            .map(|l| l.urls)
+            .map(|l| l.urls.to_vec())
             .map_err(|e| e.to_string())
     }
 
@@ -159,6 +201,17 @@ mod tests {
         ] {
             assert!(read(bad).unwrap_err().contains("http://host:port"), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_list_that_was_replaced_by_a_shorter_one_still_fails_over() {
+        let list: ServerList = "a:1,b:1,c:1".parse().unwrap();
+        list.leave(0);
+        list.leave(1);
+        list.replace("d:1,e:1").unwrap();
+        assert_eq!(list.current(), (0, "http://d:1"));
+        list.leave(0);
+        assert_eq!(list.current(), (1, "http://e:1"));
     }
 
     #[test]

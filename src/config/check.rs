@@ -71,6 +71,11 @@ impl ServeConfig {
                 format!("{url}: [tls] is set, so this node accepts only HTTPS; write https://");
             found.push(BadSetting::of_key("api_url", what));
         }
+        let has_files = self.tls.certificate_file.is_some() || self.peer_ca_file.is_some();
+        if self.authority_file.is_some() && (has_files || self.dev || url.starts_with("http://")) {
+            let what = "turns on TLS for both ports; remove [tls], [peer_tls] and dev, and write https:// in api_url";
+            found.push(BadSetting::of_key("authority_file", what));
+        }
     }
 
     /// The keys of `[peer_tls]`, each with its file.
@@ -96,6 +101,7 @@ impl ServeConfig {
                 "is missing; [peer_tls] needs all three files",
             ));
         }
+        let has_tls = has_tls || self.authority_file.is_some();
         let has_secret = secrets.are_set() || self.peer_secret_file.is_some();
         if self.auto_join && !has_tls && !has_secret {
             let what = "needs a peer secret or [peer_tls], so that only your own nodes can join";

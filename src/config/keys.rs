@@ -420,6 +420,20 @@ const TOP: &[Key] = &[
             ],
         )
     },
+    Key {
+        example: "\"authority.pem\"",
+        range: "a file, relative to the working directory; not with [tls] or [peer_tls]",
+        since: "0.5.0",
+        set: |c, v| text(v).map(|t| c.authority_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.authority_file.as_deref()),
+        ..key(
+            "authority_file",
+            &[
+                "The certificate authority that `punctual init` created, with its private key. The node",
+                "uses it to sign and renew its certificates for both ports, and to invite machines.",
+            ],
+        )
+    },
 ];
 
 /// The keys of a `[[peers]]` entry.

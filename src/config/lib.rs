@@ -86,6 +86,8 @@ pub struct ServeConfig {
     pub peer_tls: TlsConfig,
     /// The authorities that sign the certificates of nodes.
     pub peer_ca_file: Option<PathBuf>,
+    /// The certificate authority with which the node signs its own certificates, instead of `tls` and `peer_tls`.
+    pub authority_file: Option<PathBuf>,
     /// The address on which the node listens for other nodes. `None` for a single node.
     pub peer_listen: Option<SocketAddr>,
     /// The `host:port` at which other nodes reach `peer_listen`, for a node without `peers`.
@@ -308,6 +310,7 @@ impl Default for ServeConfig {
             tls: TlsConfig::default(),
             peer_tls: TlsConfig::default(),
             peer_ca_file: None,
+            authority_file: None,
             peer_listen: None,
             peer_addr: None,
             feature_level_max: None,
@@ -476,13 +479,15 @@ impl ServeConfig {
         own.map_or_else(|| self.listen_url(), |p| p.api_url.clone())
     }
 
+    #[must_use]
+    pub const fn uses_https(&self) -> bool {
+        self.tls.certificate_file.is_some() || self.authority_file.is_some()
+    }
+
     /// URL of the address that the API listens on.
     #[must_use]
     pub fn listen_url(&self) -> String {
-        let scheme = match self.tls.certificate_file {
-            Some(_) => "https",
-            None => "http",
-        };
+        let scheme = if self.uses_https() { "https" } else { "http" };
         format!("{scheme}://{}", self.listen)
     }
 }

@@ -254,7 +254,7 @@ fn create_token_file(directory: &Path) -> std::io::Result<PathBuf> {
 /// The URL at which this process reaches its node.
 pub(super) fn local_url(config: &ServeConfig) -> String {
     // A certificate is issued for a name.
-    if config.tls.certificate_file.is_some() {
+    if config.uses_https() {
         return config.own_api_url();
     }
     let ip = match config.listen.ip() {

@@ -77,7 +77,7 @@ impl Supervisor {
             tokio::select! {
                 () = may_start => {}
                 // If the port is taken, this keeps waiting for space.
-                Ok(()) = report_full_disk(&self.config), if is_full && self.config.tls.certificate_file.is_none() => {}
+                Ok(()) = report_full_disk(&self.config), if is_full && !self.config.uses_https() => {}
                 () = self.status.until(|it| it.phase == Phase::Stopped) => return Ok(()),
             }
         }

@@ -30,6 +30,7 @@ mod explain;
 mod feed;
 mod forecast;
 mod hosts;
+mod invitations;
 mod kinds;
 mod label_index;
 mod leases;
@@ -109,6 +110,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(feed::routes());
     rows.extend(tokens::routes());
     rows.extend(sso::routes());
+    rows.extend(invitations::routes());
     rows.push(overview::route());
     rows.push(activity::route());
     rows.extend(problems::routes());

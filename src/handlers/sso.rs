@@ -204,6 +204,7 @@ pub(crate) async fn start_session(
         collections: grant.collections,
         providers: grant.providers,
         grants: grants_of(api, groups),
+        invitation: None,
         parent: Some(name.clone()),
         expires_at: Some(now.plus(lifetime.into())),
     };

@@ -421,6 +421,7 @@ impl TestNode {
             collections: Vec::new(),
             providers: Vec::new(),
             grants: Vec::new(),
+            invitation: None,
             parent: None,
             expires_at: None,
         };

@@ -28,6 +28,7 @@ mod forwarding;
 mod history;
 mod http_jobs;
 mod invalid_values;
+mod invitations;
 mod isolation;
 mod job_groups;
 mod job_selection;

@@ -193,6 +193,7 @@ fn requested_spec(
         collections: names(issues, &root.key("collections"), body.collections).unwrap_or_default(),
         providers: names(issues, &root.key("providers"), body.providers).unwrap_or_default(),
         grants: Vec::new(),
+        invitation: None,
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
     };
@@ -308,7 +309,10 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .unwrap_or(wire::Span(Millis(defaults::OLD_SECRET_MS)));
     let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
     issues.finish()?;
-    let id = find(&api, &call, call.part("token"))?.id;
+    let Token { id, spec, .. } = find(&api, &call, call.part("token"))?;
+    if spec.invitation.is_some() {
+        return Err(not_found());
+    }
     if id.is_identity() {
         let detail = "a token from single sign-on cannot be rotated; revoke it, and let its holder sign in again";
         return Err(Error::new(Code::Forbidden, detail));
@@ -488,7 +492,10 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let now = api.leader.now();
     let memory = api.replica.memory();
-    let live = memory.tokens.values().filter(|row| row.is_valid_at(now));
+    let live = memory
+        .tokens
+        .values()
+        .filter(|row| row.is_valid_at(now) && row.spec.invitation.is_none());
     page_of(&query, live.map(|row| (row.id.as_str(), shown(row))))
 }
 

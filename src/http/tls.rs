@@ -24,6 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use punctual_base::rt::{self, Runtime};
 use punctual_base::time::{Millis, Timestamp};
 
+pub mod authority;
 mod expiry;
 mod peers;
 mod usage;
@@ -38,7 +39,8 @@ const WARN_INTERVAL: Millis = Millis::days(1);
 const HTTP2: &[u8] = b"h2";
 
 #[allow(deprecated, reason = "ARCHITECTURE.md says why it is this one")]
-fn provider() -> Arc<CryptoProvider> {
+#[must_use]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
@@ -138,6 +140,8 @@ struct LoadedCertificate {
 
 pub struct Tls {
     files: CertificateFiles,
+    /// Set if the node signs its own certificates instead of reading `files`.
+    signer: Option<authority::Signer>,
     loaded: RwLock<LoadedCertificate>,
     /// The contents of the files at the last check.
     seen: Mutex<Result<PemContents, String>>,
@@ -155,6 +159,7 @@ impl Tls {
         Ok(Self {
             loaded: RwLock::new(files.load(&texts)?),
             files,
+            signer: None,
             seen: Mutex::new(Ok(texts)),
             reminded: Mutex::new(None),
         })
@@ -199,9 +204,10 @@ impl Tls {
         }
     }
 
-    /// Reloads the certificate whenever its files change. Never returns.
+    /// Reloads the certificate whenever its files change, or renews it. Never returns.
     pub async fn watch_files(self: Arc<Self>, runtime: Arc<dyn Runtime>) {
         loop {
+            self.renew(runtime.clock().wall());
             self.remind(runtime.clock().wall());
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let looking = Arc::clone(&self);
@@ -211,6 +217,9 @@ impl Tls {
 
     /// Reloads the files if they have changed. A problem is logged only once per change.
     pub fn reload(&self) {
+        if self.signer.is_some() {
+            return;
+        }
         let now = self.files.read();
         let mut seen = self.seen.lock();
         if *seen == now {

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use punctual_base::ids::{Revision, TokenId};
+use punctual_base::ids::{QueueId, Revision, TenantId, TokenId};
 use punctual_base::time::Timestamp;
 pub use punctual_base::vocabulary::Role;
 
@@ -23,7 +23,7 @@ pub struct TokenSecret {
 }
 
 /// The user-defined settings of a token.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpec {
     /// The current secret, followed by any whose response was lost, and by the previous one during a rotation.
     pub secrets: Vec<TokenSecret>,
@@ -45,6 +45,45 @@ pub struct TokenSpec {
     pub providers: Vec<String>,
     /// For a person whose groups add up, the permissions of each group. The fields above then allow only a part of them.
     pub grants: Vec<TokenGrant>,
+    /// Set if this row is an invitation. It then has no roles and no `secrets`.
+    pub invitation: Option<Box<Invitation>>,
+}
+
+impl TokenSpec {
+    /// A token with all permissions.
+    #[must_use]
+    pub fn admin(hash: SecretHash) -> Self {
+        Self {
+            secrets: vec![TokenSecret { hash, until: None }],
+            roles: vec![Role::Admin],
+            sees_payloads: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// The permission for one machine to join the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    pub secret: SecretHash,
+    /// The secret of the creator's token. The invitation ends when that secret does.
+    pub creator: SecretHash,
+    /// A hash of the cluster's id and its certificate authority. The invitation ends when either changes.
+    pub issuer: SecretHash,
+    /// `None` invites a node.
+    pub host: Option<InvitedHost>,
+    /// The secret of the token of the machine that uses the invitation.
+    pub used_by: Option<SecretHash>,
+    /// The `node_id` that was reserved for that machine.
+    pub node: Option<u64>,
+    pub has_issued_token: bool,
+}
+
+/// The scope of an invited host's token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InvitedHost {
+    pub queue: QueueId,
+    pub tenant: TenantId,
 }
 
 /// The permissions that one group gives to a session. The fields are as in [`TokenSpec`].

@@ -1,25 +1,46 @@
 //! Loads the TLS certificates that this node presents to clients and to other nodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use punctual_base::rt::{AbortOnDrop, Runtime};
-use punctual_base::time::Timestamp;
+use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock};
+use punctual_base::time::{Clock as _, Timestamp};
 use punctual_config::{BadSetting, ServeConfig, TlsConfig};
+use punctual_http::tls::authority::{Authority, Signer};
 use punctual_http::tls::{CertificateFiles, Tls};
 
 /// The TLS certificates of the API port and the peer port. `None` means that the port does not use TLS.
 pub(super) struct Certificates {
     pub(super) clients: Option<Arc<Tls>>,
     pub(super) peers: Option<Arc<Tls>>,
+    pub(super) authority: Option<Arc<Authority>>,
 }
 
 impl Certificates {
     pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
+        if let Some(path) = &config.authority_file {
+            return Self::sign(config, path)
+                .map_err(|why| BadSetting::of_key("authority_file", why));
+        }
         let authority = config.peer_ca_file.clone();
         Ok(Self {
             clients: open("tls.certificate_file", &config.tls, None)?,
             peers: open("peer_tls.certificate_file", &config.peer_tls, authority)?,
+            authority: None,
+        })
+    }
+
+    fn sign(config: &ServeConfig, path: &Path) -> Result<Self, String> {
+        let signer = Signer {
+            authority: Arc::new(Authority::read(path)?),
+            names: crate::settings::certificate_names(config),
+        };
+        let sign =
+            |is_for_peers| Tls::signed_by(signer.clone(), path, is_for_peers, SystemClock.wall());
+        Ok(Self {
+            clients: Some(Arc::new(sign(false)?)),
+            peers: Some(Arc::new(sign(true)?)),
+            authority: Some(signer.authority),
         })
     }
 

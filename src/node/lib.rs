@@ -63,6 +63,10 @@ use punctual_base::time::{Clock, Timestamp};
 use punctual_config::{BadSetting, ServeConfig};
 use punctual_store::log::identity::DirectoryClaimError;
 
+/// A file that `punctual init` puts in the data directory, so that a node with `join = true` founds a cluster. It is lost
+/// with the data, so that node never founds a second one.
+pub const FOUNDER_MARKER: &str = "new-cluster";
+
 /// Why a node did not start, or stopped by itself. The text says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {

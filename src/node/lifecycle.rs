@@ -25,6 +25,7 @@ use crate::{DataDir, NodeError, disk, memory, reload, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
 use punctual_api::forward::{self, ForwardReceiver};
+use punctual_api::invitations::Inviter;
 use punctual_api::members::audit_members;
 use punctual_api::{Api, ApiComponents};
 use punctual_base::fault::Fault;
@@ -46,6 +47,7 @@ use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::LogStore;
+use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
 use punctual_store::log::peer_positions::PeerLogPositions;
 use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
@@ -104,6 +106,7 @@ pub(super) async fn serve(
         config: api_config(&config, reserve),
     });
     api.enable_sso(issuers);
+    enable_invitations(&config, &api, &tls, &raft);
     api.set_pages(Arc::new(Console::default()));
     late.0
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
@@ -135,6 +138,19 @@ async fn stop_raft_and_flush(
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+fn enable_invitations(config: &ServeConfig, api: &Api, tls: &Certificates, raft: &RunningRaft) {
+    if let Some(authority) = &tls.authority {
+        let known = Arc::clone(&raft.directory_ids);
+        api.inviter.get_or_init(|| Inviter {
+            certificate: authority.certificate(),
+            fingerprint: authority.fingerprint(),
+            authority: authority.to_pem(),
+            http_calls: crate::settings::http_calls_toml(config).into(),
+            last_node: Box::new(move || known.last_node()),
+        });
+    }
 }
 
 fn issuers(config: &ServeConfig) -> Result<Sso, NodeError> {
@@ -317,6 +333,7 @@ fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore>
 struct RunningRaft {
     log: Weak<RocksLog>,
     node: Arc<TokioNode>,
+    directory_ids: Arc<DirectoryIds>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
     joining: AbortOnDrop,
@@ -359,7 +376,9 @@ async fn start_raft(
     };
     let members = members(config);
     let id = config.node_id;
-    let is_alone = !config.join && members.len() == 1 && !has_generated_id(config);
+    let directory_ids = Arc::clone(&presence.directory_ids);
+    let may_found = !config.join || data.path().join(crate::FOUNDER_MARKER).exists();
+    let is_alone = may_found && members.len() == 1 && !has_generated_id(config);
     let introduced = match presence.directory_ids.is_new() || config.join {
         true => handshake_with_all(&transport, id, &members),
         false => Box::pin(std::future::ready(())),
@@ -391,6 +410,7 @@ async fn start_raft(
     Ok(RunningRaft {
         log: measured,
         node,
+        directory_ids,
         _listener: listener.transpose()?,
         _greetings: greetings.into(),
         joining,
@@ -444,7 +464,7 @@ fn announce(config: &ServeConfig, is_alone: bool) {
             config.listen
         );
     }
-    if config.join && is_alone && !has_generated_id(config) {
+    if config.join && is_alone && !has_generated_id(config) && config.authority_file.is_none() {
         announce_joining(config);
     }
 }

@@ -128,6 +128,9 @@ fn reload_settings(
             .reload(&new)
             .map_err(|why| format!("http_calls: {why}"))?;
     }
+    if let Some(inviter) = api.inviter.get() {
+        *inviter.http_calls.lock() = crate::settings::http_calls_toml(&new);
+    }
     api.enable_sso(issuers);
     Ok(new)
 }

@@ -135,6 +135,33 @@ fn hosts(config: &ServeConfig) -> Vec<String> {
     own.chain(config.api_hosts.iter().cloned()).collect()
 }
 
+/// Returns the names and IP addresses for a certificate that the node signs itself.
+pub(super) fn certificate_names(config: &ServeConfig) -> Vec<String> {
+    let (api, peer) = (hosts(config), own_address(config).peer);
+    let peer = peer.rsplit_once(':').map(|(host, _)| host);
+    let all = api
+        .iter()
+        .map(String::as_str)
+        .chain(peer)
+        .chain(["localhost", "127.0.0.1"]);
+    let unique = std::collections::BTreeSet::from_iter(all.map(|it| it.trim_matches(['[', ']'])));
+    unique.into_iter().map(str::to_owned).collect()
+}
+
+/// Returns the keys of `[http_calls]` that differ from their defaults, as TOML for an invited node.
+pub(super) fn http_calls_toml(config: &ServeConfig) -> String {
+    let defaults = ServeConfig::default();
+    let line = |key: &punctual_config::keys::Key| {
+        let name = key.path.strip_prefix("http_calls.")?;
+        let value = match name {
+            "proxy" => format!("{:?}", config.http_calls.proxy.as_ref()?.with_credentials()),
+            _ => (key.get)(config)?,
+        };
+        ((key.get)(&defaults).as_ref() != Some(&value)).then(|| format!("{name} = {value}\n"))
+    };
+    punctual_config::keys::keys().filter_map(line).collect()
+}
+
 pub(super) fn server_config(config: &ServeConfig) -> ServerConfig {
     ServerConfig {
         connections_max: width::to_usize(config.bounds.connections_max.into()),

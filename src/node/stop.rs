@@ -158,6 +158,12 @@ fn join_config(config: &ServeConfig, new: u64) -> String {
     for (key, file) in config.peer_tls_files() {
         lines.extend(file.iter().map(|path| format!("{key} = {path:?}")));
     }
+    lines.extend(
+        config
+            .authority_file
+            .iter()
+            .map(|path| format!("authority_file = {path:?}")),
+    );
     lines.push("join = true".to_owned());
     if config.insecure_no_auth {
         lines.push("insecure_no_auth = true".to_owned());

@@ -59,6 +59,7 @@ mod forecast;
 mod governance;
 mod health;
 pub mod http_call;
+mod invitation;
 mod keyed_submit;
 mod label_index;
 mod lease;
@@ -153,6 +154,9 @@ pub use punctual_base::system;
 #[doc(hidden)]
 pub use punctual_base::terminal;
 // For the client, which reads token, secret and certificate files.
+pub use invitation::{
+    ClusterConnection, CreateInvitation, Invitation, JoinSettings, NewInvitation, RedeemInvitation,
+};
 #[doc(hidden)]
 pub use punctual_base::text;
 pub use punctual_base::vocabulary::{

@@ -14,7 +14,7 @@ use crate::access::recorder::flush_records;
 use punctual_base::ids::TokenId;
 use punctual_base::rt::Runtime;
 use punctual_base::ticks::next_tick;
-use punctual_model::access::{Role, TokenSecret, TokenSpec};
+use punctual_model::access::{Role, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken};
 use punctual_model::command::{Command, Envelope, Expect};
 
@@ -110,21 +110,7 @@ async fn make_admin(api: &Api, first: &BootstrapToken, made: &mut Option<String>
     let (Some(secret), Some(token)) = (made.as_ref(), free_name(api)) else {
         return;
     };
-    let spec = TokenSpec {
-        secrets: vec![TokenSecret {
-            hash: hash(secret),
-            until: None,
-        }],
-        roles: vec![Role::Admin],
-        tenants: None,
-        queues: None,
-        sees_payloads: true,
-        collections: Vec::new(),
-        providers: Vec::new(),
-        grants: Vec::new(),
-        parent: None,
-        expires_at: None,
-    };
+    let spec = TokenSpec::admin(hash(secret));
     let put = AdminCommand::PutToken(PutToken {
         token,
         spec,

@@ -269,6 +269,9 @@ const ROWS: &[Added] = &[
     row("RestrictQueue", "", 0, 6),
     row("Refusal", "InvitedHost", 0, 6),
     row("StartWriteEpoch", "", 0, 6),
+    row("TokenSpec", "", 10, 6),
+    row("Invitation", "", 0, 6),
+    row("InvitedHost", "", 0, 6),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -99,6 +99,7 @@ pub(crate) async fn names(words: &[String]) -> Option<Vec<String>> {
         .ok()?;
     let mut connection = Connection::from_arg_matches(&plain).ok()?;
     connection.update_from_arg_matches(&matches).ok()?;
+    connection.use_saved_settings(&matches);
     connection.timeout = Duration::from_secs(1);
     let call = match list {
         "schedules" => Call::new(

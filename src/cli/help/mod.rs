@@ -34,7 +34,10 @@ const GROUPS: &[(&str, &str)] = &[
         "provider resource drift quarantine move",
     ),
     ("Tenants and access", "login logout tenant token audit feed"),
-    ("Servers", "serve config cluster backup store bench"),
+    (
+        "Servers",
+        "init invite join serve config cluster backup store bench",
+    ),
 ];
 
 /// Builds the CLI's clap definition. The help lists the global options only if `at_top`, which means that no subcommand

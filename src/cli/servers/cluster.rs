@@ -24,6 +24,8 @@ const OTHER_SERVERS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum ClusterCommand {
     /// Show the leader, the members and their replication progress.
     Status,
+    /// Print the servers and the CA certificate for applications. The output works as a --ca-file.
+    Connection,
     /// Add an empty node that was started with --join.
     AddMember {
         /// The new node's node_id. It must never have been used in this cluster.
@@ -76,6 +78,7 @@ pub(crate) async fn run(
 ) -> Result<Code, Failure> {
     match verb {
         ClusterCommand::Status => status(connection, client, output).await?,
+        ClusterCommand::Connection => punctual_join::print_connection(client, output).await?,
         ClusterCommand::AddMember {
             node,
             peer,

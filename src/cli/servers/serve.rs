@@ -168,7 +168,14 @@ pub(crate) fn run(args: &ServeArgs, output: &Output) -> Result<Code, Failure> {
     let (file, flags) = (args.settings.config.clone(), args.settings.overrides()?);
     let reread =
         Arc::new(move || ServeConfig::load(file.as_deref(), &flags).map_err(|e| e.to_string()));
-    node::run(config, Box::new(tell), punctual_backup::on_schedule, reread)
+    let background: node::Background = |api, config| {
+        let first_start = punctual_join::finish_first_start(Arc::clone(&api), config.clone());
+        let backups = punctual_backup::on_schedule(api, config);
+        Box::pin(async {
+            futures::future::join(first_start, backups).await;
+        })
+    };
+    node::run(config, Box::new(tell), background, reread)
         .map_err(|e| Failure::other(e.to_string()))?;
     Ok(Code::Ok)
 }
@@ -201,7 +208,7 @@ fn announce(config: &ServeConfig, output: &Output) {
 /// Returns warnings about settings that are valid but insecure.
 pub(crate) fn warnings(config: &ServeConfig) -> Vec<&'static str> {
     let mut found = Vec::new();
-    let is_plain = config.tls.certificate_file.is_none();
+    let is_plain = !config.uses_https();
     if config.insecure_no_auth && !config.dev {
         found.push("insecure_no_auth: anyone who can reach this address has full access");
     } else if is_plain && !config.listen.ip().is_loopback() {
@@ -212,6 +219,7 @@ pub(crate) fn warnings(config: &ServeConfig) -> Vec<&'static str> {
     if config.peer_port_unprotected
         && !config.peer_secrets.are_set()
         && config.peer_ca_file.is_none()
+        && config.authority_file.is_none()
     {
         found.push(
             "peer_port_unprotected: anyone who can reach the peer port can impersonate a node",

@@ -78,7 +78,8 @@ pub(crate) async fn run(args: &ReplaceArgs, output: &Output) -> Result<Code, Fai
 fn replace(old: Pid, command: &[OsString]) -> io::Result<u32> {
     let (mut socket, other_end) = UnixStream::pair()?;
     socket.set_read_timeout(Some(START_TIMEOUT))?;
-    let server = option_of(old, "--server", "PUNCTUAL_SERVER");
+    let server = option_of(old, "--server", "PUNCTUAL_SERVER")
+        .or_else(|| Some(punctual_join::SavedSettings::find()?.servers));
     std::process::Command::new("/bin/sh")
         .args(["-c", DETACH, "sh"])
         .args(command)

@@ -388,6 +388,13 @@ pub(crate) async fn run(
     let (shutdown, drain) = worker::shutdown();
     drain_on_hangup(shutdown.clone())?;
     let signals = on_signals(shutdown.clone(), !args.quiet, output.for_worker())?;
+    let shared = client.clone();
+    let follow_members = async {
+        match connection.saved() {
+            Some(saved) => saved.follow_members(&shared).await,
+            None => std::future::pending().await,
+        }
+    };
     let work = async {
         if is_replacement() {
             token::check(&client, &settings, &connection.server).await?;
@@ -400,7 +407,10 @@ pub(crate) async fn run(
             serve(worker, drain, &args, connection, output).await
         }
     };
-    let ended = replaceable(&shutdown, Box::pin(work)).await;
+    let ended = tokio::select! {
+        ended = replaceable(&shutdown, Box::pin(work)) => ended,
+        never = Box::pin(follow_members) => match never {},
+    };
     signals.abort();
     let summary = ended?;
     if output.is_json() {
@@ -462,7 +472,12 @@ fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
         .clone()
         .or_else(worker::host_name)
         .unwrap_or_default();
-    let name = format!("{host} {} {}", args.queues.join(" "), connection.server);
+    // Saved servers change when nodes join.
+    let cluster = connection.saved().map_or_else(
+        || connection.server.clone(),
+        |it| it.directory.display().to_string(),
+    );
+    let name = format!("{host} {} {cluster}", args.queues.join(" "));
     let plain = name
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });

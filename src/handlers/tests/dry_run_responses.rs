@@ -263,6 +263,8 @@ async fn a_dry_run_returns_the_same_response_as_the_write() {
             && route.right() != Permission::Read
             // These routes need an identity provider: see `tests/sso`.
             && !route.pattern.starts_with("/v1/sso")
+            // These routes need a certificate authority: see `invitations`.
+            && !route.pattern.starts_with("/v1/invitations")
             && route.id != "testPolicy"
             // This route waits for a delivery: see `channels`.
             && route.id != "testChannel"

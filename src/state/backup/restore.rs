@@ -12,8 +12,9 @@ use bytes::Bytes;
 use crate::memory::{MemoryState, encode_membership};
 use crate::replica::log_index_of;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, TenantNo, WorkerId};
+use punctual_base::ids::{ExecutionId, Revision, TenantNo, TokenId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::access::{SecretHash, Token, TokenSpec};
 use punctual_model::lease::Lease;
 use punctual_store::log::Position;
 use punctual_store::{Family, View, WriteBatch, keys, value};
@@ -114,6 +115,26 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
         log_index: token,
         leased,
     })
+}
+
+/// Computes the write that adds an admin token to a restored state, unless a token already has this secret.
+///
+/// # Errors
+/// Any fault from reading the store.
+pub fn plan_admin_token(view: &dyn View, secret: SecretHash) -> Result<WriteBatch, Fault> {
+    let (state, mut writes) = (MemoryState::load(view)?, WriteBatch::default());
+    if state.token_by_hash_prefix(&secret).is_none() {
+        let name = format!("restore-{:08x}", state.cluster.id >> 32);
+        let row = Token {
+            id: TokenId::new(&name).map_err(|why| Fault::invariant(why.to_string()))?,
+            spec: TokenSpec::admin(secret),
+            created_at: state.applied.now,
+            last_used_at: None,
+            revision: Revision::default(),
+        };
+        writes.put(Family::Meta, keys::token(&row.id), value::encode(&row)?);
+    }
+    Ok(writes)
 }
 
 /// Returns a log index above any that the old cluster could have reached since index `last` at `log_time`. It is

@@ -169,6 +169,7 @@ fn a_tenant_leaves_tokens_for_others() {
             collections: Vec::new(),
             providers: Vec::new(),
             grants: Vec::new(),
+            invitation: None,
             parent,
             expires_at: None,
         }

@@ -14,6 +14,14 @@ use crate::Error;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy(pub(super) Url);
 
+impl Proxy {
+    /// The complete URL. It can contain a password, so do not log it.
+    #[must_use]
+    pub fn with_credentials(&self) -> &str {
+        self.0.as_str()
+    }
+}
+
 impl FromStr for Proxy {
     type Err = Error;
 

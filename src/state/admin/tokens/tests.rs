@@ -26,6 +26,7 @@ fn spec(secret: u8) -> TokenSpec {
         collections: Vec::new(),
         providers: Vec::new(),
         grants: Vec::new(),
+        invitation: None,
         parent: None,
         expires_at: None,
     }

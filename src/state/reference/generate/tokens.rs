@@ -4,7 +4,7 @@ use super::{Model, TestRng, expect};
 use punctual_base::feature;
 use punctual_base::ids::{TokenId, WorkerId};
 use punctual_base::time::Millis;
-use punctual_model::access::{Role, TokenSecret, TokenSpec};
+use punctual_model::access::{Invitation, InvitedHost, Role, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, NoteAccess, PutToken, RevokeToken};
 
 fn name(dice: &mut TestRng) -> TokenId {
@@ -44,6 +44,8 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
                 collections: Vec::new(),
                 providers: Vec::new(),
                 grants: Vec::new(),
+                invitation: (model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(2))
+                    .then(|| invitation(dice)),
                 parent: token.as_str().starts_with("ops.").then(ops),
                 expires_at: dice.once_in(3).then(|| later(dice)),
             };
@@ -55,6 +57,21 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
             })
         }
     }
+}
+
+fn invitation(dice: &mut TestRng) -> Box<Invitation> {
+    Box::new(Invitation {
+        secret: [1; 32],
+        creator: [2; 32],
+        issuer: [3; 32],
+        host: dice.maybe(|dice| InvitedHost {
+            queue: super::queue(dice),
+            tenant: super::tenant(dice),
+        }),
+        used_by: dice.maybe(|_| [4; 32]),
+        node: dice.maybe(|_| 2),
+        has_issued_token: dice.once_in(2),
+    })
 }
 
 fn ops() -> TokenId {

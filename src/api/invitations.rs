@@ -1,0 +1,90 @@
+//! Defines the text of an invitation, and the settings that a node gives to invited machines.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+
+use punctual_base::command_job::host_queue;
+use punctual_base::ids::QueueId;
+
+const PREFIX: &str = "punctual_invitation_";
+const TEXT_BYTES_MAX: usize = 16 * 1024;
+
+/// The local data of a node with an `authority_file`. None of it is replicated.
+pub struct Inviter {
+    /// The authority's certificate, in PEM.
+    pub certificate: String,
+    pub fingerprint: String,
+    /// The authority's certificate and private key, in PEM.
+    pub authority: String,
+    /// The keys of `[http_calls]`, in TOML.
+    pub http_calls: Mutex<String>,
+    /// Returns the highest `node_id` that this node has seen as a member, even if that member was removed.
+    pub last_node: Box<dyn Fn() -> Option<u64> + Send + Sync>,
+}
+
+/// The argument of `punctual join`.
+pub struct InvitationText {
+    pub servers: Vec<String>,
+    /// The [`fingerprint`] of the authority's certificate.
+    pub fingerprint: String,
+    pub secret: String,
+    /// The name of the invited host, or `None` for a node.
+    pub host: Option<String>,
+    pub tenant: Option<String>,
+}
+
+impl InvitationText {
+    /// Returns one word that needs no quotes in a shell.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let fields = serde_json::json!([
+            self.servers,
+            self.fingerprint,
+            self.secret,
+            self.host,
+            self.tenant
+        ]);
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(fields.to_string()))
+    }
+
+    /// Ignores white space, which terminals and mail programs add to long lines.
+    #[must_use]
+    pub fn decode(text: &str) -> Option<Self> {
+        if text.len() > TEXT_BYTES_MAX {
+            return None;
+        }
+        let word: String = text.split_whitespace().collect();
+        let json = URL_SAFE_NO_PAD.decode(word.strip_prefix(PREFIX)?).ok()?;
+        let (servers, fingerprint, secret, host, tenant) = serde_json::from_slice(&json).ok()?;
+        Some(Self {
+            servers,
+            fingerprint,
+            secret,
+            host,
+            tenant,
+        })
+    }
+}
+
+/// The SHA-256 hash of `bytes`, in base64url.
+#[must_use]
+pub fn fingerprint(bytes: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(bytes))
+}
+
+/// The text that a new node sends on its ports, so that the leader knows that it has reached the right machine.
+#[must_use]
+pub fn greeting(token: &str) -> String {
+    fingerprint(format!("greeting {token}").as_bytes())
+}
+
+/// Returns the queue of a host. A name that passes is safe in a file and on a command line.
+///
+/// # Errors
+/// The reason why `host` is not a valid name.
+pub fn queue_of_host(host: &str) -> Result<QueueId, String> {
+    let queue = QueueId::new(host).and_then(|_| QueueId::new(&host_queue(host)));
+    queue.map_err(|why| format!("is not a valid host name: it {why}"))
+}

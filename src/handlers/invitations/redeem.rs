@@ -1,0 +1,284 @@
+//! Gives an invited machine its token and settings.
+//!
+//! Invariants:
+//! 1. Only the stored invitation decides what the machine gets.
+//! 2. The invitation is bound to one machine's secret before anything is granted. Only that machine can repeat the request.
+//! 3. A repeat does not bring back a token that was revoked after the machine had joined.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+
+use super::{check_token_name, describe, id_of, inviter, servers, stored, token_id};
+use crate::cluster::members;
+use punctual_api::Api;
+use punctual_api::access::recorder::note_denial;
+use punctual_api::access::{Credential, hash, unauthenticated};
+use punctual_api::actions::WriteContext;
+use punctual_api::invitations::{InvitationText, greeting};
+use punctual_api::reply::Reply;
+use punctual_api::request::Call;
+use punctual_model::access::{Invitation, Role, SecretHash, Token, TokenSecret, TokenSpec};
+use punctual_model::command::admin::{PutToken, RevokeToken};
+use punctual_model::command::{Actor, Expect};
+use punctual_validate::field_errors::ValidationErrors;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire as wire;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A validated request.
+struct Redemption<'a> {
+    api: &'a Arc<Api>,
+    call: &'a Call,
+    text: InvitationText,
+    /// The hash of the machine's new token.
+    machine: SecretHash,
+}
+
+pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
+    let body: wire::RedeemInvitation = call.body()?;
+    let (text, machine) = validate(&body)?;
+    let (inviter, id) = (inviter(&api)?, id_of(&hash(&text.secret))?);
+    // Callers must not be able to put names of their choice into the audit log.
+    if stored(&api, &call, id.as_str()).is_some() {
+        call.actor = Actor::Named(id.to_string());
+        // A leader that is cut off may have missed a revocation.
+        api.consensus.read_barrier().await?;
+    }
+    let redemption = Redemption {
+        api: &api,
+        call: &call,
+        text,
+        machine,
+    };
+    let is_node = redemption.find()?.1.host.is_none();
+    let mut settings = wire::JoinSettings::default();
+    if body.check_only != Some(true) {
+        settings.node = redemption.grant().await?;
+    } else if is_node {
+        for address in body.addresses.iter().flatten() {
+            connect_back(address, &greeting(&body.token)).await?;
+        }
+    }
+    if is_node {
+        let members = members(&api, &api.consensus.status()).into_iter();
+        settings.peers = members
+            .filter(|it| it.status.as_deref() == Some("up"))
+            .map(|it| it.peer)
+            .collect();
+    }
+    if is_node && settings.node.is_some() {
+        settings.cluster_name = Some(api.config.cluster.clone());
+        settings.authority = Some(inviter.authority.clone());
+        settings.http_calls = Some(inviter.http_calls.lock().clone());
+    }
+    settings.servers = servers(&api);
+    settings.server_time = Some(wire::Instant(api.runtime.clock().wall()));
+    Ok(Reply::json(200, &settings)?.with("cache-control", "no-store"))
+}
+
+fn validate(body: &wire::RedeemInvitation) -> Result<(InvitationText, SecretHash), Error> {
+    let mut issues = ValidationErrors::default();
+    let mut reject =
+        |pointer: &str, detail: &str| issues.add_at(pointer.into(), "invalid", detail.to_owned());
+    let (text, machine) = (InvitationText::decode(&body.invitation), hash(&body.token));
+    if text.is_none() {
+        reject(
+            "/invitation",
+            "must be the complete output of `punctual invite`",
+        );
+    }
+    if Credential::of_header(&format!("Bearer {}", body.token)).ok()
+        != Some(Credential::Token(machine))
+    {
+        reject(
+            "/token",
+            "must be punctual_ followed by 64 random hexadecimal digits",
+        );
+    }
+    if body
+        .addresses
+        .as_ref()
+        .is_some_and(|all| all.len() > 2 || all.iter().any(|it| it.len() > 260))
+    {
+        reject(
+            "/addresses",
+            "takes at most two addresses, of up to 260 bytes",
+        );
+    }
+    Ok((issues.finish_with(text)?, machine))
+}
+
+async fn connect_back(address: &str, expected: &str) -> Result<(), Error> {
+    let mut received = vec![0; expected.len()];
+    let read = async {
+        TcpStream::connect(address)
+            .await?
+            .read_exact(&mut received)
+            .await
+    };
+    let cause = match tokio::time::timeout(CONNECT_TIMEOUT, read).await {
+        Ok(Ok(_)) if received == expected.as_bytes() => return Ok(()),
+        Ok(Ok(_)) => "another program responds there".to_owned(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no response".to_owned(),
+    };
+    let detail = format!(
+        "the leader cannot reach the new node at {address} ({cause}); open that port in the firewall, or give \
+         --address a name or IP address at which the other nodes reach this machine"
+    );
+    Err(Error::new(Code::MembershipRefused, detail))
+}
+
+impl Redemption<'_> {
+    /// Returns the stored invitation, if this machine may use it now.
+    fn find(&self) -> Result<(Arc<Token>, Invitation), Error> {
+        let (api, secret) = (self.api, hash(&self.text.secret));
+        let found = stored(api, self.call, id_of(&secret)?.as_str())
+            .filter(|row| describe(api, row).is_some_and(|it| it.host == self.text.host))
+            .and_then(|row| Some((*row.spec.invitation.clone()?, row)))
+            .filter(|(invitation, _)| invitation.secret == secret);
+        let Some((invitation, row)) = found else {
+            return Err(self.deny(
+                "is not valid: it is over an hour old, it or its creator's token was revoked, or the cluster was restored",
+            ));
+        };
+        let is_revoked = invitation.has_issued_token && api.rights_of(&self.machine).is_none();
+        if is_revoked || invitation.used_by.is_some_and(|it| it != self.machine) {
+            return Err(self.deny("has already been used, and works for only one machine"));
+        }
+        if let Some(host) = &invitation.host {
+            let is_restricted =
+                api.replica.memory().invited_for(host.queue.as_str()) == Some(&host.tenant);
+            if !is_restricted {
+                return Err(self.deny(
+                    "has ended, because the host's queue was deleted or given to another tenant",
+                ));
+            }
+            check_token_name(api, self.call, host)?;
+        }
+        Ok((row, invitation))
+    }
+
+    fn deny(&self, cause: &str) -> Error {
+        let request = &self.call.request;
+        if let Some(route) = self.api.routes.route(&request.method, &request.path) {
+            note_denial(self.api, route, &self.call.actor, Code::Unauthenticated);
+        }
+        unauthenticated(&format!(
+            "the invitation {cause}; create a new one with `punctual invite`"
+        ))
+    }
+
+    /// Creates the machine's token, and returns its node id if it is a node. A repeat continues after the last write.
+    async fn grant(&self) -> Result<Option<u64>, Error> {
+        let _one_node_id_at_a_time = self.api.locks.hold("invitations".to_owned()).await;
+        let (row, mut invitation) = self.find()?;
+        if invitation.used_by.is_none() {
+            invitation.used_by = Some(self.machine);
+            invitation.node = invitation.host.is_none().then(|| self.unused_node_id());
+            self.update(&row, invitation, "a machine uses the invitation")
+                .await?;
+        }
+        let (row, mut invitation) = self.find()?;
+        let node = invitation.node;
+        if !invitation.has_issued_token {
+            self.issue_token(&invitation).await?;
+            invitation.has_issued_token = true;
+            self.update(&row, invitation, "the machine has its token")
+                .await?;
+        }
+        Ok(node)
+    }
+
+    async fn update(&self, row: &Token, invitation: Invitation, reason: &str) -> Result<(), Error> {
+        let spec = TokenSpec {
+            invitation: Some(Box::new(invitation)),
+            ..row.spec.clone()
+        };
+        let put = PutToken {
+            token: row.id.clone(),
+            spec,
+            expect: Expect::Revision(row.revision),
+        };
+        let context = WriteContext::unkeyed(Some(reason.to_owned()));
+        match self.api.submit(self.call, &context, put.into()).await? {
+            Ok(_) => Ok(()),
+            Err(_) => Err(self.deny("was used or revoked during this request")),
+        }
+    }
+
+    async fn issue_token(&self, invitation: &Invitation) -> Result<(), Error> {
+        let (api, call) = (self.api, self.call);
+        let (name, spec) = match &invitation.host {
+            None => (
+                node_token(invitation.node.unwrap_or(0)),
+                TokenSpec::admin(self.machine),
+            ),
+            Some(host) => {
+                let spec = TokenSpec {
+                    secrets: vec![TokenSecret {
+                        hash: self.machine,
+                        until: None,
+                    }],
+                    roles: vec![Role::Worker],
+                    tenants: Some(vec![host.tenant.to_string()]),
+                    queues: Some(vec![host.queue.to_string()]),
+                    ..TokenSpec::default()
+                };
+                (host.queue.to_string(), spec)
+            }
+        };
+        let (token, context) = (
+            token_id(&name)?,
+            WriteContext::unkeyed(Some("joined by invitation".to_owned())),
+        );
+        // Unlike an update, a revocation also ends the tokens that the previous holder has derived.
+        if stored(api, call, &name).is_some() {
+            let revoke = RevokeToken {
+                token: token.clone(),
+            };
+            let _may_have_expired = api.submit(call, &context, revoke.into()).await?;
+        }
+        let put = PutToken {
+            token,
+            spec,
+            expect: Expect::Absent,
+        };
+        api.submit_or_fail(call, &context, put.into())
+            .await
+            .map(drop)
+    }
+
+    /// Avoids the ids of members, of removed members, and of nodes that have used an invitation but not started yet.
+    fn unused_node_id(&self) -> u64 {
+        let members = members(self.api, &self.api.consensus.status());
+        let removed = self.api.inviter.get().and_then(|it| (it.last_node)());
+        let state = self.api.replica.memory();
+        let invited = state
+            .tokens
+            .values()
+            .filter_map(|row| row.spec.invitation.as_ref()?.node);
+        let used = members
+            .iter()
+            .map(|it| it.name)
+            .chain(removed)
+            .chain(invited);
+        let mut id = used.max().unwrap_or(0) + 1;
+        while state
+            .tokens
+            .get(node_token(id).as_str())
+            .is_some_and(|row| row.spec.parent.is_none())
+        {
+            id += 1;
+        }
+        id
+    }
+}
+
+fn node_token(node: u64) -> String {
+    format!("node-{node}")
+}

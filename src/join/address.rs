@@ -1,0 +1,228 @@
+//! Validates host names and URLs, and checks that ports can be reached.
+
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::Args;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+
+use punctual_terminal::failure::Failure;
+
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+const SERVERS_MAX: usize = 64;
+
+/// A DNS name or an IP address. It is displayed as in a URL.
+#[derive(Clone, Debug)]
+pub(crate) struct Address(pub(crate) ServerName<'static>);
+
+impl FromStr for Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let bare = text
+            .strip_prefix('[')
+            .and_then(|it| it.strip_suffix(']'))
+            .unwrap_or(text);
+        let name = ServerName::try_from(bare.trim_end_matches('.').to_ascii_lowercase());
+        name.ok()
+            .map(Self)
+            .filter(|it| !it.ip().is_some_and(|ip| ip.is_unspecified()))
+            .ok_or("write the DNS name or IP address at which other machines reach this one, without a scheme or port")
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.ip() {
+            Some(IpAddr::V6(ip)) => write!(f, "[{ip}]"),
+            _ => f.write_str(&self.0.to_str()),
+        }
+    }
+}
+
+impl Address {
+    fn ip(&self) -> Option<IpAddr> {
+        self.0.to_str().parse().ok()
+    }
+
+    /// Splits an HTTPS URL that has no path.
+    pub(crate) fn of_url(url: &str) -> Option<(Self, u16)> {
+        let rest = url.strip_prefix("https://")?.trim_end_matches('/');
+        let (host, port) = rest
+            .rsplit_once(':')
+            .filter(|_| !rest.ends_with(']'))
+            .unwrap_or((rest, "443"));
+        Some((host.parse().ok()?, port.parse().ok()?))
+    }
+}
+
+/// Validates URLs that came from outside, and joins them with commas.
+pub(crate) fn server_list(urls: &[String]) -> Result<String, Failure> {
+    if (1..=SERVERS_MAX).contains(&urls.len())
+        && urls.iter().all(|url| Address::of_url(url).is_some())
+    {
+        return Ok(urls.join(","));
+    }
+    Err(Failure::other(format!(
+        "the cluster's addresses {urls:?} are not valid HTTPS URLs; correct api_url on its nodes"
+    )))
+}
+
+/// Connects to a node's `host:port`. An error names the fix.
+pub(crate) async fn dial(address: &str) -> Result<TcpStream, String> {
+    let found: Vec<_> = match lookup_host(address).await {
+        Ok(found) => found.collect(),
+        Err(error) => {
+            return Err(format!(
+                "cannot resolve the name in {address} ({error}); add it to DNS or /etc/hosts, or correct api_url and peer_addr on that node"
+            ));
+        }
+    };
+    let mut cause = io::Error::from(io::ErrorKind::TimedOut);
+    for target in found {
+        match tokio::time::timeout(TIMEOUT, TcpStream::connect(target)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => cause = error,
+            Err(_) => {}
+        }
+    }
+    Err(format!(
+        "cannot connect to {address} ({cause}); start that node, and open the port in its firewall"
+    ))
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Ports {
+    /// Port of this node's API and console.
+    #[arg(long, default_value_t = 7070, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) port: u16,
+    /// Port on which this node listens for other nodes.
+    #[arg(long, default_value_t = 7170, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) peer_port: u16,
+}
+
+/// The addresses of a new node.
+pub(crate) struct Endpoints {
+    /// `host:port` of the API and of the peer port.
+    pub(crate) public: [String; 2],
+    pub(crate) listen: [SocketAddr; 2],
+}
+
+impl Endpoints {
+    pub(crate) async fn resolve(
+        address: &Address,
+        ports: Ports,
+        is_packaged: bool,
+    ) -> Result<Self, Failure> {
+        if is_packaged && ports.port.min(ports.peer_port) < 1024 {
+            return Err(Failure::usage(
+                "the packaged service does not run as root; choose ports from 1024 up",
+            ));
+        }
+        let mut found = lookup_host(format!("{address}:0")).await.map_err(|error| {
+            Failure::usage(format!(
+                "cannot resolve {address} ({error}); add it to DNS or /etc/hosts, or give --address this machine's IP address"
+            ))
+        })?;
+        // Debian resolves a machine's own name to a loopback address, so the resolved address only selects the protocol.
+        let ip = match address.ip() {
+            Some(ip) if ip.is_loopback() => ip,
+            None if address.0.to_str() == "localhost" => Ipv4Addr::LOCALHOST.into(),
+            _ if found.any(|it| it.is_ipv4()) => Ipv4Addr::UNSPECIFIED.into(),
+            _ => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let ports = [ports.port, ports.peer_port];
+        Ok(Self {
+            public: ports.map(|port| format!("{address}:{port}")),
+            listen: ports.map(|port| SocketAddr::new(ip, port)),
+        })
+    }
+
+    /// Listens on both ports while `check` runs, and sends `greeting` on each connection.
+    pub(crate) async fn while_listening<T>(
+        &self,
+        greeting: &str,
+        check: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let bind = async |address: SocketAddr, flag: &str| {
+            TcpListener::bind(address).await.map_err(|error| {
+                Failure::other(format!(
+                    "cannot listen on {address} ({error}); stop the program that uses the port, or choose another with {flag}"
+                ))
+            })
+        };
+        let (api, peer) = (
+            bind(self.listen[0], "--port").await?,
+            bind(self.listen[1], "--peer-port").await?,
+        );
+        let mut check = std::pin::pin!(check);
+        loop {
+            let accepted = tokio::select! {
+                result = &mut check => return result,
+                accepted = api.accept() => accepted,
+                accepted = peer.accept() => accepted,
+            };
+            if let Ok((mut stream, _)) = accepted {
+                let _the_check_notices = stream.write_all(greeting.as_bytes()).await;
+            }
+        }
+    }
+
+    /// Checks that the ports are free, and that the address leads to this machine.
+    pub(crate) async fn check_locally(&self, greeting: &str) -> Result<(), Failure> {
+        let (address, mut received) = (&self.public[0], vec![0; greeting.len()]);
+        let read = async {
+            dial(address)
+                .await
+                .ok()?
+                .read_exact(&mut received)
+                .await
+                .ok()
+        };
+        self.while_listening(greeting, async {
+            Ok(tokio::time::timeout(2 * TIMEOUT, read).await.ok())
+        })
+        .await?;
+        if received == greeting.as_bytes() {
+            return Ok(());
+        }
+        Err(Failure::usage(format!(
+            "{address} does not lead to this machine; give --address this machine's name or IP address, or open the port in the firewall"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_https_urls_can_reach_a_file() {
+        for url in [
+            "https://jobs-1.example:7070",
+            "https://[::1]:1",
+            "https://[::1]",
+            "https://10.0.0.1",
+        ] {
+            assert_eq!(server_list(&[url.to_owned()]).unwrap(), url);
+        }
+        for url in [
+            "http://a:1",
+            "https://a,b",
+            "https://a\nb",
+            "https://a:1\n",
+            "https://a\"",
+            "https://u@a",
+            "https://0.0.0.0",
+            "https://",
+        ] {
+            assert!(server_list(&[url.to_owned()]).is_err(), "{url}");
+        }
+        assert!(server_list(&[]).is_err());
+    }
+}

@@ -1,0 +1,99 @@
+//! Defines the API types for inviting nodes and hosts. Types that hold a secret do not implement `Debug`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Instant;
+
+/// Request body of `POST /v1/invitations`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CreateInvitation {
+    /// `node` or `host`. An invitation for a node grants full control of the cluster.
+    pub purpose: String,
+    /// For a host: its name.
+    pub host: Option<String>,
+    /// For a host: the tenant whose commands it runs. Default: `default`.
+    pub tenant: Option<String>,
+    /// For a host: invites it even if existing jobs or schedules would run there.
+    pub accept_existing_jobs: Option<bool>,
+}
+
+/// An invitation, without its secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Invitation {
+    /// The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation.
+    pub id: String,
+    /// `node` or `host`.
+    pub purpose: String,
+    /// The name of the invited host.
+    pub host: Option<String>,
+    /// The tenant of the invited host.
+    pub tenant: Option<String>,
+    /// The token that created the invitation.
+    pub created_by: String,
+    /// When the invitation expires.
+    pub expires_at: Option<Instant>,
+    /// Whether a machine has used the invitation.
+    pub used: bool,
+}
+
+/// An invitation with its secret, which is shown only once.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct NewInvitation {
+    /// The argument of `punctual join`.
+    pub secret: String,
+    /// The invitation's name and purpose.
+    pub invitation: Invitation,
+}
+
+/// Request body of `POST /v1/invitations:redeem`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RedeemInvitation {
+    /// The argument of `punctual join`.
+    pub invitation: String,
+    /// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat.
+    pub token: String,
+    /// Checks the invitation without using it.
+    pub check_only: Option<bool>,
+    /// For a node's check: its API port and its peer port, as `host:port`. The leader connects to both.
+    pub addresses: Option<Vec<String>>,
+}
+
+/// The settings of a machine that joins.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JoinSettings {
+    /// The URLs of the nodes.
+    pub servers: Vec<String>,
+    /// The time of the leader's system clock.
+    pub server_time: Option<Instant>,
+    /// For a node: the peer addresses of the running members.
+    pub peers: Vec<String>,
+    /// For a node, except in a check: its `node_id`.
+    pub node: Option<u64>,
+    /// With `node`: the `cluster_name`.
+    pub cluster_name: Option<String>,
+    /// With `node`: the certificate authority's certificate and private key, in PEM.
+    pub authority: Option<String>,
+    /// With `node`: the keys of `[http_calls]`, in TOML.
+    pub http_calls: Option<String>,
+}
+
+/// The settings that a client needs to connect, besides a token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterConnection {
+    /// The URLs of the nodes.
+    pub servers: Vec<String>,
+    /// The certificate of the cluster's certificate authority, in PEM.
+    pub certificate: String,
+}

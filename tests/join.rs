@@ -1,0 +1,182 @@
+//! Sets up nodes and hosts on loopback with `init`, `invite` and `join`. The packaging tests follow the guides.
+
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
+
+struct Machine {
+    home: tempfile::TempDir,
+    ports: String,
+}
+
+impl Machine {
+    fn new() -> Self {
+        Self {
+            home: tempfile::tempdir().expect("a directory"),
+            ports: format!(
+                "--port {} --peer-port {}",
+                free_address().port(),
+                free_address().port()
+            ),
+        }
+    }
+
+    fn attempt(&self, line: &str) -> Result<String, String> {
+        let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
+        command
+            .env("PUNCTUAL_HOME", self.home.path())
+            .stdout(Stdio::piped());
+        let done = command.output().expect("it starts");
+        match done.status.success() {
+            true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
+            false => Err(String::from_utf8_lossy(&done.stderr).into_owned()),
+        }
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.attempt(line).expect(line)
+    }
+
+    fn fails(&self, line: &str, fix: &str) {
+        let error = self.attempt(line).expect_err(line);
+        assert!(error.contains(fix), "{line}: {error}");
+    }
+
+    /// Runs `init` or `join`, and then the command that it prints.
+    fn start(&self, line: &str) -> Process {
+        let printed = self.run(&format!("{line} {}", self.ports));
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", &format!("exec {printed}")])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        // A busy machine must not cause elections.
+        shell.env("XDG_STATE_HOME", self.home.path()).envs([
+            ("PUNCTUAL_RAFT_HEARTBEAT", "400ms"),
+            ("PUNCTUAL_RAFT_ELECTION_MIN", "1500ms"),
+            ("PUNCTUAL_RAFT_ELECTION_MAX", "2s"),
+        ]);
+        Process(shell.spawn().expect("it starts"))
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.home.path().join(name)).expect(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.home.path().join(name), text).expect(name);
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.home.path().join(name).exists()
+    }
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    while !is_done() {
+        assert!(tokio::time::Instant::now() < deadline, "timed out");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+const INIT: &str = "init --address 127.0.0.1";
+
+#[tokio::test]
+async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
+    let [first, second, host] = [(); 3].map(|()| Machine::new());
+    first.run(&format!("{INIT} {}", first.ports));
+    let proxy = "proxy = \"http://ann:secret@127.0.0.1:1/\"\n";
+    first.write("punctual.toml", &(first.read("punctual.toml") + proxy));
+    let node = first.start(INIT);
+
+    let join_host = format!("join {}", first.run("invite host db1"));
+    let _worker = host.start(&join_host);
+    assert!(
+        host.run(&format!("{join_host} -o json"))
+            .contains("\"changed\":false")
+    );
+    assert!(!host.has("authority.pem") && !host.has("admin-token"));
+    second.fails(&join_host, "already been used");
+
+    let join_node = format!("join {}", first.run("invite node"));
+    second.fails(&format!("{join_node} {}", first.ports), "--port");
+    let _node = second.start(&join_node);
+    assert!(second.read("punctual.toml").contains(proxy));
+    for (machine, name) in [
+        (&first, "authority.pem"),
+        (&second, "admin-token"),
+        (&host, "cron-token"),
+    ] {
+        let file = fs::metadata(machine.home.path().join(name)).expect(name);
+        assert_eq!(file.permissions().mode() & 0o777, 0o600);
+    }
+    until(|| !second.has("data/joining") && host.read("servers").contains(',')).await;
+
+    second.run("cluster remove-member 1");
+    drop(node);
+    second.run("execution submit --host db1 --command true --wait");
+    second.run("invite node");
+    let named = format!(
+        "queue list --server {} --ca-file {}/ca.pem",
+        second.read("servers"),
+        second.home.path().display()
+    );
+    second.fails(&named, "401");
+}
+
+#[test]
+fn a_restore_and_a_new_authority_end_open_invitations() {
+    let [old, new, host] = [(); 3].map(|()| Machine::new());
+    let node = old.start(INIT);
+    let join = format!("join {}", old.run("invite host db1"));
+    old.run("schedule put precious --every 24h");
+    drop(node);
+    host.fails(&join, "open the port");
+
+    let new = Machine {
+        ports: old.ports.clone(),
+        ..new
+    };
+    new.write("authority.pem", &old.read("authority.pem"));
+    let node = new.start(&format!(
+        "{INIT} --restore {}/data",
+        old.home.path().display()
+    ));
+    new.run("schedule get precious");
+    host.fails(&join, "the cluster was restored");
+    let join = format!("join {}", new.run("invite host db1"));
+    host.run(&join);
+
+    new.run("init --new-authority");
+    drop(node);
+    let _node = new.start(INIT);
+    assert!(!new.run("invite list -o json").contains("db1"));
+    host.fails(&join, "the secret was not sent");
+    let join = format!("join {}", new.run("invite host db1"));
+    host.fails(&join, "--replace");
+    host.run(&format!("{join} --replace"));
+    assert!(
+        host.run("cluster connection")
+            .ends_with(&new.read("ca.pem"))
+    );
+}
+
+#[test]
+fn data_and_edited_files_are_never_overwritten() {
+    let machine = Machine::new();
+    machine.write("punctual.toml", "node_id = 5\n");
+    machine.fails(INIT, "has been edited");
+    machine.write(
+        "punctual.toml",
+        include_str!("../config/package/punctual.toml"),
+    );
+    fs::create_dir_all(machine.home.path().join("data/state")).expect("a directory");
+    machine.fails(INIT, "already has data");
+    assert!(!machine.has("authority.pem"));
+}
