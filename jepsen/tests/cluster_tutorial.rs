@@ -124,7 +124,7 @@ fn submit_on(home: &Path, servers: &str, stop: &AtomicBool) -> (usize, Option<St
     while !stop.load(Ordering::SeqCst) {
         let out = Command::new(binary())
             .current_dir(home)
-            .args(["--server", servers, "--ca-file", "certificate.pem"])
+            .args(["--server", servers, "--ca-file", "node-1/ca.pem"])
             .args(["--token-file", "billing.token", "--tenant", "billing"])
             .args([
                 "execution",
@@ -183,7 +183,7 @@ fn the_page_leads_from_nothing_to_an_upgraded_cluster() {
         // The same binary imitates the next release.
         let serve = "punctual serve --config";
         let next = format!(
-            "{serve} node-$1.toml --rehearse-upgrade after >> node-$1.log 2>&1 & echo $! > node-$1.pid"
+            "{serve} node-$1/punctual.toml --rehearse-upgrade after >> node-$1.log 2>&1 & echo $! > node-$1.pid"
         );
         shell.run(&format!("start() {{ {next}; }}"));
         let stop = Arc::new(AtomicBool::new(false));

@@ -10,7 +10,7 @@ use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-const GUIDE: &str = include_str!("../../docs/guides/deploy.md");
+const GUIDE: &str = include_str!("../../docs/reference/manual-setup.md");
 const PACKAGED: &str = include_str!("../../config/package/punctual.toml");
 /// A busy test machine must not cause elections.
 const RAFT: &str = "[raft]\nheartbeat = '200ms'\nelection_min = '700ms'\nelection_max = '1s'\n";

@@ -289,8 +289,8 @@ mod tests {
 
     #[test]
     fn the_deployment_guide_shows_the_file_that_a_lost_node_prints() {
-        let guide = include_str!("../../docs/guides/deploy.md");
-        let shown = guide.split("```toml\n").nth(1).expect("a configuration");
+        let guide = include_str!("../../docs/reference/manual-setup.md");
+        let shown = guide.split("```toml\n").nth(2).expect("a configuration");
         let shown = shown.split("```").next().expect("its end");
         let told = ServeConfig::parse(shown).expect("readable");
         assert!(told.check().is_empty());

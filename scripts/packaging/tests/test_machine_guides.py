@@ -14,6 +14,7 @@ from commands import eventually, output
 from manual import CHECKOUT, Finder, examples
 from pods import GATEWAY
 
+MANUAL = "../reference/manual-setup"
 TOKEN = f"punctual_{7:064}"
 # A busy test machine must not cause elections.
 RAFT = '[raft]\nheartbeat = "200ms"\nelection_min = "1s"\nelection_max = "2s"\n'
@@ -25,7 +26,7 @@ class Machine:
     def __init__(self, number: int, package: Path) -> None:
         self.number, self.folder = number, Path(f"machine-{number}").resolve()
         self.root = self.folder / "root"
-        self.scheme = "http"
+        self.scheme, self.address = "http", f"10.0.0.{number}"
         self.service: subprocess.Popen[bytes] | None = None
         output("mount", "--mkdir", "-t", "tmpfs", "none", self.folder)
         output("mkdir", "upper", "work", "root", cwd=self.folder)
@@ -41,7 +42,7 @@ class Machine:
         (self.root / "etc/punctual" / name).write_text(text)
 
     def shell(self, script: str) -> str:
-        server = f"{self.scheme}://10.0.0.{self.number}:7070"
+        server = f"{self.scheme}://{self.address}:7070"
         env = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "PUNCTUAL_SERVER": server, "PUNCTUAL_TOKEN": TOKEN}
         return str(output("chroot", self.root, "bash", "-ec", f"exec 2>&1\n{script}", env=env))
 
@@ -161,7 +162,7 @@ def test_nginx_forwards_to_the_packaged_node(install_on: Callable[[int], Machine
 
 def test_a_reload_changes_the_peer_secret_under_the_unit(install_on: Callable[[int], Machine]) -> None:
     old, new = install_on(3), install_on(4)
-    joining, commands = examples("deploy", "Add or remove a node")
+    joining, commands = examples(MANUAL, "Add or remove a node")
     alone = 'admin_token_file = "/etc/punctual/admin-token"\n' + joining.replace("4", "3").replace("true", "false")
     former, latest = "0123" * 16, "4567" * 16
     for machine, config, secret in ((old, alone, former), (new, joining, latest)):
@@ -184,16 +185,62 @@ def test_a_node_joins_with_tls_under_the_unit(install_on: Callable[[int], Machin
     )
     old, new = install_on(3), install_on(4)
     old.scheme = "https"
-    joining, commands = examples("deploy", "Add or remove a node")
+    joining, commands = examples(MANUAL, "Add or remove a node")
     alone = 'admin_token_file = "/etc/punctual/admin-token"\n' + joining.replace("4", "3").replace("true", "false")
-    for machine, config in ((old, alone + examples("deploy", "HTTPS")[0]), (new, joining)):
+    for machine, config in ((old, alone + examples(MANUAL, "HTTPS")[0]), (new, joining)):
         for name, source in {"certificate": "crt", "key": "key", "peer": "crt", "peer-key": "key", "peer-ca": "ca"}.items():
             machine.write(f"{name}.pem", Path(source).read_text())
         machine.write("peer-secret", "0123" * 16)
-        machine.write("punctual.toml", config + examples("deploy", "Traffic between nodes")[0] + RAFT)
+        machine.write("punctual.toml", config + examples(MANUAL, "Traffic between nodes")[0] + RAFT)
         machine.run("systemctl start punctual")
     cli = "punctual --ca-file /etc/punctual/peer-ca.pem"
     old.wait_for(f"{cli} queue list && echo ready", "ready")
     assert "removed node 3" in old.run(commands.replace("punctual", cli))
     assert old.service and old.service.wait(60) != 0
     new.run("punctual queue put mail")
+
+
+def follow(machines: dict[str, Machine], block: str) -> None:
+    """Runs each line without variables, on the machine that the last comment named, and starts each new node."""
+    name, invitation = "jobs-1", ""
+    for line in block.splitlines():
+        name = [name, *re.findall(r"# on ([\w-]+)", line)][-1]
+        machine = machines[name]
+        # The machines share a network, in which each loopback address has its own ports.
+        address = f"127.0.0.{machine.number}"
+        words = line.replace("jobs-1.example", address).replace("INVITATION", f"{invitation} --address {address}")
+        if line.startswith("scp "):
+            for path in line.split()[1:-1]:
+                machines["jobs-2"].write(Path(path).name, machine.shell(f"cat {path}"))
+            continue
+        printed = machine.shell(f"unset PUNCTUAL_SERVER PUNCTUAL_TOKEN\nPUNCTUAL_REQUEST_TIMEOUT=2m {words}")
+        invitation = [invitation, *re.findall(r"punctual_invitation_\S+", printed)][-1]
+        if "is now node" in printed:
+            machine.scheme, machine.address = "https", address
+            machine.write("punctual.toml", machine.shell("cat /etc/punctual/punctual.toml") + "\n" + RAFT)
+            machine.run("systemctl start punctual")
+            machine.wait_for("test ! -e /var/lib/punctual/joining && echo voter", "voter")
+
+
+def test_an_invited_cluster_recovers_from_a_theft_and_a_total_loss(install_on: Callable[[int], Machine]) -> None:
+    machines = {name: install_on(number) for number, name in enumerate(("jobs-1", "jobs-2", "jobs-3", "db1"), 1)}
+    first, second, stolen, _ = machines.values()
+    follow(machines, examples("deploy", "Start a cluster")[0])
+    follow(machines, examples("deploy", "Add a host")[0].replace("hooks.slack.com", "127.0.0.1:1"))
+    reconnect = examples("disaster-recovery", "Reconnect hosts and applications")[0] + "punctual cluster connection"
+
+    stolen.crash()
+    follow(machines, examples("disaster-recovery", "A node was stolen")[0])
+    for machine in (first, second):
+        machine.run("systemctl stop punctual\nsystemctl start punctual")
+    follow(machines, reconnect)
+    assert "untrusted" in stolen.shell("! punctual --server https://127.0.0.1:7070 --ca-file /etc/punctual/ca.pem status")
+
+    follow(machines, "punctual backup create /rescue")
+    for machine in (first, second):
+        machine.crash()
+    new = machines["jobs-1"] = install_on(5)
+    shutil.copytree(next((first.root / "rescue").iterdir()), new.root / "BACKUP")
+    follow(machines, examples("disaster-recovery", "On new machines")[0] + "punctual schedule get backup")
+    follow(machines, reconnect)
+    follow(machines, "punctual backup create /again\npunctual backup verify /again/*")
