@@ -19,6 +19,7 @@ pub fn unreadable_files(config: &ServeConfig, file: Option<&Path>) -> Vec<String
     };
     let named = [
         &config.admin_token_file,
+        &config.authority_file,
         &config.peer_secret_file,
         &config.tls.certificate_file,
         &config.tls.key_file,
