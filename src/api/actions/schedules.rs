@@ -23,7 +23,7 @@ use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{Plan, PutSchedule, ScheduleCommand};
 use punctual_model::command::{Command, Expect};
-use punctual_model::policy::PastPolicy;
+use punctual_model::policy::{Overlap, PastPolicy};
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
@@ -318,7 +318,10 @@ fn build_command(
             let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
                 dropped.push(record);
                 planner::plan_dropped(status, &definition.compiled, now)
-            } else if has_ended || keeps_plan(row, status, &definition, now) {
+            } else if has_ended
+                || keeps_plan(row, status, &definition, now)
+                || (basis == status.basis && jitter_edit_keeps_plan(row, status, &definition, now))
+            {
                 basis = status.basis;
                 Plan {
                     cursor: status.cursor,
@@ -443,6 +446,29 @@ fn keeps_plan(
         ScheduleState::Completed { .. } => false,
     };
     is_ahead && former.spec.rule == definition.spec.rule
+}
+
+/// Whether an edit changes only the rule's jitter, and would lose a run if the rule started anew.
+///
+/// A new rule drops the times that a resume could catch up. It also creates a run that is inside its jitter window at
+/// once, which applies the overlap policy too early, and fails if that run is the last.
+fn jitter_edit_keeps_plan(
+    former: &Schedule,
+    status: &ScheduleStatus,
+    definition: &ValidatedSchedule,
+    now: Timestamp,
+) -> bool {
+    let mut rule = former.spec.rule.clone();
+    rule.jitter = definition.spec.rule.jitter;
+    if rule != definition.spec.rule {
+        return false;
+    }
+    let is_in_window = status
+        .next
+        .is_some_and(|next| next.nominal_at <= now && now < next.due_at);
+    let overlaps = former.spec.overlap.policy != Overlap::Allow && !status.open.is_empty();
+    matches!(status.state, ScheduleState::Paused(_))
+        || (is_in_window && (overlaps || definition.compiled.next(now).is_none()))
 }
 
 /// Rejects a rule that would never fire.
