@@ -131,6 +131,8 @@ bounds! {
     FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes that a forecast of upcoming runs covers.";
     FORECAST_SAMPLE: 1 ..= 10_000 "items", "Approximate number of schedules that a forecast computes; above this, it uses a sample.";
     FORECAST_NAMES: 1 ..= 1_000_000 "items", "Approximate number of schedule names that a forecast reads to choose its sample.";
+    FORECAST_TIMERS: 0 ..= 20_000_000 "items", "Next runs that a forecast counts exactly. It estimates the others from a sample.";
+    FORECAST_TIMERS_MS: 0 ..= 3_000 "ms", "Time that a forecast spends counting next runs.";
     FORECAST_LISTED: 0 ..= 100 "items", "Schedules that a forecast lists by name.";
     EVERY_MS: 1_000 ..= 315_360_000_000 "ms", "`rule.every`.";
     CRON_CHARACTERS: 1 ..= 1_000 "characters", "A cron expression.";
@@ -422,7 +424,7 @@ fields! {
         max_failures: HOST_FAILURES,
     }
     ScheduleBatch { items: BATCH_ITEMS, }
-    ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, }
+    ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, jitter: JITTER_MS, }
     SendResult { retry_after_ms: LIMIT_VALUE, }
     SubmitBatch { items: BATCH_ITEMS, idempotency_keys: BATCH_ITEMS, traceparents: BATCH_ITEMS, tracestates: BATCH_ITEMS, }
     SubmitExecution {

@@ -66,6 +66,12 @@ impl RuleSpec {
         }
     }
 
+    /// Whether the rule can have jitter. A rule whose times depend on other runs cannot.
+    #[must_use]
+    pub const fn accepts_jitter(&self) -> bool {
+        !matches!(self.when, When::AfterEnd(_) | When::After { .. })
+    }
+
     /// The parent schedules and how their runs must end; `None` if the rule is not chained.
     #[must_use]
     pub fn parents(&self) -> Option<(&[ScheduleId], RunIf)> {

@@ -154,7 +154,14 @@ impl CompiledRule {
         let gap_ms = self
             .next(nominal)
             .map_or(i64::MAX, |f| f.nominal.millis() - at);
-        let window = self.jitter.min(gap_ms).max(1).unsigned_abs();
+        self.due_within(nominal, Millis(gap_ms.unsigned_abs()))
+    }
+
+    /// Like [`CompiledRule::due_at`], for a caller that knows the `gap` to the next scheduled time.
+    #[must_use]
+    pub fn due_within(&self, nominal: Timestamp, gap: Millis) -> Timestamp {
+        let at = nominal.millis();
+        let window = self.jitter.unsigned_abs().min(gap.0).max(1);
         let share = self.seed.for_instant(at) % window;
         Timestamp::from_millis(at.saturating_add_unsigned(share))
     }

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
-use punctual_wire::v1::Schedule;
-use punctual_wire::{Calendar, Forecast, Instant, Page, PutTzdata, Tzdata};
+use punctual_wire::v1::{Forecast, Schedule};
+use punctual_wire::{Calendar, Instant, Page, PutTzdata, Tzdata};
 
 /// Extra time for the server to compare every time zone with the current data.
 const TZDATA_WAIT: Duration = Duration::from_secs(20);
@@ -100,14 +100,16 @@ impl Client {
         )
         .await
     }
+}
 
+impl V1<'_> {
     /// Forecasts the number of scheduled runs per minute. By default, it covers the next 24 hours, and all tenants and
     /// queues that the caller may access.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`.
     pub async fn forecast(
-        &self,
+        self,
         start: Option<Instant>,
         minutes: Option<u32>,
         tenant: Option<&str>,
@@ -116,12 +118,11 @@ impl Client {
         let call = Call::new(Method::Get, "/v1/forecast")
             .query("start", start)
             .query("minutes", minutes);
-        self.call(call.query("tenant", tenant).query("queue", queue))
+        self.client
+            .call(call.query("tenant", tenant).query("queue", queue))
             .await
     }
-}
 
-impl V1<'_> {
     /// Lists one page of the schedules that use a calendar.
     ///
     /// # Errors

@@ -17,12 +17,13 @@ use super::{
 use punctual_wire::{
     AddMember, AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, Cluster,
     ControlSummary, CreatePlan, CreateRollback, CreateToken, DeadLetterChoice, DeadLetterResults,
-    Execution, Extended, FixDrift, FullHealth, FullSummary, Generation, KeyedResults, Member,
-    NewToken, OccurrenceRecord, Operation, Page, Pause, PauseSchedule, Plan, PlanDecision,
-    PlanHealth, PolicyVersion, ProviderJob, Queue, QueueStats, QueueStatsAdded, RedeemCode, Replay,
-    ReportLeases, ReportResults, Reschedule, ResourceHealth, ResumeResult, ResumeSchedule,
-    RetryNow, RotateToken, ScanAnswer, ScanReport, Schedule, Span, SteerOperation, SteerResource,
-    StepAnswer, StepReport, SubmitBatchResult, TestPolicy, TestedPlans, Token, TokenGrants, v1,
+    Execution, Extended, FixDrift, Forecast, FullHealth, FullSummary, Generation, Instant,
+    KeyedResults, Member, NewToken, OccurrenceRecord, Operation, Page, Pause, PauseSchedule, Plan,
+    PlanDecision, PlanHealth, PolicyVersion, ProviderJob, Queue, QueueStats, QueueStatsAdded,
+    RedeemCode, Replay, ReportLeases, ReportResults, Reschedule, ResourceHealth, ResumeResult,
+    ResumeSchedule, RetryNow, RotateToken, ScanAnswer, ScanReport, Schedule, Span, SteerOperation,
+    SteerResource, StepAnswer, StepReport, SubmitBatchResult, TestPolicy, TestedPlans, Token,
+    TokenGrants, v1,
 };
 
 /// Declares methods that call the [`V1`](crate::V1) method of the same name, and convert its arguments and its response.
@@ -47,6 +48,7 @@ macro_rules! released {
 
 released! {
     fn cluster() -> Cluster;
+    fn forecast(start: Option<Instant>, minutes: Option<u32>, tenant: Option<&str>, queue: Option<&str>) -> Forecast;
     fn pause_cluster(is_paused: bool, body: &Pause) -> Cluster;
     fn add_member(body: &AddMember) -> Member;
     fn list_audit(filter: &AuditFilter) -> Page<AuditRecord> => page;

@@ -20,7 +20,7 @@ pub enum Steer {
 impl V1<'_> {
     /// Starts a bulk operation on the jobs of this client's tenant, unless the body names another tenant. With
     /// `dry_run`, the response only counts the matching items and shows the first few. `body` is a
-    /// [`punctual_wire::CreateOperation`] or JSON of that form.
+    /// [`punctual_wire::v1::CreateOperation`] or JSON of that form.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 429 `quota_exceeded`.

@@ -165,18 +165,9 @@ async fn by_filter(
     filter: wire::OperationFilter,
     reason: Option<String>,
 ) -> Result<Reply, Error> {
-    let wanted = wire::CreateOperation {
-        action,
-        tenant: Some(call.tenant()?.to_string()),
-        filter,
-        reason,
-        rate: None,
-        ramp: None,
-        canary: None,
-        max_failed: None,
-        mode: None,
-        set: None,
-    };
+    let mut wanted = v1::CreateOperation::new(action, filter);
+    wanted.tenant = Some(call.tenant()?.to_string());
+    wanted.reason = reason;
     let (done, found, _) = operations::begin(api, call, wanted).await?;
     let mut operation = read_operation(api, call, operations::written_operation(&done)?.1)?;
     if call.dry_run.is_some() {

@@ -1,28 +1,36 @@
-//! Forecasts how many occurrences become due in each of the coming minutes.
+//! Forecasts how many occurrences become due in each of the coming minutes and seconds.
+//!
+//! A sample of all schedules would miss a burst among millions. So a large forecast counts each schedule's next run in
+//! the due index, and estimates only the later runs, from a sample of the schedules that it found there. If the index
+//! is too long to read, a sample by name stands for the remaining schedules.
 //!
 //! Invariant: schedules are read in the order of a hash of their names, so they form a fair sample even if a limit
 //! stops the scan early.
 
+mod bursts;
+mod load;
+mod sample;
+
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
+use self::load::{Load, UNIT};
+use self::sample::{NextRuns, Sample, Sampled};
+use punctual_api::Api;
+use punctual_api::access::CallerPermissions;
 use punctual_api::leases::queue_name_of;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_api::{Api, reads};
-use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::ids::{TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
-use punctual_calendar::CompiledRule;
 use punctual_model::command::outcome::Refusal;
-use punctual_model::schedule::{ScheduleState, ScheduleStatus};
-use punctual_state::reader::lists::ListReader;
+use punctual_model::schedule::ScheduleState;
 use punctual_validate::deadline::is_out_of_time;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{self as wire, limits, v1};
 
 const MINUTE: Millis = Millis::minutes(1);
 /// Minimum number of schedules to sample, even if that exceeds the forecast's time limit. A smaller sample would be
@@ -33,7 +41,7 @@ pub(super) fn route() -> Route {
     Route::new("GET", "/v1/forecast", "getForecast", handler!(get, Cpu))
         .summary(
             "schedules",
-            "Forecasts occurrences per minute. With many schedules, the result is estimated from a sample.",
+            "Forecasts occurrences per minute, with the peak per second. With many schedules, the result is estimated from a sample.",
         )
         .reads()
         .scoped()
@@ -41,141 +49,181 @@ pub(super) fn route() -> Route {
         .param("minutes", "integer", "Length of the forecast in minutes.")
         .param("tenant", "string", "Only schedules of this tenant.")
         .param("queue", "string", "Only schedules of this queue.")
-        .response::<wire::Forecast>(200, "The forecast.")
+        .response::<v1::Forecast>(200, "The forecast.")
         .errors(&[Code::TenantNotFound])
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let found = api.long_read(move |api| forecast(api, &call));
-    Reply::json(200, &found.await?)
-}
-
-fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
-    let bound = &limits::FORECAST_MINUTES;
-    let length = call.number("minutes", bound)?.unwrap_or(bound.max);
-    let start = minute_of(
-        call.instant("start")?
-            .unwrap_or_else(|| api.leader.now().shown()),
-    );
-    let mut load = LoadByMinute {
-        start,
-        minutes: vec![0; width::to_usize(length)],
-    };
-    let tenants = tenants(api, call)?;
-    let schedules = tenants.iter().map(|(_, count)| count).sum();
-    let names = sample(api, &tenants, schedules)?;
-    let clock = api.runtime.clock();
-    let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
-    let (mut examined, mut busiest) = (0, Vec::new());
-    for (_, tenant, id) in &names {
-        if examined >= SAMPLE_MIN && clock.monotonic().0 > deadline || is_out_of_time() {
-            break;
-        }
-        examined += 1;
-        busiest.extend(load.read(api, call, *tenant, id)?);
-    }
-    let sampled = examined < schedules;
-    for count in load.minutes.iter_mut().filter(|_| sampled) {
-        *count = (*count * schedules + examined / 2) / examined.max(1);
-    }
-    busiest.sort_by_cached_key(|it| {
-        (
-            Reverse(it.occurrences),
-            it.tenant.clone(),
-            it.schedule_id.clone(),
-        )
+    let found = api.long_read(move |api| {
+        let bound = &limits::FORECAST_MINUTES;
+        let minutes = call.number("minutes", bound)?.unwrap_or(bound.max);
+        let start = call.instant("start")?;
+        let query = Query {
+            api,
+            rights: &call.rights,
+            start: minute_of(start.unwrap_or_else(|| api.leader.now().shown())),
+            minutes,
+            tenant: call.param("tenant")?,
+            queue: call.param("queue")?,
+            sample_max: limits::FORECAST_SAMPLE.max,
+            timers_max: limits::FORECAST_TIMERS.max,
+            start_rate: bursts::START_RATE,
+        };
+        query.forecast()
     });
-    busiest.truncate(limits::FORECAST_LISTED.longest());
-    Ok(wire::Forecast {
-        start: wire::Instant(start),
-        minutes: load.minutes,
-        schedules,
-        examined,
-        sampled,
-        busiest,
-    })
-}
-
-/// The requested tenants that the caller can access, each with its number of schedules.
-fn tenants(api: &Api, call: &Call) -> Result<Vec<(TenantNo, u64)>, Error> {
-    let (memory, only) = (api.replica.memory(), call.param("tenant")?);
-    let is_meant = |name: &str| {
-        only.is_none_or(|only| only == name) && call.rights.any(|it| it.allows_tenant(name))
-    };
-    let meant = memory
-        .tenants
-        .iter()
-        .filter(|(_, row)| is_meant(row.id.as_str()));
-    let meant: Vec<_> = meant
-        .map(|(no, _)| (*no, memory.usage.get(no).map_or(0, |usage| usage.schedules)))
-        .collect();
-    match only.is_some() && meant.is_empty() {
-        true => Err(Refusal::TenantNotFound.into()),
-        false => Ok(meant),
-    }
-}
-
-/// Samples the schedules whose names have the lowest hashes, in ascending order.
-fn sample(
-    api: &Api,
-    tenants: &[(TenantNo, u64)],
-    total: u64,
-) -> Result<Vec<(u64, TenantNo, ScheduleId)>, Error> {
-    let listing = ListReader::of(&api.replica);
-    let (drawn_from, most) = (
-        total.min(limits::FORECAST_NAMES.max),
-        limits::FORECAST_SAMPLE.max,
-    );
-    let highest = if total > most {
-        u64::MAX / drawn_from * most
-    } else {
-        u64::MAX
-    };
-    let mut names = Vec::new();
-    for (tenant, count) in tenants.iter().filter(|(_, count)| *count > 0) {
-        listing.schedule_names(*tenant, (count * drawn_from).div_ceil(total), |name| {
-            let hash = xxh3_64_with_seed(name, tenant.0.into());
-            if hash <= highest
-                && let Ok(id) = ScheduleId::new(&String::from_utf8_lossy(name))
-            {
-                names.push((hash, *tenant, id));
-            }
-        })?;
-    }
-    names.sort_unstable();
-    Ok(names)
+    Reply::json(200, &found.await?)
 }
 
 fn minute_of(at: Timestamp) -> Timestamp {
     at.minus(Millis(at.since(Timestamp::MIN).0 % MINUTE.0))
 }
 
-struct LoadByMinute {
-    start: Timestamp,
-    minutes: Vec<u64>,
+/// A request for a forecast, with its limits.
+#[derive(Clone, Copy)]
+pub(crate) struct Query<'a> {
+    pub(crate) api: &'a Api,
+    pub(crate) rights: &'a CallerPermissions,
+    pub(crate) start: Timestamp,
+    pub(crate) minutes: u64,
+    pub(crate) tenant: Option<&'a str>,
+    pub(crate) queue: Option<&'a str>,
+    pub(crate) sample_max: u64,
+    pub(crate) timers_max: u64,
+    /// The number of runs that the cluster is assumed to start in a second.
+    pub(crate) start_rate: u64,
 }
 
-impl LoadByMinute {
-    /// Adds a schedule's occurrences, if it matches the filters and fires in the forecast period.
+/// A tenant that the forecast covers.
+struct Tenant {
+    id: TenantId,
+    schedules: u64,
+    /// When the pauses of the tenant and the cluster have ended; `None`: never.
+    runs_from: Option<Timestamp>,
+    /// Whether every next run counts, so that its schedule need not be read.
+    is_unfiltered: bool,
+}
+
+type Tenants = BTreeMap<TenantNo, Tenant>;
+
+impl Query<'_> {
+    pub(crate) fn forecast(&self) -> Result<v1::Forecast, Error> {
+        let tenants = self.tenants()?;
+        let mut out = v1::Forecast::default();
+        out.start = wire::Instant(self.start);
+        out.schedules = tenants.values().map(|it| it.schedules).sum();
+        let (next_runs, samples) = sample::draw(self, &tenants, out.schedules)?;
+        let mut seconds: Vec<u64> = next_runs.seconds.iter().map(|n| n * UNIT).collect();
+        let time = limits::COMPUTING_MS.max / width::to_u64(samples.len().max(1));
+        let clock = self.api.runtime.clock();
+        let mut weight = 1;
+        for Sample {
+            members,
+            population,
+        } in samples
+        {
+            let is_partial = width::to_u64(members.len()) < population;
+            let mut load = Load::new(self.start, self.minutes, is_partial);
+            let (deadline, mut examined) = (clock.monotonic().0 + time, 0);
+            for member in &members {
+                if examined >= SAMPLE_MIN && clock.monotonic().0 > deadline || is_out_of_time() {
+                    break;
+                }
+                examined += 1;
+                out.busiest
+                    .extend(self.read(&tenants, &next_runs, member, &mut load)?);
+            }
+            load.add_scaled_to(&mut seconds, population.max(examined), examined);
+            weight = weight.max(population / examined.max(1));
+            out.examined += examined;
+            out.sampled |= examined < population;
+        }
+        let rounded = |units: u64| (units + UNIT / 2) / UNIT;
+        out.minutes = seconds
+            .chunks(60)
+            .map(|it| rounded(it.iter().sum()))
+            .collect();
+        let peak = |(minute, sum): (&[u64], &u64)| {
+            minute
+                .iter()
+                .max()
+                .map_or(0, |most| most.div_ceil(UNIT).min(*sum))
+        };
+        out.peaks_per_second = seconds.chunks(60).zip(&out.minutes).map(peak).collect();
+        let seconds: Vec<u64> = seconds.into_iter().map(rounded).collect();
+        let found = bursts::find(&seconds, &next_runs.seconds, weight, self.start_rate);
+        out.bursts = width::to_u64(found.len());
+        let largest = found.iter().min_by_key(|it| Reverse(it.runs));
+        out.largest_burst = largest.map(|it| it.advice(self, &tenants));
+        out.counted_until = next_runs.stopped_at.map(Into::into);
+        out.busiest.sort_by_cached_key(|it| {
+            (
+                Reverse(it.occurrences),
+                it.tenant.clone(),
+                it.schedule_id.clone(),
+            )
+        });
+        out.busiest.truncate(limits::FORECAST_LISTED.longest());
+        Ok(out)
+    }
+
+    /// The requested tenants that the caller can access and that have schedules.
+    fn tenants(&self) -> Result<Tenants, Error> {
+        let memory = self.api.replica.memory();
+        let mut tenants = Tenants::new();
+        for (no, row) in &memory.tenants {
+            let name = row.id.as_str();
+            if self.tenant.is_some_and(|only| only != name)
+                || !self.rights.any(|it| it.allows_tenant(name))
+            {
+                continue;
+            }
+            let mut pauses = row.paused.iter().chain(&memory.cluster.paused);
+            let runs_from = pauses.try_fold(Timestamp::MIN, |at, pause| {
+                Some(at.max(pause.until?.shown()))
+            });
+            let tenant = Tenant {
+                id: row.id.clone(),
+                schedules: memory.usage.get(no).map_or(0, |usage| usage.schedules),
+                runs_from,
+                is_unfiltered: runs_from == Some(Timestamp::MIN)
+                    && self.queue.is_none()
+                    && self
+                        .rights
+                        .any(|it| it.allows_tenant(name) && it.allows_all_queues()),
+            };
+            tenants.insert(*no, tenant);
+        }
+        if self.tenant.is_some() && tenants.is_empty() {
+            return Err(Refusal::TenantNotFound.into());
+        }
+        tenants.retain(|_, it| it.schedules > 0);
+        Ok(tenants)
+    }
+
+    /// Adds a schedule's occurrences to `load`, if it matches the filters and fires in the forecast period.
     fn read(
-        &mut self,
-        api: &Api,
-        call: &Call,
-        tenant: TenantNo,
-        id: &ScheduleId,
+        &self,
+        tenants: &Tenants,
+        next_runs: &NextRuns,
+        member: &Sampled,
+        load: &mut Load,
     ) -> Result<Option<wire::ForecastSchedule>, Error> {
-        let reader = api.replica.read();
-        let Some(((row, status), owner)) = reader
-            .schedule(tenant, id)?
-            .zip(reader.tenants.get(&tenant))
-        else {
+        let reader = self.api.replica.read();
+        let found = reader.schedule(member.tenant, &member.id)?;
+        let Some(((row, status), tenant)) = found.zip(tenants.get(&member.tenant)) else {
             return Ok(None);
         };
         let queue = queue_name_of(&reader, row.queue);
-        if call.param("queue")?.is_some_and(|only| only != queue)
-            || !call
+        let calendars = Arc::clone(&reader.calendar_data);
+        drop(reader);
+        let timer = status.due_key.map(|key| key.at);
+        let is_in_other_sample =
+            member.timer.is_none() && timer.is_some_and(|at| next_runs.covered.contains(&at));
+        if is_in_other_sample
+            || self.queue.is_some_and(|only| only != queue)
+            || !self
                 .rights
-                .any(|it| it.allows_tenant(owner.id.as_str()) && it.allows_queue(&queue))
+                .any(|it| it.allows_tenant(tenant.id.as_str()) && it.allows_queue(&queue))
         {
             return Ok(None);
         }
@@ -183,82 +231,33 @@ impl LoadByMinute {
             ScheduleState::Paused(pause) => pause.until.map(Timestamp::shown),
             _ => status.next.map(|next| next.nominal_at),
         };
-        let pauses = owner
-            .paused
-            .iter()
-            .chain(&reader.cluster.paused)
-            .map(|pause| pause.until.map(Timestamp::shown));
-        let Some(first) = pauses
-            .chain([first])
-            .try_fold(Timestamp::MIN, |at, end| Some(at.max(end?)))
-        else {
+        let Some((first, runs_from)) = first.zip(tenant.runs_from) else {
             return Ok(None);
         };
-        let tenant = owner.id.clone();
-        drop(reader);
-        let rule = reads::compile(api, call, &tenant, (&row, &status))?;
-        let tenant = tenant.to_string();
-        let occurrences = self.add(&rule, &status, first, row.spec.rule.max_occurrences);
+        let rule = self
+            .api
+            .compiler
+            .stored(&calendars, &tenant.id, &row, status.basis);
+        let rule = rule.map_err(|why| {
+            let detail = format!(
+                "the stored rule of {}/{} does not compile: {why}",
+                tenant.id, row.id
+            );
+            Error::new(Code::Internal, detail)
+        })?;
+        let is_next_counted = tenant.is_unfiltered && member.timer == timer;
+        let occurrences = load.add(
+            &rule,
+            &row.spec.rule,
+            &status,
+            first.max(runs_from),
+            is_next_counted,
+        );
         Ok((occurrences > 0).then(|| wire::ForecastSchedule {
-            tenant,
-            schedule_id: id.to_string(),
+            tenant: tenant.id.to_string(),
+            schedule_id: row.id.to_string(),
             queue,
             occurrences,
         }))
-    }
-
-    /// Adds a rule's occurrences from `first` on to the per-minute counts, and returns their number. Loops at most once
-    /// per forecast minute.
-    fn add(
-        &mut self,
-        rule: &CompiledRule,
-        status: &ScheduleStatus,
-        first: Timestamp,
-        max: Option<u64>,
-    ) -> u64 {
-        if rule.after_end().is_some() {
-            let next = status.next.filter(|next| next.nominal_at >= first);
-            return next.map_or(0, |next| self.count(next.due_at, 1));
-        }
-        let end = self
-            .start
-            .plus(Millis::minutes(width::to_u64(self.minutes.len())));
-        // Include the last occurrence before the period, because jitter may delay it into the period.
-        let mut from = rule
-            .prev(self.start)
-            .map_or(self.start, |fire| fire.nominal)
-            .max(first);
-        let mut left = max.map_or(u64::MAX, |max| {
-            max.saturating_sub(status.created_count + rule.count(first, from, max).n)
-        });
-        let mut added = 0;
-        while let Some(fire) = rule
-            .next(from.minus(Millis(1)))
-            .filter(|fire| fire.nominal < end && left > 0)
-        {
-            from = minute_of(fire.nominal).plus(MINUTE);
-            let count = rule.count(fire.nominal, from, left).n.max(1);
-            // Jitter never passes the next scheduled time, so only a minute's last occurrence can move to a later
-            // minute.
-            let last = if count > 1 {
-                rule.prev(from).unwrap_or(fire)
-            } else {
-                fire
-            };
-            added += self.count(fire.nominal, count - 1) + self.count(rule.due_at(last.nominal), 1);
-            left -= count;
-        }
-        added
-    }
-
-    /// Adds `count` occurrences to the minute of `at`. Returns `count`, or 0 if `at` is outside the forecast period.
-    fn count(&mut self, at: Timestamp, count: u64) -> u64 {
-        let minute = self
-            .minutes
-            .get_mut(width::to_usize(at.since(self.start).0 / MINUTE.0));
-        minute.filter(|_| at >= self.start).map_or(0, |sum| {
-            *sum += count;
-            count
-        })
     }
 }

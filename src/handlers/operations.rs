@@ -1,8 +1,11 @@
 //! Handles the endpoints for bulk operations. A caller can see and control an operation if it can access the
 //! operation's tenant and queue.
 
+mod jitter_warnings;
+
 use std::sync::Arc;
 
+use self::jitter_warnings::JitterWarnings;
 use crate::schedules::declared::MatchedOwners;
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, Permission};
@@ -12,11 +15,11 @@ use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_base::ids::{OperationId, TenantId};
-use punctual_leader::bulk_steps::{MatchCount, count};
+use punctual_base::ids::{OperationId, TenantId, TenantNo};
+use punctual_leader::bulk_steps::{BulkTargetSearch, MatchCount};
 use punctual_model::command::operations::Steer;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
-use punctual_model::operation::{Operation, OperationAction};
+use punctual_model::operation::{Operation, OperationAction, OperationSpec, split_tenant_cursor};
 use punctual_state::memory::MemoryState;
 use punctual_validate::convert::operation::{
     OperationLimits, changes, operation_of, operation_out, selection, spec,
@@ -24,7 +27,7 @@ use punctual_validate::convert::operation::{
 use punctual_validate::convert::tenant as tenant_name;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, v1};
+use punctual_wire::{self as wire, limits, v1};
 
 const COLLECTION: &str = "/v1/operations";
 
@@ -47,7 +50,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .writes()
             .scoped()
-            .request::<wire::CreateOperation>()
+            .request::<v1::CreateOperation>()
             .response::<v1::Operation>(201, "It has begun.")
             .response::<v1::Operation>(200, "The result of a dry run: the number of matches, and the first ones.")
             .errors(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded, Code::DiskReserve]),
@@ -94,7 +97,7 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 pub(super) async fn begin(
     api: &Arc<Api>,
     call: &Call,
-    body: wire::CreateOperation,
+    body: v1::CreateOperation,
 ) -> Result<(WriteResult, MatchCount, Vec<wire::Warning>), Error> {
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
@@ -118,19 +121,31 @@ pub(super) async fn begin(
             "is valid only with the action cancel",
         );
     }
+    if let Some(cursor) = &body.scan_cursor {
+        let is_malformed =
+            body.all_tenants == Some(true) && split_tenant_cursor(cursor.as_bytes()).is_none();
+        if is_malformed || call.dry_run.is_none() {
+            let detail = "is valid only in a dry run, and must come from the previous dry run of the same request";
+            issues.add(&root.key("scan_cursor"), "invalid", detail);
+        }
+    }
     let care = OperationLimits {
         rate: body.rate,
         ramp: body.ramp,
         canary: body.canary,
         max_failed: body.max_failed,
     };
-    let selected = selection(&mut issues, body.action, &body.filter);
+    let selected = selection(&mut issues, &body);
     let mut wanted = spec(&mut issues, body.action, selected.unwrap_or_default(), care);
     wanted.mode = body.mode.unwrap_or_default();
     wanted.changes = changes(&mut issues, body.action, body.set);
     let tenant = issues.finish_with(tenant)?;
     if !call.rights.allows_tenant(tenant.as_str()) {
         return Err(Refusal::TenantNotFound.into());
+    }
+    if wanted.selection.all_tenants && !call.rights.allows_all_tenants() {
+        let detail = "the token can access only some tenants; omit all_tenants, and start one operation for each tenant";
+        return Err(Error::new(Code::Forbidden, detail));
     }
     let queue = wanted.selection.queue.as_deref();
     if !can_access(&call.rights, queue) {
@@ -146,15 +161,36 @@ pub(super) async fn begin(
     let purpose = api.write_context(call, body.reason)?;
     let no = tenant_no(&api.replica.memory(), &tenant)?;
     let looked_for = wanted.clone();
-    let found = api.long_read(move |api| {
-        let mut owners = MatchedOwners::default();
-        let found = count(&api.replica, no, &looked_for, |row| owners.add(row))?;
-        Ok((found, owners.warnings(api, &looked_for)))
-    });
+    let cursor = body.scan_cursor.unwrap_or_default().into_bytes();
+    let found = api.long_read(move |api| survey(api, no, &looked_for, cursor));
     let (found, warnings) = found.await?;
     let done =
         actions::operations::begin_operation(api, call, &tenant, wanted, &found, &purpose).await?;
     Ok((done, found, warnings))
+}
+
+/// Counts an operation's matches after `cursor`, and collects the warnings about them.
+fn survey(
+    api: &Api,
+    tenant: TenantNo,
+    spec: &OperationSpec,
+    cursor: Vec<u8>,
+) -> Result<(MatchCount, Vec<wire::Warning>), Error> {
+    let search = BulkTargetSearch::new(&api.replica, &api.compiler, tenant, spec, None);
+    let (mut owners, mut risks) = (MatchedOwners::default(), JitterWarnings::default());
+    let clock = api.runtime.clock();
+    let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
+    // Only an operation that sets jitter evaluates rules.
+    let is_out_of_time = || spec.jitter().is_some() && clock.monotonic().0 > deadline;
+    let found = search.count(cursor, is_out_of_time, |row, status| {
+        owners.add(row);
+        if let Some(jitter) = spec.jitter() {
+            risks.add(api, (row, status), jitter, || search.schedule_name(row));
+        }
+    })?;
+    let mut warnings = owners.warnings(api, spec);
+    warnings.extend(risks.finish());
+    Ok((found, warnings))
 }
 
 /// Builds the response to a request that started an operation. It has no ETag, because an operation changes as it runs.
@@ -168,6 +204,9 @@ pub(super) fn started_reply(
     let mut shown = read_operation(api, call, id)?;
     if call.dry_run.is_some() {
         shown.sample = found.sample;
+        if found.at_least && shown.jitter.is_some() {
+            shown.scan_cursor = String::from_utf8(found.cursor).ok();
+        }
     }
     Ok(Reply::json(201, &shown)?
         .at_index(done.index)
@@ -197,7 +236,9 @@ pub(super) fn shown(
         None => &memory.tenants.get(&row.tenant)?.id,
     };
     let is_reached = rights.any(|it| {
-        it.allows_tenant(tenant.as_str()) && can_access(it, row.spec.selection.queue.as_deref())
+        it.allows_tenant(tenant.as_str())
+            && can_access(it, row.spec.selection.queue.as_deref())
+            && (it.allows_all_tenants() || !row.spec.selection.all_tenants)
     });
     is_reached.then(|| operation_out(row, tenant))
 }

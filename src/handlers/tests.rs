@@ -30,6 +30,7 @@ mod http_jobs;
 mod invalid_values;
 mod invitations;
 mod isolation;
+mod jitter;
 mod job_groups;
 mod job_selection;
 mod label_index;

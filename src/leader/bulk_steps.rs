@@ -4,15 +4,21 @@
 //! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
 //! moved into a state that its filter selects.
 
+pub mod jitter;
+mod search;
+
+pub use search::BulkTargetSearch;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::search::MatchedObject;
 use crate::chain_backfill::ChainReader;
 use crate::row_weight;
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_budget::MemoryBudget;
@@ -26,17 +32,14 @@ use punctual_model::command::operations::{
     items_max,
 };
 use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
-use punctual_model::execution::ExecutionState;
-use punctual_model::operation::{BackfillRange, Operation, OperationAction, OperationSpec};
+use punctual_model::operation::{BackfillRange, Operation, OperationAction};
 use punctual_model::policy::Overlap;
-use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::cost::rows::{of_move, of_runs};
 use punctual_state::reader::StoredExecution;
-use punctual_state::reader::lists::{self, JobSelector, ListPage, ListReader, PageLimits};
+use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_state::replica::Replica;
 
-/// Maximum number of pages scanned to count matches.
-const PAGES_COUNTED: usize = 5;
 /// Maximum size of one step's objects, including payloads. The state machine may write them up to twice.
 const STEP_BYTES: usize = 512 * 1024;
 /// Maximum size of the payloads that one step of a backfill writes.
@@ -57,70 +60,8 @@ pub struct MatchCount {
     pub at_least: bool,
     /// The first matches: execution ids, schedule names or scheduled times.
     pub sample: Vec<String>,
-}
-
-/// An object that a bulk operation matched.
-enum MatchedObject {
-    Execution(Box<StoredExecution>),
-    Schedule(Box<(Schedule, ScheduleStatus)>),
-}
-
-impl MatchedObject {
-    fn name(&self) -> String {
-        match self {
-            Self::Execution(found) => found.execution().id.to_string(),
-            Self::Schedule(found) => found.0.id.to_string(),
-        }
-    }
-
-    /// Number of related rows that `action` may write for this object.
-    fn rows(&self, action: OperationAction) -> usize {
-        let Self::Schedule(found) = self else {
-            return 0;
-        };
-        let (row, status) = &**found;
-        match action {
-            OperationAction::UpdateSchedules => status.open.len(),
-            OperationAction::DeleteSchedules => {
-                status.buffered.len() + width::to_usize(row.generation.min(100))
-            }
-            _ => 0,
-        }
-    }
-}
-
-/// Counts what an operation would find now, and shows each matching schedule to `visit`. Blocks on the disk.
-///
-/// # Errors
-/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
-pub fn count(
-    replica: &Replica,
-    tenant: TenantNo,
-    spec: &OperationSpec,
-    mut visit: impl FnMut(&Schedule),
-) -> Result<MatchCount, Fault> {
-    let search = BulkTargetSearch::new(replica, tenant, spec, None);
-    let mut count = MatchCount::default();
-    let mut cursor = Vec::new();
-    for _ in 0..PAGES_COUNTED {
-        let matched = &mut count.matched;
-        let page = search.page(&cursor, PageLimits::of(ITEMS_MAX), |schedule| {
-            if let Some(row) = schedule {
-                visit(row);
-            }
-            *matched += 1;
-            *matched <= SAMPLE
-        })?;
-        count
-            .sample
-            .extend(page.items.iter().map(MatchedObject::name));
-        match page.next {
-            Some(next) => cursor = next,
-            None => return Ok(count),
-        }
-    }
-    count.at_least = true;
-    Ok(count)
+    /// Where the scan stopped, if it stopped early.
+    pub cursor: Vec<u8>,
 }
 
 /// Counts the scheduled times in a range, except those in `left_out`. Stops counting at `most + 1`.
@@ -154,120 +95,6 @@ fn times_of(
     times.take_while(move |at| *at < range.to)
 }
 
-/// Searches for the objects that match a bulk operation's filter.
-struct BulkTargetSearch<'a> {
-    listing: ListReader,
-    selector: JobSelector,
-    tenant: TenantNo,
-    spec: &'a OperationSpec,
-    /// The running operation, or `None` for a preview.
-    operation: Option<&'a Operation>,
-}
-
-impl<'a> BulkTargetSearch<'a> {
-    fn new(
-        replica: &Replica,
-        tenant: TenantNo,
-        spec: &'a OperationSpec,
-        made: Option<&'a Operation>,
-    ) -> Self {
-        Self {
-            listing: ListReader::of(replica),
-            selector: JobSelector::new(&replica.memory(), spec.selection.clone(), None),
-            tenant,
-            spec,
-            operation: made,
-        }
-    }
-
-    /// Returns the next page of matches after `cursor`: executions by id, newest first, or schedules by name. `keep` is
-    /// called for each match and decides whether to include it.
-    fn page(
-        &self,
-        cursor: &[u8],
-        size: PageLimits,
-        mut keep: impl FnMut(Option<&Schedule>) -> bool,
-    ) -> Result<ListPage<MatchedObject>, Fault> {
-        let place = Some(cursor).filter(|cursor| !cursor.is_empty());
-        let keep_execution = |found: &StoredExecution| self.matches(found) && keep(None);
-        let executions = match self.spec.action {
-            OperationAction::Replay | OperationAction::Discard => {
-                let buckets = lists::ExecutionSearch {
-                    group: self.spec.selection.group,
-                    ..lists::ExecutionSearch::default()
-                };
-                self.listing
-                    .search_final(self.tenant, &buckets, place, size, keep_execution)?
-            }
-            OperationAction::Cancel => {
-                self.listing
-                    .open_executions(self.tenant, place, size, keep_execution)?
-            }
-            _ => {
-                let keep = |row: &Schedule, status: &ScheduleStatus| {
-                    self.matches_schedule(row, status) && keep(Some(row))
-                };
-                let page = self.listing.schedules(self.tenant, "", place, size, keep)?;
-                return Ok(as_matches(page, |found| {
-                    MatchedObject::Schedule(Box::new(found))
-                }));
-            }
-        };
-        Ok(as_matches(executions, |found| {
-            MatchedObject::Execution(Box::new(found))
-        }))
-    }
-
-    fn matches(&self, found: &StoredExecution) -> bool {
-        let fits = match found {
-            StoredExecution::Open(..) => {
-                let states = &self.spec.selection.states;
-                let had_one = |row: &Operation| states.contains(&found.state_at(row.created_at));
-                states.is_empty() || self.operation.is_none_or(had_one)
-            }
-            StoredExecution::Final(done) => {
-                let may_go =
-                    self.spec.action == OperationAction::Discard || done.replayed_as.is_none();
-                let was_there = |row: &Operation| done.finished_at <= row.created_at;
-                done.execution.state == ExecutionState::DeadLettered
-                    && may_go
-                    && self.operation.is_none_or(was_there)
-            }
-        };
-        let revision = found.execution().revision;
-        fits && self.operation.is_none_or(|row| row.applies_to(revision))
-            && self.selector.matches(found)
-    }
-
-    fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
-        let fits = match self.spec.action {
-            OperationAction::PauseSchedules => status.state == ScheduleState::Active,
-            OperationAction::ResumeSchedules => match &status.state {
-                ScheduleState::Paused(pause) => self
-                    .operation
-                    .is_none_or(|made| pause.since <= made.created_at),
-                _ => false,
-            },
-            OperationAction::UpdateSchedules => {
-                !matches!(status.state, ScheduleState::Completed { .. })
-            }
-            _ => true,
-        };
-        fits && self
-            .operation
-            .is_none_or(|made| made.applies_to(row.revision))
-            && self.selector.matches_schedule(row)
-    }
-}
-
-fn as_matches<T>(page: ListPage<T>, make: impl Fn(T) -> MatchedObject) -> ListPage<MatchedObject> {
-    ListPage {
-        items: page.items.into_iter().map(make).collect(),
-        next: page.next,
-        bytes: page.bytes,
-    }
-}
-
 /// Builds an operation's next step, or returns `None` if it must wait. Blocks on the disk.
 ///
 /// # Errors
@@ -286,7 +113,7 @@ pub fn next_step(
     if let Some(range) = row.spec.range {
         return making.backfill(range);
     }
-    let search = BulkTargetSearch::new(replica, row.tenant, &row.spec, Some(row));
+    let search = BulkTargetSearch::new(replica, &rules.compiler, row.tenant, &row.spec, Some(row));
     let size = PageLimits {
         bytes: STEP_BYTES,
         payloads: true,
@@ -324,7 +151,7 @@ pub fn next_step(
     }
     let next = match (items.last(), items.len() == count) {
         (_, true) => page.next,
-        (Some(last), false) => Some(last.cursor()),
+        (Some(last), false) => Some(row.cursor_after(last.cursor())),
         (None, false) => return Ok(None),
     };
     Ok(Some(making.step(items, next)))
@@ -454,11 +281,30 @@ impl<'a> BulkStepBuilder<'a> {
                 expect,
                 until: None,
             }),
-            OperationAction::UpdateSchedules => {
-                OperationItem::Update(UpdateSchedule { tenant, id, expect })
-            }
+            OperationAction::UpdateSchedules => OperationItem::Update(self.update(row, status)?),
             _ => OperationItem::Delete(DeleteSchedule::new(tenant, id, expect)),
         })
+    }
+
+    /// Builds the item that updates a schedule. Returns `None` if its tenant has just been deleted.
+    fn update(&self, row: &Schedule, status: &ScheduleStatus) -> Option<UpdateSchedule> {
+        let tenant = self.replica.memory().tenants.get(&row.tenant)?.id.clone();
+        let mut update = UpdateSchedule {
+            tenant,
+            id: row.id.clone(),
+            expect: Expect::Revision(row.revision),
+            jittered: Vec::new(),
+        };
+        if let Some(window) = self.row.spec.jitter() {
+            let mut changed = row.clone();
+            changed.spec.rule.jitter = window;
+            match jitter::compile(self.replica, &self.rules.compiler, &changed, status) {
+                Some(rule) => update.jittered = jitter::plan(&rule, status),
+                // The failed precondition makes the operation count the schedule as not updated.
+                None => update.expect = Expect::Absent,
+            }
+        }
+        Some(update)
     }
 
     /// Builds the step that backfills the next scheduled times in `range`.

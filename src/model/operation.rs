@@ -43,12 +43,33 @@ pub struct Selection {
     pub label: Option<(String, Option<String>)>,
     /// Matches the dead letters in this group of similar errors.
     pub group: Option<u64>,
-    /// Matches executions due at or after this time.
+    /// Matches executions, or schedules with a run, due at or after this time.
     pub due_from: Option<Timestamp>,
-    /// Matches executions due before this time.
+    /// Matches executions, or schedules with a run, due before this time.
     pub due_to: Option<Timestamp>,
     /// The operation that made the execution.
     pub operation: Option<OperationId>,
+    /// Matches the schedules of every tenant. The cursor then starts with [`tenant_cursor`].
+    pub all_tenants: bool,
+    /// Matches the schedules that have less jitter than this.
+    pub jitter_below: Option<Millis>,
+}
+
+/// Length of the tenant's number in the cursor of an operation on all tenants.
+const TENANT_DIGITS: usize = 10;
+
+/// The position of an operation on all tenants after the schedule `name` of `tenant`. An empty name is before the first.
+#[must_use]
+pub fn tenant_cursor(tenant: TenantNo, name: &[u8]) -> Vec<u8> {
+    [format!("{:0TENANT_DIGITS$}", tenant.0).as_bytes(), name].concat()
+}
+
+/// Splits a [`tenant_cursor`] into its tenant and name.
+#[must_use]
+pub fn split_tenant_cursor(cursor: &[u8]) -> Option<(TenantNo, &[u8])> {
+    let (digits, name) = cursor.split_at_checked(TENANT_DIGITS)?;
+    let number = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some((TenantNo(number), name))
 }
 
 /// The period and options of a backfill. The operation's selection names the schedule.
@@ -75,7 +96,7 @@ impl BackfillRange {
 }
 
 /// The settings that a bulk update changes in each schedule; `None` leaves a setting unchanged. None of them affects
-/// scheduled times, so next runs need not be recomputed.
+/// scheduled times, so the update cannot lose or repeat a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChanges {
     /// The new queue, which is created if it does not exist.
@@ -86,6 +107,8 @@ pub struct ScheduleChanges {
     pub retry: Option<RetryPolicy>,
     /// Replaces all three timeouts.
     pub timeouts: Option<Timeouts>,
+    /// The new jitter of each rule that accepts jitter.
+    pub jitter: Option<Millis>,
 }
 
 /// The definition of a bulk operation: its action, filter and safety limits.
@@ -110,6 +133,12 @@ pub struct OperationSpec {
 }
 
 impl OperationSpec {
+    /// The jitter that the operation sets.
+    #[must_use]
+    pub fn jitter(&self) -> Option<Millis> {
+        self.changes.as_ref()?.jitter
+    }
+
     /// The action and its filter as one line for the audit log, such as `replay queue="mail" kind="welcome"`.
     ///
     /// The state machine stores this text, so a change to it needs a new data version (feature level).
@@ -140,6 +169,12 @@ impl OperationSpec {
             ("to", self.range.map(|range| range.to.to_string())),
             ("skip_succeeded", skips.then(|| "true".to_owned())),
             ("chain", is_chain.then(|| "true".to_owned())),
+            ("all_tenants", filter.all_tenants.then(|| "true".to_owned())),
+            (
+                "jitter_below_ms",
+                filter.jitter_below.map(|it| it.0.to_string()),
+            ),
+            ("jitter_ms", self.jitter().map(|it| it.0.to_string())),
         ];
         let mut line = self.action.as_str().to_owned();
         for (name, value) in parts {
@@ -259,6 +294,15 @@ impl Operation {
     #[must_use]
     pub fn applies_to(&self, revision: Revision) -> bool {
         revision < self.id.0
+    }
+
+    /// The cursor after an item of the current step, given that item's own cursor. A step covers only one tenant.
+    #[must_use]
+    pub fn cursor_after(&self, item: Vec<u8>) -> Vec<u8> {
+        match split_tenant_cursor(&self.cursor).filter(|_| self.spec.selection.all_tenants) {
+            Some((tenant, _)) => tenant_cursor(tenant, &item),
+            None => item,
+        }
     }
 
     /// The items allowed per second at `now`. The rate grows linearly over the ramp, starting at one.

@@ -224,7 +224,7 @@ impl Apply for StepOperation {
             (None, Some(next)) => row.cursor.clone_from(next),
             (Some(_), _) => {
                 if let Some(last) = dealt.last {
-                    row.cursor = last;
+                    row.cursor = row.cursor_after(last);
                 }
             }
         }

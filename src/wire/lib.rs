@@ -112,7 +112,7 @@ pub use execution::{
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use feed::{Feed, FeedEvent, FeedEvents};
-pub use forecast::{Forecast, ForecastSchedule};
+pub use forecast::ForecastSchedule;
 pub use governance::{FixDrift, OperationRecord, PolicyWaves};
 pub use health::{CollectionSummary, JobRuns, Severity, health_state};
 pub use http_call::{HttpCall, HttpPayload};
@@ -127,8 +127,7 @@ pub use notify::{Mute, MuteStatus, Notify, Unmute};
 #[doc(hidden)]
 pub use object::{Fields, Object};
 pub use operation::{
-    CreateOperation, OperationExecutions, OperationFilter, OperationObstacle, OperationState,
-    ScheduleChanges, SteerOperation,
+    OperationExecutions, OperationFilter, OperationObstacle, OperationState, SteerOperation,
 };
 pub use overview::{Activity, Concern, ConcernObject, Overview, ScheduleDay, ScheduleDays};
 pub use page::{ItemStatus, Page, View};

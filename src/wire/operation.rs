@@ -31,7 +31,8 @@ pub struct OperationFilter {
     /// Only dead letters of this group (`dead-letters/groups`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Only executions that were due at or after this time.
+    /// Only executions that were due at or after this time. With `set.jitter`: only schedules with a run that is due between
+    /// this time and `due_to`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_from: Option<Instant>,
     /// Only executions that were due before this time.
@@ -42,55 +43,95 @@ pub struct OperationFilter {
     pub operation: Option<String>,
 }
 
-/// Settings to apply to each schedule. Omitted fields stay unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct ScheduleChanges {
-    /// The new queue. Open executions that are not leased move to it too.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queue: Option<String>,
-    /// Priority from 0 to 9. Higher priorities run first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<u8>,
-    /// Replaces the whole retry policy; omitted fields take their defaults.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry: Option<RetryPolicy>,
-    /// Replaces all time-outs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeouts: Option<Timeouts>,
+object! {
+    /// Settings to apply to each schedule. Omitted fields stay unchanged.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ScheduleChanges {
+        /// The new queue. Open executions that are not leased move to it too.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub queue: Option<String>,
+        /// Priority from 0 to 9. Higher priorities run first.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub priority: Option<u8>,
+        /// Replaces the whole retry policy; omitted fields take their defaults.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub retry: Option<RetryPolicy>,
+        /// Replaces all time-outs.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub timeouts: Option<Timeouts>,
+        /// The new `rule.jitter`; `0s` removes it. A run whose scheduled time has passed keeps its due time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub jitter: Option<Span>,
+    }
 }
 
-/// Request body that starts a bulk operation. Only `action` is required.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct CreateOperation {
-    /// The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`.
-    pub action: OperationAction,
-    /// The tenant whose work is affected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tenant: Option<String>,
-    /// Selects the objects to act on; `{}` selects all that the action applies to.
-    pub filter: OperationFilter,
-    /// An optional human-readable reason, at most 1 KiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// Maximum number of items processed per second.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rate: Option<u32>,
-    /// Time over which the operation ramps up to `rate`, at its start and after each resume.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ramp: Option<Span>,
-    /// Number of executions that `replay` creates first. It continues when each of them has been attempted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub canary: Option<u32>,
-    /// `replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_failed: Option<u32>,
-    /// How `cancel` ends running executions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mode: Option<CancelMode>,
-    /// What `update_schedules` changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub set: Option<ScheduleChanges>,
+object! {
+    /// Request body that starts a bulk operation. Only `action` is required.
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct CreateOperation {
+        /// The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`.
+        pub action: OperationAction,
+        /// The tenant whose work is affected.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tenant: Option<String>,
+        /// Selects the objects to act on; `{}` selects all that the action applies to.
+        pub filter: OperationFilter,
+        /// An optional human-readable reason, at most 1 KiB.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+        /// Maximum number of items processed per second.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub rate: Option<u32>,
+        /// Time over which the operation ramps up to `rate`, at its start and after each resume.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub ramp: Option<Span>,
+        /// Number of executions that `replay` creates first. It continues when each of them has been attempted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub canary: Option<u32>,
+        /// `replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub max_failed: Option<u32>,
+        /// How `cancel` ends running executions.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub mode: Option<CancelMode>,
+        /// What `update_schedules` changes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub set: Option<ScheduleChanges>,
+        /// With `set.jitter`: change the schedules of all tenants. The operation is listed under `tenant`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub all_tenants: Option<bool>,
+        /// With `set.jitter`: leave out the schedules that already have at least that much jitter.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub only_widen: Option<bool>,
+        /// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub scan_cursor: Option<String>,
+    }
+}
+
+impl CreateOperation {
+    /// Creates a request to apply `action` to everything that `filter` matches, with default settings.
+    #[must_use]
+    pub const fn new(action: OperationAction, filter: OperationFilter) -> Self {
+        Self {
+            action,
+            tenant: None,
+            filter,
+            reason: None,
+            rate: None,
+            ramp: None,
+            canary: None,
+            max_failed: None,
+            mode: None,
+            set: None,
+            all_tenants: None,
+            only_widen: None,
+            scan_cursor: None,
+        }
+    }
 }
 
 object! {
@@ -208,8 +249,15 @@ object! {
         pub rate: u32,
         /// Time over which the operation ramps up to `rate`; `null`: no ramp.
         pub ramp: Option<Span>,
-        /// The settings that `update_schedules` changes.
-        pub set: Option<ScheduleChanges>,
+        /// The settings that `update_schedules` changes, except `jitter`.
+        #[schema(value_type = Option<ScheduleChanges>)]
+        pub set: Option<crate::ScheduleChanges>,
+        /// The jitter that `update_schedules` sets.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub jitter: Option<Span>,
+        /// Whether the operation changes the schedules of all tenants.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub all_tenants: Option<bool>,
         /// Number of canary executions that the operation creates first.
         pub canary: u32,
         /// The operation pauses itself when more than this percentage of its executions fail their first attempt.
@@ -246,5 +294,8 @@ object! {
         pub executions: OperationExecutions,
         /// In a dry run, the first matching items.
         pub sample: Vec<String>,
+        /// Set if a dry run that sets jitter has not examined all schedules. Repeat the request with it to examine the next ones.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub scan_cursor: Option<String>,
     }
 }

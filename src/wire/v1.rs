@@ -9,11 +9,12 @@ pub use crate::cluster::{Cluster, Member};
 pub use crate::dead_letters::DeadLetterResults;
 pub use crate::drift::{ControlSummary, ResourceHealth};
 pub use crate::execution::Execution;
+pub use crate::forecast::{Forecast, ForecastBurst};
 pub use crate::keyed_submit::{SubmitBatch, SubmitBatchResult, SubmitResult};
 pub use crate::lease::{
     Claim, ClaimResult, CompleteLeases, FailLeases, Lease, ReleaseLeases, ReportLeases,
 };
-pub use crate::operation::{Backfill, Operation};
+pub use crate::operation::{Backfill, CreateOperation, Operation, ScheduleChanges};
 pub use crate::plan::Plan;
 pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
 pub use crate::problems::{OpenProblem, OpenProblems};

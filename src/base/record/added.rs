@@ -272,6 +272,9 @@ const ROWS: &[Added] = &[
     row("TokenSpec", "", 10, 6),
     row("Invitation", "", 0, 6),
     row("InvitedHost", "", 0, 6),
+    row("Selection", "", 9, 6),
+    row("ScheduleChanges", "", 4, 6),
+    row("UpdateSchedule", "", 3, 6),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -1,5 +1,7 @@
 //! Implements `punctual operation` and `punctual schedule backfill`, which start and control bulk operations.
 
+mod survey;
+
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::args::past;
@@ -10,10 +12,10 @@ use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
 use punctual_client::{Answer, Client, Steer};
-use punctual_wire::v1::{Backfill, Operation};
+use punctual_wire::v1::{Backfill, CreateOperation, Operation};
 use punctual_wire::{
-    CancelMode, CreateOperation, ExecutionState, Instant, OperationAction, OperationFilter,
-    OperationObstacle, OperationState, Overlap, Span, SteerOperation,
+    CancelMode, ExecutionState, Instant, OperationAction, OperationFilter, OperationObstacle,
+    OperationState, Overlap, Span, SteerOperation,
 };
 
 /// The subcommands of `punctual operation`.
@@ -81,9 +83,15 @@ pub(crate) struct StartOperationArgs {
     /// With cancel: revoke the leases of running executions immediately instead of asking their workers to stop.
     #[arg(long)]
     now: bool,
-    /// With update-schedules: the new queue, priority, retry or timeouts, such as '{"priority": 7}'.
+    /// With update-schedules: the new queue, priority, retry, timeouts or jitter, such as '{"priority": 7}'.
     #[arg(long, value_name = "JSON", value_parser = |text: &str| text.parse::<serde_json::Value>())]
     set: Option<serde_json::Value>,
+    /// When setting jitter: change the schedules of all tenants.
+    #[arg(long, requires = "set")]
+    all_tenants: bool,
+    /// When setting jitter: leave out the schedules that already have at least that much.
+    #[arg(long, requires = "set")]
+    only_widen: bool,
     #[command(flatten)]
     care: RolloutArgs,
 }
@@ -115,7 +123,8 @@ pub(crate) struct Filter {
     /// Only executions in this state. `running` and `failed` are accepted too. Repeatable.
     #[arg(long = "state", value_name = "STATE", value_parser = state)]
     pub(crate) states: Vec<ExecutionState>,
-    /// Only executions due since this time: 12h (ago), 18:00 or a timestamp.
+    /// Only executions due since this time: 12h (ago), 18:00 or a timestamp. When setting jitter: only schedules with a
+    /// run that is due between this time and --until.
     #[arg(long = "since", alias = "due-from", value_name = "TIME", value_parser = past)]
     due_from: Option<Instant>,
     /// Only executions due before this time. Same format as --since.
@@ -226,7 +235,7 @@ pub(crate) async fn run(
 
 async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let care = start.care;
-    let body = CreateOperation {
+    let body: CreateOperation = punctual_wire::Fields::<CreateOperation> {
         action: match start.action {
             BulkAction::Replay => OperationAction::Replay,
             BulkAction::Discard => OperationAction::Discard,
@@ -245,11 +254,27 @@ async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> R
         max_failed: care.max_failed,
         mode: start.now.then_some(CancelMode::Now),
         set: None,
-    };
+        all_tenants: start.all_tenants.then_some(true),
+        only_widen: start.only_widen.then_some(true),
+        scan_cursor: None,
+    }
+    .into();
     // Send the JSON from `--set` unchanged, so that the server validates all its fields.
     let mut body = serde_json::json!(body);
     if let (Some(fields), Some(set)) = (body.as_object_mut(), start.set) {
         fields.insert("set".to_owned(), set);
+    }
+    if body.pointer("/set/jitter").is_some_and(|it| !it.is_null()) {
+        let found = survey::run(body.clone(), client, output).await?;
+        if care.dry_run {
+            show_started(&found, output);
+            return Ok(());
+        }
+        let answer = client.v1().create_operation(&body, false).await?;
+        if answer.value.at_least {
+            output.note(&format!("{} schedules match in total", found.value.matched));
+        }
+        return follow(answer, care.wait, client, output).await;
     }
     let answer = client.v1().create_operation(&body, care.dry_run).await?;
     crate::flags::http_job::show_warnings(&answer, output);
@@ -302,6 +327,8 @@ pub(crate) async fn replay(
         action: BulkAction::Replay,
         filter,
         now: false,
+        all_tenants: false,
+        only_widen: false,
         set: None,
         care,
     };
@@ -463,6 +490,14 @@ fn show(o: &Operation, output: &Output) {
         ("paused", paused.unwrap_or_default()),
         ("action", o.action.as_str().to_owned()),
         ("filter", filter(&o.filter)),
+        (
+            "tenants",
+            o.all_tenants.map(|_| "all".to_owned()).unwrap_or_default(),
+        ),
+        (
+            "jitter",
+            o.jitter.map(|it| it.to_string()).unwrap_or_default(),
+        ),
         ("from", format_time(o.from)),
         ("to", format_time(o.to)),
         ("held until", format_time(o.hold_until)),

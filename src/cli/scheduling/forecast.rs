@@ -9,9 +9,12 @@ use crate::output::Output;
 use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_wire::Instant;
+use punctual_wire::v1::Forecast;
 
 /// Number of busiest schedules to show in the table.
 const SHOWN: usize = 10;
+/// The options that a suggested command needs to reach the same cluster.
+const CONNECTION_OPTIONS: [&str; 4] = ["--server", "--ca-file", "--token-file", "--jwt-file"];
 
 /// The arguments of `punctual forecast`.
 #[derive(Debug, Args)]
@@ -37,11 +40,13 @@ pub(crate) async fn run(
 ) -> Result<Code, Failure> {
     let tenant = (!args.all_tenants).then(|| client.tenant());
     let answer = client
+        .v1()
         .forecast(args.start, args.minutes, tenant, args.queue.as_deref())
         .await?;
     output.response(&answer, |it| {
         let time = |minute| format_time(Some(it.start.0.plus(Millis::minutes(minute)).into()));
         let step = if it.minutes.len() > 60 { 60 } else { 1 };
+        let mut peaks = it.peaks_per_second.chunks(step);
         let rows = (0..)
             .step_by(step)
             .zip(it.minutes.chunks(step))
@@ -51,10 +56,15 @@ pub(crate) async fn run(
                     time(first),
                     counts.iter().sum::<u64>().to_string(),
                     most.to_string(),
+                    peaks
+                        .next()
+                        .and_then(|all| all.iter().max())
+                        .map(ToString::to_string)
+                        .unwrap_or_default(),
                 ]
             });
         output.table(
-            &["FROM", "OCCURRENCES", "PEAK PER MINUTE"],
+            &["FROM", "OCCURRENCES", "PEAK PER MINUTE", "PEAK PER SECOND"],
             &rows.collect::<Vec<_>>(),
         );
         let rows = it.busiest.iter().take(SHOWN).cloned();
@@ -64,6 +74,13 @@ pub(crate) async fn run(
             &["TENANT", "SCHEDULE", "QUEUE", "OCCURRENCES"],
             &rows.collect::<Vec<_>>(),
         );
+        show_burst(it, output);
+        if it.counted_until.is_some() {
+            output.note(&format!(
+                "peaks after {} may be missing; choose a shorter period with --start and --minutes",
+                format_time(it.counted_until)
+            ));
+        }
         if it.sampled {
             output.note(&format!(
                 "this forecast is an estimate, based on {} of the {} schedules",
@@ -72,4 +89,52 @@ pub(crate) async fn run(
         }
     });
     Ok(Code::Ok)
+}
+
+fn show_burst(forecast: &Forecast, output: &Output) {
+    let Some(burst) = &forecast.largest_burst else {
+        return;
+    };
+    let (runs, at) = (burst.occurrences, format_time(Some(burst.due_from)));
+    output.line("");
+    output.line(&format!(
+        "{runs} runs are due at {at}, so many will start late."
+    ));
+    if forecast.bursts > 1 {
+        output.line(&format!(
+            "This is the largest of {} such peaks. Run the forecast again after you spread it.",
+            forecast.bursts
+        ));
+    }
+    output.line(&format!("This command spreads the runs over {}, though the last one then starts later. Add --dry-run to preview it.", burst.jitter));
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    output.line(&format!("  {}{}", burst.command, connection_options(words)));
+}
+
+/// The connection options in a command line, quoted for a shell. Each has a space before it.
+fn connection_options(mut words: impl Iterator<Item = String>) -> String {
+    let mut options = String::new();
+    while let Some(word) = words.next() {
+        let mut parts = word.splitn(2, '=');
+        if let Some(name) = parts
+            .next()
+            .filter(|name| CONNECTION_OPTIONS.contains(name))
+            && let Some(value) = parts.next().map(str::to_owned).or_else(|| words.next())
+        {
+            options.extend([" ", name, " '", &value.replace('\'', r"'\''"), "'"]);
+        }
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_suggested_command_keeps_only_the_connection_options() {
+        let words = "punctual --server http://a,http://b forecast --minutes 2 --token-file=it's";
+        assert_eq!(
+            super::connection_options(words.split(' ').map(str::to_owned)),
+            r" --server 'http://a,http://b' --token-file 'it'\''s'"
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_wire::Forecast;
+use punctual_wire::v1::Forecast;
 
 use super::render;
 use crate::formatting::{encoded, grouped};
@@ -20,11 +20,15 @@ struct ForecastPage<'a> {
     it: Forecast,
     /// Each filter's name and value, including empty filters.
     filters: [(&'static str, &'a str); 2],
+    /// Whether the chart shows each minute's busiest second instead of its total.
+    by_second: bool,
 }
 
 struct ForecastMinute {
     at: Timestamp,
     count: u64,
+    /// The runs in the busiest second.
+    peak: u64,
     shade: u32,
 }
 
@@ -47,31 +51,55 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let it = visitor.get("/v1/forecast", &query).await?;
     // Disable refreshing, because a forecast reads many schedules and changes slowly.
     let f = &Layout::new(visitor, "Forecast", "Forecast").await.every(0);
-    render(&ForecastPage { f, it, filters })
+    let by_second = visitor.param("by") == Some("second");
+    render(&ForecastPage {
+        f,
+        it,
+        filters,
+        by_second,
+    })
 }
 
 impl ForecastPage<'_> {
-    fn most(&self) -> u64 {
-        self.it.minutes.iter().copied().max().unwrap_or(0)
+    /// The number that the chart shows for a minute.
+    const fn charted(&self, minute: &ForecastMinute) -> u64 {
+        if self.by_second {
+            minute.peak
+        } else {
+            minute.count
+        }
+    }
+
+    fn peak_per_second(&self) -> u64 {
+        self.it.peaks_per_second.iter().copied().max().unwrap_or(0)
     }
 
     fn minutes(&self) -> Vec<ForecastMinute> {
-        let most = self.most();
+        let most = match self.by_second {
+            true => self.peak_per_second(),
+            false => self.it.minutes.iter().copied().max().unwrap_or(0),
+        };
         // Use a logarithmic scale with base 3. On a linear scale, one peak would make all other minutes look alike.
         let shade = |count: u64| {
             (1..=SHADES).rfind(|shade| *shade == 1 || count * 3_u64.pow(SHADES + 1 - shade) > most)
         };
-        let one = |(n, &count)| ForecastMinute {
+        let one = |(n, (&count, &peak))| ForecastMinute {
             at: self.it.start.0.plus(Millis::minutes(n)),
             count,
-            shade: shade(count).unwrap_or(1),
+            peak,
+            shade: shade(if self.by_second { peak } else { count }).unwrap_or(1),
         };
-        (0..).zip(&self.it.minutes).map(one).collect()
+        // The leader may run an earlier release, which reports no peaks.
+        let peaks = self.it.peaks_per_second.iter().chain(std::iter::repeat(&0));
+        (0..)
+            .zip(self.it.minutes.iter().zip(peaks))
+            .map(one)
+            .collect()
     }
 
     fn peaks(&self) -> Vec<ForecastMinute> {
         let mut all = self.minutes();
-        all.sort_by_key(|minute| std::cmp::Reverse(minute.count));
+        all.sort_by_key(|minute| std::cmp::Reverse(self.charted(minute)));
         all.into_iter()
             .filter(|minute| minute.count > 0)
             .take(10)
@@ -84,6 +112,10 @@ impl ForecastPage<'_> {
             if self.it.sampled { "about " } else { "" },
             grouped(minute.count)
         )
+    }
+
+    fn peak(&self) -> String {
+        grouped(self.peak_per_second())
     }
 
     fn total(&self) -> String {

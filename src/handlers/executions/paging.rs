@@ -171,6 +171,7 @@ pub(super) fn filters(
         due_from,
         due_to,
         operation: parsed(query, "operation", operation_of)?,
+        ..Selection::default()
     };
     let search = ExecutionSearch {
         prefix: query.filter("prefix").unwrap_or_default().to_owned(),

@@ -60,6 +60,16 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
+    (
+        "Forecast",
+        &[
+            "peaks_per_second",
+            "bursts",
+            "largest_burst",
+            "counted_until",
+        ],
+    ),
+    ("Operation", &["jitter", "all_tenants", "scan_cursor"]),
     ("OpenProblem", &["pending"]),
     ("OpenProblems", &["acknowledged"]),
     ("ParentResult", &["expired", "kind", "result_types"]),

@@ -113,6 +113,19 @@ pub(super) fn deletion_warning(
     declared::deletion_warning(&spec_out(&row.spec, queue, true))
 }
 
+/// Says that the schedule's owner will undo a change of its jitter, if it will.
+pub(crate) fn jitter_overwriter(api: &Api, row: &Schedule) -> Option<String> {
+    let owner = owner_of(row)?;
+    let queue = queue_name_of(&api.replica.memory(), row.queue);
+    // A crontab sets jitter only if the job's environment has RANDOM_DELAY.
+    let stored = match owner {
+        Owner::Cron { .. } | Owner::Import { .. } => definition(row, &queue),
+        Owner::App(_) | Owner::Beat => Value::Null,
+    };
+    let consequence = owner.after_edit(vec!["/rule/jitter".to_owned()], &stored, &stored)?;
+    Some(format!("{} {consequence}", owner.name(&queue)))
+}
+
 /// The owners of the schedules that a bulk operation matches.
 #[derive(Default)]
 pub(crate) struct MatchedOwners(BTreeSet<(Owner, QueueNo)>);

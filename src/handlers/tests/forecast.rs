@@ -4,7 +4,9 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use super::calendars::{SCHEDULES, good, put};
+use crate::forecast::Query;
 use crate::testing::{START, TestNode, each};
+use punctual_api::access::CallerPermissions;
 use punctual_base::time::{Millis, Timestamp};
 
 #[tokio::test(start_paused = true)]
@@ -50,13 +52,16 @@ async fn the_forecast_matches_the_occurrences_that_become_due() {
             .await
             .unwrap();
     }
-    let mut minutes = [0; 17];
+    let mut seconds = [0; 17 * 60];
     for due in each(
         &node.pages("/v1/tenants/default/executions", 100).await,
         "due_at",
     ) {
-        minutes[Timestamp::parse_rfc3339(due).unwrap().since(START).0 as usize / 60_000] += 1;
+        seconds[Timestamp::parse_rfc3339(due).unwrap().since(START).0 as usize / 1_000] += 1;
     }
+    let minutes: Vec<u64> = seconds.chunks(60).map(|it| it.iter().sum()).collect();
+    let peaks: Vec<_> = seconds.chunks(60).map(|it| it.iter().max()).collect();
+    assert_eq!(told["peaks_per_second"], json!(peaks[5..15]));
     assert_eq!(
         (&told["minutes"], &told["sampled"]),
         (&json!(minutes[5..15]), &json!(false))
@@ -147,4 +152,85 @@ async fn a_token_sees_neither_the_load_nor_the_calendars_of_others() {
     ask(&node, &token, "GET", "/v1/forecast?tenant=b-1", "")
         .await
         .must(404);
+}
+
+/// The limits are scaled down, so that a sample of all schedules would miss the burst.
+#[tokio::test(start_paused = true)]
+async fn a_burst_among_many_schedules_is_counted_and_gets_a_command() {
+    let node = TestNode::leading();
+    good(&node, "PUT", "/v1/tenants/other", "{}").await;
+    for (tenant, name, count, cron) in [
+        ("default", "idle", 300, "0 0 1 1 *"),
+        ("default", "z", 20, "0 * * * *"),
+        ("other", "z", 10, "0 * * * *"),
+    ] {
+        let item = |n| json!({"schedule_id": format!("{name}{n}"), "rule": {"cron": cron}});
+        let body = json!({"items": (0..count).map(item).collect::<Vec<_>>()});
+        good(
+            &node,
+            "POST",
+            &format!("/v1/tenants/{tenant}/schedules:batch"),
+            &body.to_string(),
+        )
+        .await;
+    }
+    let all = Query {
+        api: &node.api,
+        rights: &CallerPermissions::everything(),
+        start: START.plus(Millis::hours(1)),
+        minutes: 61,
+        tenant: None,
+        queue: None,
+        sample_max: 5,
+        timers_max: 1_000,
+        start_rate: 3,
+    };
+    for (query, runs, scope) in [
+        (
+            all,
+            30,
+            "--all-tenants --since 2026-03-01T09:00:00.000Z --until 2026-03-01T09:00:01.000Z",
+        ),
+        (
+            Query {
+                tenant: Some("default"),
+                ..all
+            },
+            20,
+            "--tenant default --since",
+        ),
+        (
+            Query {
+                queue: Some("default"),
+                ..all
+            },
+            30,
+            "--all-tenants --queue default",
+        ),
+        (
+            Query {
+                start: START.plus(Millis::days(2)),
+                ..all
+            },
+            30,
+            "--since 2026-03-03T08:00:00",
+        ),
+    ] {
+        let seen = query.forecast().unwrap();
+        assert_eq!(seen.minutes, [&[runs][..], &[0; 59], &[runs]].concat());
+        assert_eq!((seen.bursts, &seen.peaks_per_second), (2, &seen.minutes));
+        let command = seen.largest_burst.unwrap().command;
+        assert!(command.contains(scope), "{command}");
+    }
+    let cut_short = Query {
+        sample_max: 329,
+        timers_max: 29,
+        ..all
+    }
+    .forecast()
+    .unwrap();
+    assert_eq!(cut_short.counted_until, Some(cut_short.start));
+    assert!((29..=30).contains(&cut_short.minutes[0]));
+    good(&node, "POST", "/v1/tenants/other:pause", "{}").await;
+    assert_eq!(all.forecast().unwrap().peaks_per_second[0], 20);
 }

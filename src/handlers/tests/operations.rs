@@ -22,7 +22,7 @@ async fn dead(nodes: &TwoNodeFixture, ids: &[&str]) {
     nodes.report("w", "fail", &items).await;
 }
 
-async fn begin(nodes: &TwoNodeFixture, body: &Value) -> Value {
+pub(super) async fn begin(nodes: &TwoNodeFixture, body: &Value) -> Value {
     nodes.good(&format!("POST {OPERATIONS}"), body).await
 }
 
@@ -32,7 +32,7 @@ fn path(operation: &Value) -> String {
 }
 
 /// Waits until the operation stops running, and returns it.
-async fn ended(nodes: &TwoNodeFixture, operation: &Value) -> Value {
+pub(super) async fn ended(nodes: &TwoNodeFixture, operation: &Value) -> Value {
     let call = format!("GET {}", path(operation));
     for _ in 0..100 {
         let now = nodes.good(&call, &Value::Null).await;

@@ -8,6 +8,7 @@ use crate::command::executions::{CancelExecution, DeleteExecution, ReplayExecuti
 use crate::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use crate::operation::{OperationId, OperationSpec};
 use crate::policy::Overlap;
+use crate::schedule::Planned;
 use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -114,6 +115,9 @@ pub struct UpdateSchedule {
     pub id: ScheduleId,
     /// Precondition on the schedule's current revision.
     pub expect: Expect,
+    /// The next occurrences under the operation's jitter. There are several, because the schedule may fire before this
+    /// item is applied. If it has moved past them all, the item returns `Superseded`.
+    pub jittered: Vec<Planned>,
 }
 
 /// Creates an execution for a past scheduled time, without affecting the schedule's next regular run. Rejected with

@@ -254,7 +254,17 @@ impl Model {
         template.priority = changes.priority.unwrap_or(template.priority);
         template.retry = changes.retry.unwrap_or(template.retry.clone());
         template.timeouts = changes.timeouts.unwrap_or(template.timeouts);
-        let (cursor, next) = (status.cursor, status.next);
+        let (cursor, mut next) = (status.cursor, status.next);
+        if let (Some(jitter), true) = (changes.jitter, row.spec.rule.accepts_jitter()) {
+            crate::preconditions::expect(command.expect, Some(row.revision))?;
+            row.spec.rule.jitter = jitter;
+            let scheduled = next.map(|it| it.nominal_at);
+            if scheduled.is_some_and(|at| at.shifted(status.offset) > self.now) {
+                let mut offered = command.jittered.iter().copied();
+                next = offered.find(|it| Some(it.nominal_at) == scheduled);
+                next.ok_or(Refusal::Superseded)?;
+            }
+        }
         let basis = self.schedules[&(row.tenant.0, row.id.to_string())]
             .status
             .basis;

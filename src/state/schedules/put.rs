@@ -94,7 +94,7 @@ pub(super) fn write(
     }
 }
 
-/// Applies a bulk operation's changes to a schedule, keeping its rule and next occurrence.
+/// Applies a bulk operation's changes to a schedule, keeping its scheduled times and cursor.
 impl Apply for UpdateSchedule {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -128,6 +128,20 @@ impl Apply for UpdateSchedule {
         spec.template.priority = changes.priority.unwrap_or(spec.template.priority);
         spec.template.retry = changes.retry.unwrap_or(spec.template.retry);
         spec.template.timeouts = changes.timeouts.unwrap_or(spec.template.timeouts);
+        let mut next = status.next;
+        if let Some(jitter) = changes.jitter.filter(|_| spec.rule.accepts_jitter()) {
+            preconditions::expect(self.expect, Some(schedule.revision))?;
+            spec.rule.jitter = jitter;
+            // A run inside its window keeps its due time. A new one could lie in the past, and count as missed.
+            let now = context.now.shifted(-status.offset);
+            if let Some(next) = next.as_mut().filter(|next| next.nominal_at > now) {
+                let found = self
+                    .jittered
+                    .iter()
+                    .find(|it| it.nominal_at == next.nominal_at);
+                *next = *found.ok_or(Refusal::Superseded)?;
+            }
+        }
         let put = PutSchedule {
             tenant: self.tenant.clone(),
             id: self.id.clone(),
@@ -135,7 +149,7 @@ impl Apply for UpdateSchedule {
             spec,
             plan: Plan {
                 cursor: status.cursor,
-                next: status.next,
+                next,
             },
             seen,
             expect: self.expect,

@@ -72,16 +72,16 @@ pub fn spec(
 pub fn changes(
     issues: &mut ValidationErrors,
     action: OperationAction,
-    set: Option<wire::ScheduleChanges>,
+    set: Option<v1::ScheduleChanges>,
 ) -> Option<ScheduleChanges> {
     let root = FieldPath::Root;
     let at = root.key("set");
-    let set = set.filter(|set| *set != wire::ScheduleChanges::default());
+    let set = set.filter(|set| *set != v1::ScheduleChanges::default());
     match (action == OperationAction::UpdateSchedules, &set) {
         (true, None) => issues.add(
             &at,
             "required",
-            "is required, with at least one of queue, priority, retry or timeouts",
+            "is required, with at least one of queue, priority, retry, timeouts or jitter",
         ),
         (false, Some(_)) => issues.add(
             &at,
@@ -105,27 +105,48 @@ pub fn changes(
         timeouts: set
             .timeouts
             .map(|all| policy::timeouts(issues, &at.key("timeouts"), Some(all))),
+        jitter: set
+            .jitter
+            .map(|span| issues.span(&at.key("jitter"), span, &limits::JITTER_MS)),
     })
 }
 
-fn changes_out(changes: &ScheduleChanges) -> wire::ScheduleChanges {
-    wire::ScheduleChanges {
+fn changes_out(changes: &ScheduleChanges) -> v1::ScheduleChanges {
+    wire::Fields::<v1::ScheduleChanges> {
         queue: changes.queue.as_ref().map(ToString::to_string),
         priority: changes.priority,
         retry: changes.retry.as_ref().map(policy::retry_out),
         timeouts: changes.timeouts.as_ref().map(policy::timeouts_out),
+        jitter: changes.jitter.map(Into::into),
     }
+    .into()
 }
 
 /// Validates an operation's filter and converts it to the model; `None` if there are validation errors.
-pub fn selection(
-    issues: &mut ValidationErrors,
-    action: OperationAction,
-    filter: &wire::OperationFilter,
-) -> Option<Selection> {
+pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> Option<Selection> {
     use OperationAction::{Cancel, Discard, Replay};
     let root = FieldPath::Root;
     let place = root.key("filter");
+    let (action, filter) = (body.action, &body.filter);
+    let jitter = body.set.as_ref().and_then(|set| set.jitter);
+    let (all_tenants, only_widen) = (
+        body.all_tenants == Some(true),
+        body.only_widen == Some(true),
+    );
+    for (name, given) in [
+        ("all_tenants", all_tenants),
+        ("only_widen", only_widen),
+        ("scan_cursor", body.scan_cursor.is_some()),
+    ] {
+        if given && jitter.is_none() {
+            issues.add(&root.key(name), "invalid", "is valid only with set.jitter");
+        }
+    }
+    if jitter.is_some() && filter.due_from.is_some() != filter.due_to.is_some() {
+        let detail =
+            "needs both due_from (--since) and due_to (--until) to select schedules by time";
+        issues.add(&place, "invalid", detail);
+    }
     let is_dead = matches!(action, Replay | Discard);
     let is_about_work = is_dead || action == Cancel;
     let is_due = filter.due_from.is_some() || filter.due_to.is_some();
@@ -140,8 +161,8 @@ pub fn selection(
         (
             "due_from",
             is_due,
-            is_about_work,
-            "replay, discard and cancel",
+            is_about_work || jitter.is_some(),
+            "replay, discard and cancel, or with set.jitter",
         ),
         (
             "operation",
@@ -186,6 +207,8 @@ pub fn selection(
         due_from: filter.due_from.map(|at| at.0.logged()),
         due_to: filter.due_to.map(|at| at.0.logged()),
         operation: operation.and_then(Result::ok),
+        all_tenants,
+        jitter_below: jitter.filter(|_| only_widen).map(|span| span.0),
     })
 }
 
@@ -257,7 +280,9 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
         to: spec.range.map(|range| wire::Instant(range.to)),
         rate: spec.rate,
         ramp: (spec.ramp > Millis::ZERO).then(|| spec.ramp.into()),
-        set: spec.changes.as_ref().map(changes_out),
+        set: spec.changes.as_ref().map(|it| changes_out(it).into()),
+        jitter: spec.jitter().map(Into::into),
+        all_tenants: spec.selection.all_tenants.then_some(true),
         canary: spec.canary,
         max_failed: spec.max_failed,
         state,
@@ -285,6 +310,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
             failed: made.failed,
         },
         sample: Vec::new(),
+        scan_cursor: None,
     }
     .into()
 }

@@ -7,11 +7,11 @@ use utoipa::ToSchema;
 
 use super::{each, if_some};
 use crate::{
-    Cause, DeadLetterResult, ExecutionState, HttpCall, Instant, Json, LastOutcome, MisfirePolicy,
-    NextOccurrence, Notify, OccurrenceKind, OccurrenceReason, OnCompleted, OpenCounts,
-    OperationAction, OperationExecutions, OperationFilter, OperationObstacle, OperationState,
-    Overlap, OverlapPolicy, PastPolicy, Paused, Preference, RetryPolicy, Rule, ScheduleChanges,
-    ScheduleState, Span, Timeouts, Totals, View, Warning, v1,
+    CancelMode, Cause, DeadLetterResult, ExecutionState, ForecastSchedule, HttpCall, Instant, Json,
+    LastOutcome, MisfirePolicy, NextOccurrence, Notify, OccurrenceKind, OccurrenceReason,
+    OnCompleted, OpenCounts, OperationAction, OperationExecutions, OperationFilter,
+    OperationObstacle, OperationState, Overlap, OverlapPolicy, PastPolicy, Paused, Preference,
+    RetryPolicy, Rule, ScheduleState, Span, Timeouts, Totals, View, Warning, v1,
 };
 
 released! {
@@ -200,5 +200,57 @@ released! {
         pub payload: Option<Json>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub overlap: Option<crate::Overlap>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct ScheduleChanges: from and into ScheduleChanges {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub queue: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub priority: Option<u8>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub retry: Option<RetryPolicy>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub timeouts: Option<Timeouts>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+    pub struct CreateOperation: from CreateOperation {
+        pub action: OperationAction,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tenant: Option<String>,
+        pub filter: OperationFilter,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub rate: Option<u32>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub ramp: Option<Span>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub canary: Option<u32>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub max_failed: Option<u32>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub mode: Option<CancelMode>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub set: Option<ScheduleChanges> => if_some,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Forecast: from Forecast {
+        pub start: Instant,
+        pub minutes: Vec<u64>,
+        pub schedules: u64,
+        pub examined: u64,
+        pub sampled: bool,
+        pub busiest: Vec<ForecastSchedule>,
     }
 }

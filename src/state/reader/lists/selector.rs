@@ -68,6 +68,10 @@ impl JobSelector {
         let template = &row.spec.template;
         let name = self.selection.schedule.as_ref();
         name.is_none_or(|name| *name == row.id)
+            && self
+                .selection
+                .jitter_below
+                .is_none_or(|limit| row.spec.rule.jitter < limit)
             && self.matches_job(row.queue, template.kind.as_str(), &template.labels)
     }
 

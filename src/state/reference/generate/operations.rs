@@ -66,6 +66,7 @@ fn create(dice: &mut TestRng) -> CreateOperation {
                 priority: dice.maybe(|dice| *dice.pick(&[0, 9])),
                 retry: dice.maybe(|dice| jobs::template(dice).retry),
                 timeouts: dice.maybe(|dice| jobs::template(dice).timeouts),
+                jitter: dice.fork().maybe(|dice| Millis(*dice.pick(&[0, 500]))),
             }),
         },
         matched: dice.below(9) as u64,
@@ -83,7 +84,17 @@ fn item(model: &Model, dice: &mut TestRng) -> OperationItem {
             match schedules::command(model, dice) {
                 ScheduleCommand::Put(c) => {
                     let (tenant, id, expect) = (c.tenant, c.id, c.expect);
-                    return OperationItem::Update(UpdateSchedule { tenant, id, expect });
+                    let named = model.schedules.values().filter(|it| it.row.id == id);
+                    let mut jittered: Vec<_> = named.filter_map(|it| it.status.next).collect();
+                    for next in &mut jittered {
+                        next.due_at = next.nominal_at.plus(Millis(250));
+                    }
+                    return OperationItem::Update(UpdateSchedule {
+                        tenant,
+                        id,
+                        expect,
+                        jittered,
+                    });
                 }
                 ScheduleCommand::Pause(c) => return OperationItem::Pause(c),
                 ScheduleCommand::Resume(c) => return OperationItem::Resume(c),

@@ -1,0 +1,268 @@
+//! Finds and counts the objects that match a bulk operation's filter.
+
+use std::cell::Cell;
+
+use super::{MatchCount, SAMPLE, jitter};
+use crate::rule_compiler::RuleCompiler;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::width;
+use punctual_model::command::operations::ITEMS_MAX;
+use punctual_model::execution::ExecutionState;
+use punctual_model::operation::{
+    Operation, OperationAction, OperationSpec, split_tenant_cursor, tenant_cursor,
+};
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::{self, JobSelector, ListPage, ListReader, PageLimits};
+use punctual_state::replica::Replica;
+
+/// Approximate maximum number of rows scanned to count matches.
+const ROWS_COUNTED: usize = 5 * lists::EXAMINED_MAX;
+/// Rows in a page of a count that may evaluate a rule for each. The count checks its time limit between pages.
+const ROWS_EVALUATED: usize = 250;
+
+/// An object that a bulk operation matched.
+pub(super) enum MatchedObject {
+    Execution(Box<StoredExecution>),
+    Schedule(Box<(Schedule, ScheduleStatus)>),
+}
+
+impl MatchedObject {
+    /// Number of related rows that `action` may write for this object.
+    pub(super) fn rows(&self, action: OperationAction) -> usize {
+        let Self::Schedule(found) = self else {
+            return 0;
+        };
+        let (row, status) = &**found;
+        match action {
+            OperationAction::UpdateSchedules => status.open.len(),
+            OperationAction::DeleteSchedules => {
+                status.buffered.len() + width::to_usize(row.generation.min(100))
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// Searches for the objects that match a bulk operation's filter.
+pub struct BulkTargetSearch<'a> {
+    replica: &'a Replica,
+    compiler: &'a RuleCompiler,
+    /// Number of schedules that the latest page examined, if it was the last page of a tenant.
+    short_page: Cell<Option<usize>>,
+    listing: ListReader,
+    selector: JobSelector,
+    tenant: TenantNo,
+    spec: &'a OperationSpec,
+    /// The running operation, or `None` for a preview.
+    operation: Option<&'a Operation>,
+}
+
+impl<'a> BulkTargetSearch<'a> {
+    #[must_use]
+    pub fn new(
+        replica: &'a Replica,
+        compiler: &'a RuleCompiler,
+        tenant: TenantNo,
+        spec: &'a OperationSpec,
+        made: Option<&'a Operation>,
+    ) -> Self {
+        Self {
+            replica,
+            compiler,
+            short_page: Cell::new(None),
+            listing: ListReader::of(replica),
+            selector: JobSelector::new(&replica.memory(), spec.selection.clone(), None),
+            tenant,
+            spec,
+            operation: made,
+        }
+    }
+
+    /// Counts the matches after `cursor`, and shows each matching schedule to `visit`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    pub fn count(
+        &self,
+        mut cursor: Vec<u8>,
+        is_out_of_time: impl Fn() -> bool,
+        mut visit: impl FnMut(&Schedule, &ScheduleStatus),
+    ) -> Result<MatchCount, Fault> {
+        let mut size = PageLimits::of(ITEMS_MAX);
+        if self.spec.jitter().is_some() {
+            size.examined = ROWS_EVALUATED;
+        }
+        let (mut count, mut rows) = (MatchCount::default(), 0);
+        loop {
+            let matched = &mut count.matched;
+            let page = self.page(&cursor, size, |schedule| {
+                if let Some((row, status)) = schedule {
+                    visit(row, status);
+                }
+                *matched += 1;
+                *matched <= SAMPLE
+            })?;
+            count
+                .sample
+                .extend(page.items.iter().map(|it| self.name(it)));
+            let Some(next) = page.next else {
+                return Ok(count);
+            };
+            cursor = next;
+            rows += self.short_page.take().unwrap_or(size.examined);
+            if rows >= ROWS_COUNTED || is_out_of_time() {
+                (count.at_least, count.cursor) = (true, cursor);
+                return Ok(count);
+            }
+        }
+    }
+
+    fn name(&self, object: &MatchedObject) -> String {
+        match object {
+            MatchedObject::Execution(found) => found.execution().id.to_string(),
+            MatchedObject::Schedule(found) => self.schedule_name(&found.0),
+        }
+    }
+
+    /// A schedule's name, with its tenant if the operation covers all tenants.
+    #[must_use]
+    pub fn schedule_name(&self, row: &Schedule) -> String {
+        match self.replica.memory().tenants.get(&row.tenant) {
+            Some(tenant) if self.spec.selection.all_tenants => format!("{}/{}", tenant.id, row.id),
+            _ => row.id.to_string(),
+        }
+    }
+
+    /// Returns the next page of matches after `cursor`: executions by id, newest first, or schedules by name. `keep` is
+    /// called for each match and decides whether to include it.
+    pub(super) fn page(
+        &self,
+        cursor: &[u8],
+        size: PageLimits,
+        mut keep: impl FnMut(Option<(&Schedule, &ScheduleStatus)>) -> bool,
+    ) -> Result<ListPage<MatchedObject>, Fault> {
+        let place = Some(cursor).filter(|cursor| !cursor.is_empty());
+        let keep_execution = |found: &StoredExecution| self.matches(found) && keep(None);
+        let executions = match self.spec.action {
+            OperationAction::Replay | OperationAction::Discard => {
+                let buckets = lists::ExecutionSearch {
+                    group: self.spec.selection.group,
+                    ..lists::ExecutionSearch::default()
+                };
+                self.listing
+                    .search_final(self.tenant, &buckets, place, size, keep_execution)?
+            }
+            OperationAction::Cancel => {
+                self.listing
+                    .open_executions(self.tenant, place, size, keep_execution)?
+            }
+            _ => {
+                let keep = |row: &Schedule, status: &ScheduleStatus| {
+                    self.matches_schedule(row, status) && keep(Some((row, status)))
+                };
+                let page = match self.spec.selection.all_tenants {
+                    true => self.page_of_all_tenants(cursor, size, keep)?,
+                    false => self.listing.schedules(self.tenant, "", place, size, keep)?,
+                };
+                return Ok(as_matches(page, |found| {
+                    MatchedObject::Schedule(Box::new(found))
+                }));
+            }
+        };
+        Ok(as_matches(executions, |found| {
+            MatchedObject::Execution(Box::new(found))
+        }))
+    }
+
+    /// Returns a page of the cursor's tenant. After that tenant's last page, the cursor moves to the next tenant.
+    fn page_of_all_tenants(
+        &self,
+        cursor: &[u8],
+        size: PageLimits,
+        mut keep: impl FnMut(&Schedule, &ScheduleStatus) -> bool,
+    ) -> Result<ListPage<(Schedule, ScheduleStatus)>, Fault> {
+        let current = split_tenant_cursor(cursor);
+        let (mut page, mut examined) = (ListPage::empty(), 0);
+        // A tenant that is being deleted stays unchanged, because the deletion can be aborted.
+        let stays = |no| {
+            self.replica
+                .memory()
+                .tenants
+                .get(&no)
+                .is_some_and(|it| it.deletion.is_none())
+        };
+        if let Some((tenant, name)) = current.filter(|(no, _)| stays(*no)) {
+            let after = Some(name).filter(|name| !name.is_empty());
+            page = self
+                .listing
+                .schedules(tenant, "", after, size, |row, status| {
+                    examined += 1;
+                    keep(row, status)
+                })?;
+            page.next = page.next.map(|name| tenant_cursor(tenant, &name));
+        }
+        if page.next.is_none() {
+            self.short_page.set(Some(examined));
+            let memory = self.replica.memory();
+            let passed = current.map_or(TenantNo(0), |(no, _)| no);
+            let mut later = memory.usage.range(passed..);
+            let next = later.find(|(no, usage)| **no > passed && usage.schedules > 0);
+            page.next = next.map(|(no, _)| tenant_cursor(*no, b""));
+        }
+        Ok(page)
+    }
+
+    fn matches(&self, found: &StoredExecution) -> bool {
+        let fits = match found {
+            StoredExecution::Open(..) => {
+                let states = &self.spec.selection.states;
+                let had_one = |row: &Operation| states.contains(&found.state_at(row.created_at));
+                states.is_empty() || self.operation.is_none_or(had_one)
+            }
+            StoredExecution::Final(done) => {
+                let may_go =
+                    self.spec.action == OperationAction::Discard || done.replayed_as.is_none();
+                let was_there = |row: &Operation| done.finished_at <= row.created_at;
+                done.execution.state == ExecutionState::DeadLettered
+                    && may_go
+                    && self.operation.is_none_or(was_there)
+            }
+        };
+        let revision = found.execution().revision;
+        fits && self.operation.is_none_or(|row| row.applies_to(revision))
+            && self.selector.matches(found)
+    }
+
+    fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
+        let fits = match self.spec.action {
+            OperationAction::PauseSchedules => status.state == ScheduleState::Active,
+            OperationAction::ResumeSchedules => match &status.state {
+                ScheduleState::Paused(pause) => self
+                    .operation
+                    .is_none_or(|made| pause.since <= made.created_at),
+                _ => false,
+            },
+            OperationAction::UpdateSchedules => {
+                !matches!(status.state, ScheduleState::Completed { .. })
+            }
+            _ => true,
+        };
+        fits && self
+            .operation
+            .is_none_or(|made| made.applies_to(row.revision))
+            && self.selector.matches_schedule(row)
+            && jitter::matches(self.spec, row, status, || {
+                jitter::compile(self.replica, self.compiler, row, status)
+            })
+    }
+}
+
+fn as_matches<T>(page: ListPage<T>, make: impl Fn(T) -> MatchedObject) -> ListPage<MatchedObject> {
+    ListPage {
+        items: page.items.into_iter().map(make).collect(),
+        next: page.next,
+        bytes: page.bytes,
+    }
+}
