@@ -2,6 +2,8 @@
 //!
 //! Invariant: however many problems there are, each of the two takes a small, fixed part of one core.
 
+mod delayed_overlaps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,6 +157,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     // Work on a copy, so that requests do not wait for this round.
     let mut seen = api.problems.observations.lock().clone();
     log_unreported_waits(&finder, &mut seen);
+    delayed_overlaps::log(api, &mut seen.logged_waits)?;
     seen.first_seen.retain(|key, _| finder.timed.contains(key));
     for key in &finder.timed {
         seen.first_seen.entry(key.clone()).or_insert(finder.now);

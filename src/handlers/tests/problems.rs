@@ -541,6 +541,27 @@ async fn a_wait_that_the_event_problem_leaves_out_is_logged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_longer_delay_for_a_first_overlap_is_logged() {
+    let notify = json!({"on": ["problem"], "queue": "n"});
+    let site = Site::with(
+        json!({"rule": {"cron": "* * * * *"}, "overlap": {"policy": "skip"}, "notify": notify}),
+    )
+    .await;
+    site.pass(1).await;
+    assert!(site.claim().await.is_object());
+    for expected in [0, 1] {
+        for _ in 0..4 {
+            site.pass(1).await;
+        }
+        let watch = crate::watch_problems(std::sync::Arc::clone(&site.node.api));
+        let _one_round = tokio::time::timeout(std::time::Duration::from_secs(8), watch).await;
+        let seen = site.node.api.problems.observations.lock().clone();
+        assert_eq!(seen.logged_waits.len(), expected);
+    }
+    assert_eq!(site.causes().await, NONE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_cluster_status_and_the_problems_agree_about_a_node() {
     use punctual_raft::MemberFault::{CannotConnect, DiskStalled, Silent};
     let nodes = super::two_nodes::TwoNodeFixture::two(4).await;
