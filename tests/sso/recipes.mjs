@@ -47,8 +47,8 @@ const origin = `http://127.0.0.1:${server.address().port}`;
 const address = `127.0.0.1:${Number(process.env.SSO_PORT) + 6}`;
 const jwt = claims => signed({ aud: 'punctual', sub: '17', exp: Math.floor(Date.now() / 1000) + 900, ...claims }, key);
 
-async function request(path, body) {
-  const response = await fetch(`http://${address}${path}`, { method: body ? 'POST' : 'GET', body: JSON.stringify(body), headers: { connection: 'close' } });
+async function request(path, body, headers) {
+  const response = await fetch(`http://${address}${path}`, { method: body ? 'POST' : 'GET', body: JSON.stringify(body), headers: { connection: 'close', ...headers } });
   return { ...await response.json().catch(() => ({})), status: response.status };
 }
 
@@ -78,14 +78,14 @@ async function withNode(config, body) {
   }
 }
 
-async function signIn(iss, provider, group) {
+async function signIn(iss, provider, group, headers) {
   const scopes = new URL((await request('/v1/sso')).authorization_url).searchParams.get('scope').split(' ');
   const { token, info } = providers[provider](group, scopes);
   const verifier = 'v'.repeat(43);
   const nonce = createHash('sha256').update(`nonce:${verifier}`).digest('base64url');
   responses['/token'] = { token_type: 'Bearer', access_token: 'access', id_token: jwt({ iss, nonce, ...token }) };
   responses['/info'] = { sub: '17', ...info };
-  return request('/v1/sso:redeem', { code: 'code', code_verifier: verifier });
+  return request('/v1/sso:redeem', { code: 'code', code_verifier: verifier }, headers);
 }
 
 // The guide's first example, with the keys that a provider's section replaces.
@@ -111,8 +111,16 @@ for (const provider of Object.keys(providers)) {
 }
 
 await withNode(recipe('Entra ID').replace('"roles"', '"groups"'), async issuer => isDenied(await signIn(issuer, 'Entra ID', 'sre'), /too many groups.*app roles/));
-await withNode(recipe('Google').replace('"hd"', '"email"').replace('"example.com"', `"${email}"`), async issuer =>
-  assert.equal((await signIn(issuer, 'Google')).status, 201));
+await withNode(recipe('Google').replace('"hd"', '"email"').replace('"example.com"', `"${email}"`), async issuer => {
+  const headers = { 'idempotency-key': 'k', 'x-write-epoch': `${'7'.repeat(32)}.0` };
+  const first = await signIn(issuer, 'Google', undefined, headers);
+  assert.equal(first.status, 201);
+  // A repeat gets the same session, although the provider accepts a code only once.
+  delete responses['/token'];
+  const repeat = letter => request('/v1/sso:redeem', { code: 'code', code_verifier: letter.repeat(43) }, headers);
+  assert.equal((await repeat('v')).token.token, first.token.token);
+  assert.equal((await repeat('w')).status, 422);
+});
 
 const github = guide.match(/\[\[oidc.machines\]\]\nname = "github"[^]*?\n\n/)[0];
 const exchange = (iss, repository, repository_id, ref = 'refs/heads/main') =>
