@@ -13,7 +13,7 @@ import pytest
 from commands import eventually, output
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
-from manual import free_address
+from manual import Finder, free_address
 
 TOKEN = f"punctual_{7:064}"
 
@@ -73,6 +73,15 @@ def test_the_archive_runs_a_scheduled_job(archive):
     assert archive.name.startswith(output(archive / "punctual", "-V").strip().replace(" ", "-"))
     output(archive / "chaos", "--help")
     runs_a_scheduled_job([archive / "punctual"], ["serve", "--dev"])
+
+
+def test_the_archive_and_the_debian_package_have_the_whole_manual(archive: Path, release: Finder) -> None:
+    output("dpkg-deb", "--extract", release("*.deb"), ".")
+    for folder in (archive, Path("usr/share/doc/punctual")):
+        assert (folder / "clients/python/README.md").is_file()
+        for page in [folder / "README.md", folder / "docs/README.md", *folder.glob("docs/*/*.md")]:
+            links = re.findall(r"\]\(([\w./-]*[./][\w-]+)[#)]", page.read_text())
+            assert [link for link in links if not (page.parent / link).exists()] == [], page
 
 
 def test_chaos_runs_wherever_the_server_does(archive: Path) -> None:
