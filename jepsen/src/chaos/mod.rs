@@ -18,6 +18,7 @@ mod client;
 pub mod deployed;
 mod edn_export;
 mod history;
+pub mod join;
 pub mod nemesis;
 pub mod network;
 mod nodes;

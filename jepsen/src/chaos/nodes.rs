@@ -49,6 +49,21 @@ pub(super) enum FaultControlField {
     Hits,
 }
 
+impl FaultControlField {
+    /// Creates the control file in a machine's directory, with no fault set.
+    pub(super) fn create_file(machine: &Path) -> ChaosResult<File> {
+        let file = File::create_new(machine.join("dials"))?;
+        file.set_len((Self::Hits as u64 + 1) * 8)?;
+        Ok(file)
+    }
+}
+
+/// Compiles `machine.c` to `machine.so` in `dir`.
+pub(super) async fn compile_machine_library(dir: &Path) -> ChaosResult {
+    let flags = ["-shared", "-fPIC", "-ldl"];
+    compile(include_str!("machine.c"), &dir.join("machine.so"), &flags).await
+}
+
 pub(super) struct Node {
     pub(super) id: Cell<u64>,
     pub(super) url: String,
@@ -107,12 +122,7 @@ impl Nodes {
             .prefix("punctual-chaos-")
             .tempdir()?;
         let at = scratch.path();
-        compile(
-            include_str!("machine.c"),
-            &at.join("machine.so"),
-            &["-shared", "-fPIC", "-ldl"],
-        )
-        .await?;
+        compile_machine_library(at).await?;
         fs::write(at.join("token"), TOKEN)?;
         let has_names = options.lasting.is_some();
         let machines = usize::from(options.nodes) + if has_names { site::MACHINE_COUNT } else { 0 };
@@ -131,8 +141,7 @@ impl Nodes {
                 network.host(place)
             };
             fs::create_dir(&machine)?;
-            let dials = File::create_new(machine.join("dials"))?;
-            dials.set_len((FaultControlField::Hits as u64 + 1) * 8)?;
+            let dials = FaultControlField::create_file(&machine)?;
             let url = format!("{scheme}://{host}:17070");
             let peer = network.connect(place, id, format!("{host}:17170")).await?;
             peers += &format!("[[peers]]\nid = {id}\npeer_addr = {peer:?}\napi_url = {url:?}\n");
