@@ -145,6 +145,8 @@ pub const TRACE_STATE: Feature = Feature(5);
 /// Channels can follow the list of problems. The evidence of a problem names its cause, and leaves out what the user asked
 /// for. Failures of one-off HTTP jobs are grouped by host.
 pub const PROBLEM_ALERTS: Feature = Feature(5);
+/// The delivery of an alert is retried after any error, and mail that reached some recipients counts as delivered.
+pub const ALERT_RETRIES: Feature = Feature(6);
 /// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
 /// queue.
 pub const COMMAND_JOBS: Feature = Feature(5);

@@ -29,11 +29,14 @@ use punctual_wire::Channel;
 const LOG_MAX: usize = 16 << 10;
 
 /// Sends one email. Its message id, `id`, is the same in every attempt, so that mail clients can drop a duplicate.
+///
+/// For an alert, `reached` lists the recipients who have the email. They are left out, and new ones are added.
 pub(super) async fn send(
     delivery: &Delivery<'_>,
     channel: &Channel,
     message: &NotificationMessage,
     id: &str,
+    reached: Option<&mut Vec<String>>,
 ) -> Result<Outcome, Outcome> {
     let server = MailServer::parse(channel.url.as_deref().unwrap_or_default());
     let server = server.map_err(|why| invalid(format!("url {why}")))?;
@@ -45,9 +48,22 @@ pub(super) async fn send(
     }
     let credentials = login.map(Credentials::from);
     let email = compose(channel, message, id).map_err(invalid)?;
+    let mut recipients = email.envelope().to().to_vec();
+    recipients.retain(|to| {
+        reached
+            .as_ref()
+            .is_none_or(|all| !all.contains(&to.to_string()))
+    });
     let sending = async {
         let (addresses, _slot) = delivery.resolve(&server.host, server.port).await?;
-        let sent = transmit(&server, &addresses, credentials.as_ref(), &email).await;
+        let sent = transmit(
+            &server,
+            &addresses,
+            credentials.as_ref(),
+            &email,
+            &recipients,
+        )
+        .await;
         sent.map_err(|error| failure(&error))
     };
     let limit = TIMEOUT.to_duration();
@@ -58,7 +74,11 @@ pub(super) async fn send(
         )
     };
     let receipt = tokio::time::timeout(limit, sending).await.map_err(late)??;
-    Ok(receipt.outcome(delivery))
+    let is_delivered = reached.is_some_and(|all| {
+        all.extend(receipt.accepted.iter().map(ToString::to_string));
+        !all.is_empty()
+    });
+    Ok(receipt.outcome(delivery, is_delivered))
 }
 
 fn compose(
@@ -97,27 +117,31 @@ fn compose(
 struct SmtpResponses {
     /// The mail server's response to the email's content. `None` if it rejected every recipient.
     response: Option<String>,
+    accepted: Vec<Address>,
     rejected: Vec<(Address, Error)>,
 }
 
 impl SmtpResponses {
-    /// Converts the mail server's responses to a job outcome. Any rejected recipient fails the attempt, so that the
-    /// channel's status shows that address.
-    fn outcome(&self, delivery: &Delivery<'_>) -> Outcome {
+    /// Converts the mail server's responses to a job outcome. The channel's status shows any rejected recipient.
+    /// If the email `is_delivered` to others, only a temporary rejection, such as greylisting, fails the attempt.
+    fn outcome(&self, delivery: &Delivery<'_>, is_delivered: bool) -> Outcome {
         let Some((_, cause)) = self.rejected.first() else {
             let output = delivery.hide(self.response.as_deref().unwrap_or_default());
             return Outcome::success_with(&json!({"output": output}));
         };
         let names: Vec<_> = self.rejected.iter().map(|(to, _)| to.to_string()).collect();
-        let others = match self.response {
-            Some(_) => ", but accepted the email for the other recipients",
-            None => "",
+        let others = match is_delivered || self.response.is_some() {
+            true => ", but accepted the email for the other recipients",
+            false => "",
         };
         let text = format!(
             "the mail server rejected {}{others}: {cause}",
             names.join(", ")
         );
         match self.rejected.iter().all(|(_, error)| error.is_permanent()) {
+            true if is_delivered => {
+                Outcome::success_with(&json!({"rejected": delivery.hide(&text).lines().next()}))
+            }
             true => Outcome::fail_for_good("Smtp", text),
             false => Outcome::fail("Smtp", text),
         }
@@ -141,6 +165,7 @@ async fn transmit(
     addresses: &[SocketAddr],
     credentials: Option<&Credentials>,
     email: &lettre::Message,
+    recipients: &[Address],
 ) -> Result<SmtpResponses, Error> {
     let tls = || TlsParameters::new(server.host.trim_matches(['[', ']']).to_owned());
     let from_start = (server.encryption == SmtpEncryption::Tls)
@@ -156,7 +181,7 @@ async fn transmit(
     if let Some(credentials) = credentials {
         connection.auth(DEFAULT_MECHANISMS, credentials).await?;
     }
-    let receipt = submit(&mut connection, email).await?;
+    let receipt = submit(&mut connection, email, recipients).await?;
     // The transaction is over, so a failed `QUIT` must not cause a retry.
     let _delivered_anyway =
         tokio::time::timeout(TIMEOUT.to_duration() / 15, connection.quit()).await;
@@ -167,6 +192,7 @@ async fn transmit(
 async fn submit(
     connection: &mut AsyncSmtpConnection,
     email: &lettre::Message,
+    recipients: &[Address],
 ) -> Result<SmtpResponses, Error> {
     let (envelope, content) = (email.envelope(), email.formatted());
     let mut options = Vec::new();
@@ -185,14 +211,14 @@ async fn submit(
         .command(Mail::new(envelope.from().cloned(), options))
         .await?;
     let mut receipt = SmtpResponses::default();
-    for to in envelope.to() {
+    for to in recipients {
         match connection.command(Rcpt::new(to.clone(), Vec::new())).await {
-            Ok(_) => {}
+            Ok(_) => receipt.accepted.push(to.clone()),
             Err(error) if error.status().is_some() => receipt.rejected.push((to.clone(), error)),
             Err(error) => return Err(error),
         }
     }
-    if receipt.rejected.len() < envelope.to().len() {
+    if !receipt.accepted.is_empty() {
         connection.command(Data).await?;
         let response = connection.message(&content).await?;
         receipt.response = Some(response.first_line().unwrap_or_default().to_owned());

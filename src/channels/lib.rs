@@ -7,6 +7,7 @@
 //! 3. Errors never contain a secret, key, password or URL path, because viewers can read them in `status`.
 //! 4. Only notifications that the server created are sent, apart from the fixed text of a test.
 
+mod alerts;
 mod direct;
 mod email;
 mod job_details;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use alerts::AlertAttempt;
 pub use direct::DirectAlert;
 use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
@@ -101,25 +103,59 @@ impl NotificationSender {
             .ok_or_else(|| release_lease("the node is stopping"))?;
         Self::catch_up(&api, lease.fencing_token).await?;
         wait_for_previous(&api, lease, &notification).await;
-        let stored = Self::read(&api, lease, &notification)?;
+        let Some(mut alert) = AlertAttempt::of(&api, lease, &notification) else {
+            let stored = Self::read(&api, lease, &notification)?;
+            return self
+                .transmit(delivery, work, &notification, stored, None)
+                .await;
+        };
+        if alert.is_outdated {
+            return Err(skipped());
+        }
+        let sent = match Self::read(&api, lease, &notification) {
+            Ok(stored) => {
+                self.transmit(
+                    delivery,
+                    work,
+                    &notification,
+                    stored,
+                    Some(&mut alert.reached),
+                )
+                .await
+            }
+            Err(early) => Err(early),
+        };
+        sent.map(|it| alert.retried(it))
+            .map_err(|it| alert.retried(it))
+    }
+
+    /// Formats the message for the channel's service, and sends it. `reached` is passed to [`email::send`].
+    async fn transmit(
+        &self,
+        delivery: &mut Delivery<'_>,
+        work: &Work,
+        notification: &Notification,
+        stored: DeliveryContext,
+        reached: Option<&mut Vec<String>>,
+    ) -> Result<Outcome, Outcome> {
+        let lease = work.lease();
         let kind = ChannelType::of(&stored.channel);
         let kind = kind.ok_or_else(|| {
             Outcome::fail("Channel", "this node does not know the channel's type")
         })?;
         let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
         let message =
-            NotificationMessage::new(&notification, &lease.tenant, &self.console_url, stored.log)
+            NotificationMessage::new(notification, &lease.tenant, &self.console_url, stored.log)
                 .with_details(stored.job_details);
         let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;
         let is_checked = is_late || kind == ChannelType::PagerDuty;
         if is_checked && stored.is_superseded {
-            let result = json!({"skipped": "a newer event replaced this one"});
-            return Err(Outcome::success_with(&result));
+            return Err(skipped());
         }
         let call = match kind {
             ChannelType::Email => {
                 let id = format!("{:016x}-{}", stored.cluster_id, lease.execution_id);
-                return email::send(delivery, &channel, &message, &id).await;
+                return email::send(delivery, &channel, &message, &id, reached).await;
             }
             ChannelType::PagerDuty => {
                 let incident = service_formats::dedup_key(
@@ -298,6 +334,10 @@ async fn wait_for_previous(api: &Api, lease: &Lease, notification: &Notification
 async fn send(delivery: &mut Delivery<'_>, work: &Work, call: HttpCall) -> Outcome {
     let timeout = Some(Span(TIMEOUT));
     delivery.send(work, &HttpCall { timeout, ..call }).await
+}
+
+fn skipped() -> Outcome {
+    Outcome::success_with(&json!({"skipped": "a newer event replaced this one"}))
 }
 
 fn release_lease(reason: &str) -> Outcome {

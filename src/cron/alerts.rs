@@ -2,6 +2,8 @@
 //!
 //! These alerts go straight to the URL of `--notify`, because the node is down, or would not send them.
 
+mod outbox;
+
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -11,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::clock_steps::is_small_forward_step;
 use super::status::{NodeState, Status};
 use super::{CronArgs, node_process, notify, supervisor};
+use outbox::Outbox;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::duration::rough;
 use punctual_base::time::{Clock, Millis};
@@ -20,10 +23,8 @@ use punctual_client::{Client, random_id};
 use punctual_node::BOOT_SYNC_TIME;
 use punctual_terminal::output::Output;
 
-/// Further undelivered alerts are dropped. Standard error still has them.
+/// Further alerts that arise during one delivery attempt are dropped. Standard error still has them.
 const QUEUED_MAX: usize = 32;
-/// The pause doubles from one second, so a delivery is tried for about an hour.
-const ATTEMPTS: u32 = 12;
 const DETAIL_BYTES_MAX: usize = 900;
 /// The disk counts as recovered after this long, so that one that keeps filling up sends one alert.
 const DISK_STABLE: Duration = Duration::from_secs(30);
@@ -44,15 +45,23 @@ impl<'a> Alerts<'a> {
         let (queue, mut queued) = mpsc::channel(QUEUED_MAX);
         let (url, errors) = (args.notify_url().map(str::to_owned), output.for_worker());
         let delivery = super::spawn(async move {
-            while let Some((alert, url)) = queued.recv().await.zip(url.as_deref()) {
-                for attempt in 0..ATTEMPTS {
-                    let Err(why) = deliver(&alert, url).await else {
-                        break;
-                    };
+            let Some(url) = url else { return };
+            let mut outbox = Outbox::default();
+            loop {
+                tokio::select! {
+                    Some(alert) = queued.recv() => outbox.add(alert),
+                    () = sleep(outbox.pause()), if outbox.first().is_some() => {}
+                    else => return,
+                }
+                let Some(alert) = outbox.first() else {
+                    continue;
+                };
+                let result = deliver(alert, &url).await;
+                outbox.note_attempt(result.is_ok());
+                if let Err(why) = result {
                     errors.note(&format!(
                         "warning: --notify: cannot deliver an alert: {why}"
                     ));
-                    sleep(Duration::from_secs(1 << attempt)).await;
                 }
             }
         });

@@ -52,6 +52,8 @@ pub enum AlertAction {
     Close,
     /// Removes the alert without a message, because the channel no longer follows problems.
     Forget,
+    /// Ends the backoff of the alert's delivery, because the channel works again or was corrected.
+    Retry,
 }
 
 /// A change that brings one channel in line with one problem.

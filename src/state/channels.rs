@@ -11,6 +11,7 @@ use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
 use crate::lease_end::LeaseEnd;
 use crate::memory::MemoryState;
+use crate::notifications::alert_delivery::DeliveryResult;
 use crate::prefetch::PrefetchKeys;
 use crate::{notifications, preconditions, quotas};
 use punctual_base::ids::{ChannelId, Revision, TenantNo};
@@ -134,8 +135,16 @@ pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end
     let (key, now) = ((execution.tenant, id), context.now);
     match end.outcome {
         AttemptOutcome::Succeeded => {
-            if let Some(row) = context.channel_mut(&key) {
-                (row.delivered_at, row.failure) = (Some(now), None);
+            let result = DeliveryResult::of(context, execution, &end.result);
+            if result.skipped.is_none()
+                && let Some(row) = context.channel_mut(&key)
+            {
+                let since = row.failure.as_ref().map_or(now, |failure| failure.since);
+                row.delivered_at = Some(now);
+                row.failure = result.rejected.map(|text| ChannelFailure {
+                    since,
+                    error: text.chars().take(notifications::ERROR_MAX).collect(),
+                });
             }
         }
         AttemptOutcome::Failed | AttemptOutcome::AttemptTimeout => {

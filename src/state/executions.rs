@@ -10,7 +10,7 @@
 
 mod due;
 pub(crate) mod replay;
-mod reschedule;
+pub(crate) mod reschedule;
 pub(crate) mod submit;
 
 use std::sync::Arc;

@@ -203,7 +203,9 @@ fn count_attempt(
     }
     let wish = RetryHint {
         is_inconclusive,
-        is_retry_after: execution.template.is_http_job() && context.has(feature::HTTP_RETRY_AFTER),
+        is_retry_after: (execution.template.is_http_job()
+            && context.has(feature::HTTP_RETRY_AFTER))
+            || notifications::alert_delivery::is_alert(context, execution),
         ..end.retry_hint
     };
     Ok(

@@ -13,6 +13,7 @@
 //! 6. No notification is created during a mute: see [`mutes`].
 
 pub(crate) mod alarm;
+pub(crate) mod alert_delivery;
 pub(crate) mod alerts;
 pub(crate) mod channels;
 pub(crate) mod delayed;
@@ -28,7 +29,9 @@ use crate::executions::{self, NewExecution};
 use crate::memory::MemoryState;
 use crate::quotas::check_queue_memory;
 use event::NotificationTrigger;
-pub(crate) use event::{EventDetails, EventSubject, PayloadContext, attempt_error, payload};
+pub(crate) use event::{
+    ERROR_MAX, EventDetails, EventSubject, PayloadContext, attempt_error, payload,
+};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, QueueNo, TenantNo};

@@ -185,6 +185,7 @@ class Mail:
 
     def __init__(self, **options):
         self.port, self.received = free_port(), []
+        self.deferred: set[str] = set()
         self.controller = Controller(
             self, "127.0.0.1", self.port, server_hostname="localhost", ready_timeout=60, authenticator=self.login, **options
         )
@@ -199,6 +200,8 @@ class Mail:
             return "550 EHLO must name the sender's domain"
         if address.startswith("closed@"):
             return "550 no such user"
+        if address in self.deferred:
+            return "450 try again later"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 

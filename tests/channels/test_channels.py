@@ -473,6 +473,116 @@ class LastMessage(unittest.TestCase):
         until("the held job", lambda: web.at("/webhook/held"))
 
 
+class Alerts(unittest.TestCase):
+    """Each test has a tenant whose channel follows problems, on a node with a manual clock."""
+
+    node: Node
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.node = Node("alerts", "--dev", "--clock", "manual")
+
+    def follow(self, name: str, channel: str = "", flags: str = "") -> None:
+        """Subscribes a channel, by default a webhook that responds with `self.status`, and lets a job fail."""
+        self.name, self.status = name, 404
+        self.accepted: list[str] = []
+
+        def respond(request: services.Request) -> int:
+            if self.status == 200:
+                self.accepted.append(request.json()["event"])
+            return self.status
+
+        services.SERVICES[name] = respond
+        self.node.run(f"tenant put {name}")
+        self.cli("channel put ops " + (channel or f"--type webhook --url {web.url}/{name}/hook"))
+        self.cli(f"tenant notify {name} --channel ops --problems {flags}")
+        self.cli(f"schedule put job --every 300d --queue {name}")
+        self.run_job("down")
+
+    def cli(self, command: str) -> str:
+        return str(self.node.run(f"{command} --tenant {self.name}").stdout)
+
+    def run_job(self, error: str | None = None) -> None:
+        self.cli("schedule trigger job")
+        self.node.finish(self.node.claim(self.name), error)
+        self.advance()
+
+    def advance(self, *spans: str) -> None:
+        """Before each step, the node looks for problems and sends the messages that are due."""
+        for span in (*spans, "1ms"):
+            self.node.post("/v1/dev/clock:advance", {"by": span})
+        until("the deliveries", lambda: not self.count("ready,leased"))
+
+    def count(self, states: str) -> int:
+        return self.cli(f"execution list --kind punctual:channel --state {states} -o json").count('"execution_id"')
+
+    def test_an_alert_and_its_recovery_outlast_any_number_of_rejections(self) -> None:
+        self.follow("deploy")
+        for expected in (["problem"], ["problem", "recovered"]):
+            self.advance(*["5m"] * 17)
+            self.status = 200
+            self.advance("5m")
+            self.assertEqual(self.accepted, expected)
+            self.status = 404
+            self.run_job()
+        self.assertEqual(self.count("dead_lettered"), 0)
+
+    def test_a_corrected_channel_gets_the_alert_at_once_and_only_once(self) -> None:
+        self.follow("typo")
+        self.cli(f"channel put ops --type webhook --url {web.url}/webhook/corrected")
+        for span in ("1ms", "10m"):
+            self.advance(span)
+            self.assertEqual(len(web.at("/webhook/corrected")), 1)
+
+    def test_only_the_latest_message_is_retried(self) -> None:
+        self.follow("latest", flags="--remind")
+        self.run_job()
+        self.run_job("down again")
+        self.advance("25h", "25h", "5m")
+        self.assertNotIn('"delivered_at": "', json.dumps(json.loads(self.cli("channel get ops -o json"))))
+        self.status = 200
+        self.advance("5m", "5m")
+        self.assertEqual(self.accepted, ["problem"])
+
+    def test_an_open_alert_outlasts_its_delivery_job(self) -> None:
+        self.follow("week")
+        self.advance("8d", "5m")
+        self.assertEqual(self.count("dead_lettered"), 1)
+        self.status = 200
+        self.advance("5m")
+        self.assertEqual(self.accepted, ["problem"])
+
+    def test_deleting_the_channel_ends_the_retries(self) -> None:
+        self.follow("deleted")
+        self.cli("tenant notify deleted --off")
+        self.cli("channel delete ops")
+        self.advance("5m")
+        self.assertEqual((self.count("succeeded"), len(web.at("/deleted/hook"))), (1, 1))
+
+    def test_a_rejected_message_about_a_single_event_is_not_retried(self) -> None:
+        self.follow("single", flags="--on failed")
+        self.status = 200
+        self.advance("5m")
+        self.assertEqual(self.count("dead_lettered"), 1)
+        self.assertEqual(set(self.accepted), {"problem"})
+
+    def test_each_working_mailbox_gets_one_alert_and_one_recovery(self) -> None:
+        server = services.Mail()
+        self.addCleanup(server.controller.stop)
+        server.deferred.add("late@example.com")
+        to = " ".join(f"--to {name}@example.com" for name in ("closed", "open", "late"))
+        self.follow("mail", f"--type email --url smtp+insecure://127.0.0.1:{server.port} --from a@example.com {to}")
+        self.advance("5m")
+        server.deferred.clear()
+        self.advance("5m", "25h")
+        self.run_job()
+        got = [(recipients, "recovered" in message["subject"]) for recipients, message in server.received]
+        first, late = "open@example.com", "late@example.com"
+        self.assertEqual(got, [([first], False), ([late], False), ([first, late], True)])
+        self.assertIn("rejected closed@example.com, but accepted", self.cli("problem list -o json"))
+        self.assertEqual(self.count("succeeded"), 2)
+
+
 class Services(unittest.TestCase):
     def test_discord_is_asked_for_a_version_that_counts_in_seconds(self) -> None:
         for given, used in (("api", "api/v10"), ("api/v9", "api/v9")):

@@ -268,6 +268,7 @@ const ROWS: &[Added] = &[
     row("Queue", "", 10, 6),
     row("RestrictQueue", "", 0, 6),
     row("Refusal", "InvitedHost", 0, 6),
+    row("AlertAction", "Retry", 0, 6),
     row("StartWriteEpoch", "", 0, 6),
     row("TokenSpec", "", 10, 6),
     row("Invitation", "", 0, 6),

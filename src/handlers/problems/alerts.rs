@@ -4,6 +4,8 @@
 //! 1. A channel hears only of its own tenant and, if it subscribes to them, of the problems that belong to no tenant.
 //! 2. An alert stays open while its problem is listed, and while the list may be incomplete.
 
+mod redelivery;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_api::Api;
@@ -185,6 +187,9 @@ impl AlertReview<'_> {
                 Some(alert) if self.is_repeated(follower, alert, problem) => {
                     actions.push(send(problem))
                 }
+                Some(alert) if redelivery::can_retry_now(self.api, channel, alert)? => {
+                    actions.push((shown.id.clone(), AlertAction::Retry));
+                }
                 Some(_) => {}
                 None if free == 0 => unsent.push(*problem),
                 None => {
@@ -207,16 +212,7 @@ impl AlertReview<'_> {
             let is_listed =
                 problems.contains_key(id.as_str()) || (*id == summary_id && !unsent.is_empty());
             if !is_listed && self.may_close(follower, id, alert)? {
-                // A channel that still fails would only turn the message into a dead letter.
-                let is_futile = alert.is_undelivered && channel.failure.is_some();
-                actions.push((
-                    id.clone(),
-                    if is_futile {
-                        AlertAction::Forget
-                    } else {
-                        AlertAction::Close
-                    },
-                ));
+                actions.push((id.clone(), redelivery::closing(self.api, channel, alert)));
             }
         }
         Ok(actions)
@@ -239,12 +235,11 @@ impl AlertReview<'_> {
         let is_worse = problem.worked_at > Some(alert.sent_at)
             || (was_served && problem.cause() == Some(ProblemCause::NoWorker))
             || (shown.object == About::Resources && shown.count > alert.topic.count);
-        let is_reminded =
-            alert.is_undelivered || follower.settings.wants(NoticeEvent::DailyReminder);
+        let is_reminded = follower.settings.wants(NoticeEvent::DailyReminder);
         (is_worse && age >= UPDATE_EVERY)
             || self.reopened.contains(&(problem.tenant, shown.id.as_str()))
             || (is_reminded && age >= REMIND_EVERY)
-            || (alert.is_undelivered && follower.channel.failure.is_none())
+            || redelivery::needs_new_delivery(self.api, follower.channel, alert, age)
     }
 
     /// Whether it is time to close an alert whose problem is not listed.

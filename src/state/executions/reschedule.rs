@@ -90,7 +90,7 @@ fn is_unchanged(execution: &Execution, wanted: Option<Timestamp>, now: Timestamp
     wanted == Some(execution.next_attempt_at.unwrap_or(execution.due_at))
 }
 
-fn move_to(
+pub(crate) fn move_to(
     context: &mut Context<'_>,
     mut execution: Execution,
     at: Timestamp,

@@ -32,6 +32,10 @@ pub(crate) fn apply(context: &mut Context<'_>, change: &AlertChange) -> Result<(
     let (event, topic, message) = match (&change.action, open) {
         (AlertAction::Send(message), _) => (NoticeEvent::Problem, &message.topic, Some(message)),
         (AlertAction::Close, Some(open)) => (NoticeEvent::Recovered, &open.topic, None),
+        (AlertAction::Retry, _) => {
+            let retry = |id| super::alert_delivery::retry_now(context, change.tenant, id);
+            return change.expected.as_ref().map_or(Ok(()), retry);
+        }
         (AlertAction::Close | AlertAction::Forget, _) => {
             store(context, change, None);
             return Ok(());
@@ -79,6 +83,7 @@ fn enqueue(
     let mut job =
         super::channels::template(&change.channel, &source, change.expected.as_ref(), event)?;
     job.timeouts.start = Some(START_WITHIN);
+    job.retry = super::alert_delivery::retry_policy(context);
     let queue = QueueId::new(QUEUE).map_err(|why| Fault::invariant(why.to_string()))?;
     let queue = context.ensure_queue(&queue, None);
     let new = super::new_execution(context, change.tenant, queue, job);

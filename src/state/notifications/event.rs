@@ -15,7 +15,7 @@ use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::schedule::{Schedule, SkipRecord};
 
 /// Maximum number of characters of an error message in a notification.
-const ERROR_MAX: usize = 300;
+pub(crate) const ERROR_MAX: usize = 300;
 /// Maximum number of characters of a problem's description in a notification.
 const DETAIL_MAX: usize = 800;
 
