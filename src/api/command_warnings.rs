@@ -187,23 +187,11 @@ fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Opt
     })
 }
 
-/// The tenant's connected workers, and the recorded workers of the queue's host, which may be switched off at the moment.
+/// The queue's connected workers, and the recorded workers of its host, which may be switched off at the moment.
 fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<HostWorker> {
-    let connected = api.leader.workers().into_iter().filter(|it| {
-        it.has_claimed
-            && it
-                .filter
-                .tenants
-                .as_ref()
-                .is_none_or(|all| all.contains(&tenant))
-    });
-    let mut workers: Vec<_> = connected
-        .map(|it| HostWorker {
-            queues: it.queues.into_iter().collect(),
-            kinds: it.filter.kinds,
-            labels: it.filter.labels,
-        })
-        .collect();
+    let mut workers = api
+        .leader
+        .claiming_workers(tenant, (queue != ALL_HOSTS_QUEUE).then_some(queue));
     if let Some(name) = host_of(queue) {
         let recorded = api.replica.read().host_workers(tenant, name);
         workers.extend(recorded.unwrap_or_default());

@@ -25,14 +25,14 @@ const SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of a submission or schedule that describe HTTP requests, and its command.
 #[derive(serde::Deserialize)]
-pub struct HttpJobRequests {
+pub struct JobTargets {
     http: Option<HttpCall>,
     notify: Option<wire::Notify>,
     #[serde(skip)]
     command: Option<Box<CommandRequest>>,
 }
 
-impl HttpJobRequests {
+impl JobTargets {
     pub fn of_submission(body: &wire::SubmitExecution) -> Self {
         let long_form = || long_form(body.kind.as_deref(), &body.payload);
         Self {
@@ -185,7 +185,7 @@ pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate)
 }
 
 /// Warnings about the HTTP job and the notifications in a request body.
-pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Vec<Warning> {
+pub fn warnings_about(api: &Api, tenant: &str, requests: &JobTargets) -> Vec<Warning> {
     let notification = requests
         .notify
         .as_ref()
@@ -210,7 +210,7 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Ve
 /// tenant, and a name that prefixes its warnings.
 pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
-    items: impl Iterator<Item = (&'a str, N, HttpJobRequests)>,
+    items: impl Iterator<Item = (&'a str, N, JobTargets)>,
 ) -> Vec<Warning> {
     let with_requests = items.filter(|(_, _, item)| {
         item.http.is_some() || item.notify.is_some() || item.command.is_some()
@@ -238,7 +238,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
                 .split_once('/')
                 .map_or("default", |(tenant, _)| tenant);
             let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
-            let requests = HttpJobRequests {
+            let requests = JobTargets {
                 command: spec.parse().ok(),
                 ..spec.parse().ok()?
             };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::executions::submitted;
 use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
-use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
+use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -110,7 +110,7 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             Some((
                 tenant.as_str(),
                 field,
-                HttpJobRequests::of_submission(job.as_ref()?),
+                JobTargets::of_submission(job.as_ref()?),
             ))
         }),
     );

@@ -12,7 +12,7 @@ use crate::{deleted_reply, words};
 use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
-use punctual_api::http_jobs::{HttpJobRequests, warnings_about};
+use punctual_api::http_jobs::{JobTargets, warnings_about};
 use punctual_api::reads::{ExecutionDetail, read_execution, show_execution, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -189,11 +189,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: Box<wire::SubmitExecution> = call.body()?;
     let tenant = call.tenant()?;
     let purpose = api.write_context(&call, None)?;
-    let warnings = warnings_about(
-        &api,
-        tenant.as_str(),
-        &HttpJobRequests::of_submission(&body),
-    );
+    let warnings = warnings_about(&api, tenant.as_str(), &JobTargets::of_submission(&body));
     let done = actions::executions::submit_execution(&api, &call, &tenant, body, purpose).await?;
     Ok(submit_reply(&api, &call, &tenant, &done)?.with_warnings(&warnings))
 }

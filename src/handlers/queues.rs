@@ -163,15 +163,22 @@ fn shown_as(
 /// Keeps the settings that an older client drops when it reads a queue and writes it back. If they change in between, the
 /// revision in the request no longer matches.
 fn keep_newer_settings(api: &Api, call: &Call, queue: &QueueId, spec: &mut QueueSpec) {
+    let stored = {
+        let reader = api.state(call);
+        let row = reader
+            .queue_numbers
+            .get(queue)
+            .and_then(|no| reader.queues.get(no));
+        row.map(|row| (row.spec.fair_keys, row.spec.rate_per_key))
+    };
+    let Some(stored) = stored.filter(|it| *it != (spec.fair_keys, spec.rate_per_key)) else {
+        return;
+    };
+    // The parsed body does not distinguish `null`, which removes a setting, from a missing field.
     let fields: BTreeMap<String, IgnoredAny> =
         serde_json::from_slice(&call.request.body).unwrap_or_default();
-    if fields.contains_key("fair_keys") || fields.contains_key("rate_per_key") {
-        return;
-    }
-    let reader = api.state(call);
-    let no = reader.queue_numbers.get(queue);
-    if let Some(row) = no.and_then(|no| reader.queues.get(no)) {
-        (spec.fair_keys, spec.rate_per_key) = (row.spec.fair_keys, row.spec.rate_per_key);
+    if !fields.contains_key("fair_keys") && !fields.contains_key("rate_per_key") {
+        (spec.fair_keys, spec.rate_per_key) = stored;
     }
 }
 
@@ -180,10 +187,11 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let queue = call.queue()?;
     let expect = call.expect(body.revision.as_deref())?;
     let mut issues = ValidationErrors::default();
-    let is_edit = body.revision.is_some();
+    let may_drop_settings =
+        body.revision.is_some() && body.fair_keys.is_none() && body.rate_per_key.is_none();
     let mut spec = queue_spec(&mut issues, body, &queue);
     issues.finish()?;
-    if is_edit {
+    if may_drop_settings {
         keep_newer_settings(&api, &call, &queue, &mut spec);
     }
     let command = AdminCommand::PutQueue(PutQueue {

@@ -95,6 +95,15 @@ pub struct WorkerEntry {
 }
 
 impl WorkerEntry {
+    /// The queues, kinds and labels of the worker's last claim.
+    pub(crate) fn abilities(&self) -> punctual_model::host::HostWorker {
+        punctual_model::host::HostWorker {
+            queues: self.last_claim.queues.iter().cloned().collect(),
+            kinds: self.last_claim.filter.kinds.clone(),
+            labels: self.last_claim.filter.labels.clone(),
+        }
+    }
+
     /// Converts the entry to its public type. The caller fills in `leased`.
     pub(crate) fn describe(&self, (worker, owner): WorkerKey) -> KnownWorker {
         KnownWorker {
@@ -271,6 +280,25 @@ impl WorkerRegistry {
             Some(id) => self.named(id).map(copy).collect(),
             None => self.seen.iter().map(copy).collect(),
         }
+    }
+
+    /// The entries of the workers that claim `tenant`'s jobs from `queue`, or from any queue if that is `None`.
+    pub(crate) fn claiming(&self, tenant: TenantNo, queue: Option<&str>) -> Vec<WorkerEntry> {
+        let is_wanted = |seen: &&WorkerEntry| {
+            let LastClaim {
+                has_claimed,
+                queues,
+                filter,
+            } = &*seen.last_claim;
+            *has_claimed
+                && filter
+                    .tenants
+                    .as_ref()
+                    .is_none_or(|all| all.contains(&tenant))
+                && (queues.is_empty()
+                    || queue.is_none_or(|name| queues.iter().any(|it| it.as_str() == name)))
+        };
+        self.seen.values().filter(is_wanted).cloned().collect()
     }
 
     /// Tenants that run a worker of their own under this worker's id. Leases record only the id, so the leases of those

@@ -11,7 +11,7 @@ use self::similar_items::{SimilarItemFinder, alike};
 use super::{shown_after, submitted};
 use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
-use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
+use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::idempotency::keys_of_items;
 use punctual_api::memory::PAGE_MEMORY;
 use punctual_api::reads::tenant_no;
@@ -84,7 +84,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         body.items
             .iter()
             .enumerate()
-            .map(|(i, item)| (tenant.as_str(), i, HttpJobRequests::of_submission(item))),
+            .map(|(i, item)| (tenant.as_str(), i, JobTargets::of_submission(item))),
     );
     let is_full = call.request.prefers("return=representation");
     let traceparents = trace_contexts(&api, &body);

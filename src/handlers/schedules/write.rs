@@ -9,7 +9,7 @@ use punctual_api::actions::schedule_batch::BatchContext;
 use punctual_api::actions::schedule_patch::SchedulePatch;
 use punctual_api::actions::schedules::{PutRequest, ScheduleBody};
 use punctual_api::actions::{self, WriteContext, WriteResult};
-use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
+use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::reads::{read_schedule_of, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -187,7 +187,7 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &api,
         body.items.iter().map(|item| {
             let name = item.schedule_id.as_deref().unwrap_or_default();
-            (tenant.as_str(), name, HttpJobRequests::of_schedule(item))
+            (tenant.as_str(), name, JobTargets::of_schedule(item))
         }),
     );
     let calendars = Arc::clone(&api.replica.memory().calendar_data);

@@ -4,9 +4,10 @@ use tokio::sync::oneshot;
 
 use super::{Leader, await_response};
 use crate::inbox::Message;
-use crate::workers::{LeaseScope, WorkerKey, WorkerOwner};
+use crate::workers::{LeaseScope, WorkerEntry, WorkerKey, WorkerOwner};
 use crate::{KnownWorker, Unavailable};
-use punctual_base::ids::WorkerId;
+use punctual_base::ids::{TenantNo, WorkerId};
+use punctual_model::host::HostWorker;
 
 impl Leader {
     /// All workers seen, in order of their ids.
@@ -37,6 +38,13 @@ impl Leader {
             seen.leased = u32::try_from(own.count()).unwrap_or(u32::MAX);
         }
         found
+    }
+
+    /// Describes the workers that claim `tenant`'s jobs from `queue`, or from any queue if that is `None`.
+    #[must_use]
+    pub fn claiming_workers(&self, tenant: TenantNo, queue: Option<&str>) -> Vec<HostWorker> {
+        let entries = self.shared.workers.lock().claiming(tenant, queue);
+        entries.iter().map(WorkerEntry::abilities).collect()
     }
 
     /// Tells a worker to stop claiming. Returns `false` if the leader has not seen it.
