@@ -4,6 +4,7 @@
 
 pub(crate) mod completions;
 pub(crate) mod guesses;
+mod job_flags;
 
 use clap::builder::StyledStr;
 use clap::{Command, CommandFactory};
@@ -13,6 +14,22 @@ use crate::Arguments;
 const EXAMPLES: &str = include_str!("examples.txt");
 pub(super) const GLOBAL: &str =
     "For global options (--server, --tenant, --output, --watch, …), see: punctual --help";
+
+/// The examples that the top-level help starts with, each with its purpose.
+const FIRST_STEPS: [(&str, &str); 3] = [
+    (
+        "Run a crontab, with a web console and the history of each job",
+        "punctual cron ./crontab",
+    ),
+    (
+        "Start a server for trying things out",
+        "punctual serve --dev",
+    ),
+    (
+        "Let that server call a URL every minute",
+        "punctual schedule put ping --every 1m --get https://example.com/",
+    ),
+];
 
 /// Headings of the top-level help, with the everyday commands first.
 const GROUPS: &[(&str, &str)] = &[
@@ -76,7 +93,11 @@ pub(super) fn grouped(top: &Command) -> Vec<(&'static str, Vec<&Command>)> {
 fn top_template(top: &Command) -> StyledStr {
     let styles = top.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    let mut text = format!("{{about-with-newline}}\n{header}Examples:{header:#}\n");
+    for (purpose, line) in FIRST_STEPS {
+        text += &format!("  # {purpose}\n  {literal}{line}{literal:#}\n");
+    }
+    text += "\n{usage-heading} {usage}\n";
     for (heading, commands) in grouped(top) {
         text += &format!("\n{header}{heading}:{header:#}\n");
         for command in commands {
@@ -114,7 +135,7 @@ fn with_examples(command: Command, above: &str, examples: &[&str]) -> Command {
         let shown = lines.get(..SHOWN).unwrap_or(&lines);
         text += &format!("Examples:\n  {}\n\n", shown.join("\n  "));
     }
-    command
+    job_flags::arranged(command, &words)
         .after_help(text + GLOBAL)
         .mut_subcommands(|verb| with_examples(verb, &words, &lines))
 }
@@ -144,7 +165,7 @@ mod tests {
     fn every_command_has_an_example_and_those_of_the_list_parse() {
         assert_eq!(without_example(&command(false), ""), [""; 0]);
         let mut all = command(false);
-        for line in EXAMPLES.lines() {
+        for line in EXAMPLES.lines().chain(FIRST_STEPS.map(|(_, line)| line)) {
             let parsed = all.try_get_matches_from_mut(line.split(' '));
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
@@ -158,6 +179,8 @@ mod tests {
         }
         let help = top.clone().render_help().to_string();
         assert!(help.contains("Everyday:\n  status "), "{help}");
+        let (start, _) = help.split_once("Usage:").unwrap();
+        assert_eq!(start.matches("\n  punctual ").count(), 3, "{help}");
         assert!(help.contains("circuit-breaker"), "{help}");
         for below in top.get_subcommands_mut() {
             let lines = help.matches(&format!("\n  {} ", below.get_name())).count();
