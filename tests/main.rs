@@ -14,6 +14,7 @@ mod import;
 mod join;
 mod killed_worker;
 mod licences;
+mod messages;
 mod processes;
 mod released_library;
 mod running_nodes;

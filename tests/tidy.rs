@@ -91,7 +91,7 @@ fn sources() -> BTreeMap<String, String> {
         .collect()
 }
 
-fn is_test_file(path: &str) -> bool {
+pub(crate) fn is_test_file(path: &str) -> bool {
     !path.starts_with("src/")
         || path.split('/').any(|part| {
             let stem = part.trim_end_matches(".rs");
@@ -100,7 +100,7 @@ fn is_test_file(path: &str) -> bool {
 }
 
 /// Returns a file's text without its test module.
-fn product(text: &str) -> &str {
+pub(crate) fn product(text: &str) -> &str {
     text.split("#[cfg(test)]\nmod tests {")
         .next()
         .unwrap_or(text)

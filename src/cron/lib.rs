@@ -58,7 +58,7 @@ const GROUP: &str = "crontab";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Jobs inherit this process's environment and directory. The file is reloaded when it changes, and on SIGUSR2.
-On SIGTERM or SIGINT, running jobs finish first. A second signal stops them. See docs/guides/run-a-crontab.md.")]
+On SIGTERM or SIGINT, running jobs finish first. A second signal stops them.")]
 pub struct CronArgs {
     /// The crontab. A comment `# punctual: name=backup` names the job below it.
     file: PathBuf,

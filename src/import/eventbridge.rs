@@ -25,7 +25,7 @@ pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
     let mut draft = ParsedObject::default();
     let done = schedule(node, account.context, &mut draft);
     draft.ok_or_record(done);
-    account.note("you need a worker that calls the targets: it gets executions of kind eventbridge-target with the Target as payload (docs/guides/migrate-from-others.md)");
+    account.note("you need a worker that calls the targets: it gets executions of kind eventbridge-target with the Target as payload");
     account.finish_object(node.lines(), draft);
 }
 

@@ -38,7 +38,7 @@ pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
         Some("CronJob") => {
             let done = cron_job(node, account.context.time_zone, &mut draft);
             draft.ok_or_record(done);
-            account.note("you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload (docs/guides/migrate-from-others.md)");
+            account.note("you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload");
         }
         Some(kind) if !has_times => draft.leave_out(
             node.lines(),

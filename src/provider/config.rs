@@ -44,7 +44,9 @@ pub fn read(text: &str) -> Result<Vec<Provider>, String> {
         format!("line {}: {}", before.split('\n').count(), error.message())
     })?;
     if tables.is_empty() {
-        return Err("names no provider; add a table such as [pg-main] with type and connection (docs/reference/providers.md)".into());
+        return Err(
+            "names no provider; add a table such as [pg-main] with type and connection".into(),
+        );
     }
     let each = |(name, table): (String, Table)| {
         provider(&name, table).map_err(|why| format!("[{name}]: {why}"))

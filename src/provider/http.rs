@@ -184,7 +184,7 @@ fn describe_response(answer: &Response) -> String {
 fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
     match answer.status {
         200 => serde_json::from_slice(&answer.body)
-            .map_err(|e| format!("the service's response does not follow the HTTP contract (docs/reference/providers.md): {e}")),
+            .map_err(|e| format!("the service's response does not follow the HTTP contract: {e}; return a job as a JSON object with name, spec, enabled, owner and fence, and a list as an object with items and next_cursor")),
         401 | 403 => Err(format!("check token_file: {}", describe_response(answer))),
         404 => Err(format!(
             "check the provider's url; for a job that does not exist, the 404 response must have the body {{\"absent\": true}}: {}",

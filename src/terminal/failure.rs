@@ -164,7 +164,7 @@ fn unavailable_lines(error: &Error, response: Option<&Problem>) -> Vec<String> {
             "the other nodes may still work: list them all in --server"
         }
         Some(it) if matches!(it.code.as_str(), "no_quorum" | "no_leader") => {
-            "the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. If most are lost, see docs/guides/disaster-recovery.md"
+            "the cluster needs a majority of its nodes: check them with `punctual cluster status`, listing all in --server. Start those that are down. If most have lost their data, stop all nodes and create a new cluster with `punctual backup restore`, from a surviving data directory or a backup"
         }
         None if error.to_string().contains("the server's certificate") => {
             "--server must use a name that the certificate lists; `punctual config check` on the node finds other mistakes in it"
@@ -197,7 +197,7 @@ mod tests {
         };
         for (status, code, cause, advice) in [
             (429, "too_many_requests", "", "a limit is reached"),
-            (503, "no_quorum", "", "disaster-recovery.md"),
+            (503, "no_quorum", "", "punctual backup restore"),
             (
                 503,
                 "no_leader",

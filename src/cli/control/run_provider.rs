@@ -14,8 +14,7 @@ use punctual_client::worker;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderCommand {
-    /// Run the worker that changes and scans jobs in pg_cron, /etc/cron.d or an HTTP service. See
-    /// docs/reference/providers.md.
+    /// Run the worker that changes and scans jobs in pg_cron, /etc/cron.d or an HTTP service.
     Run {
         /// TOML file with one table per provider.
         #[arg(long, value_name = "FILE")]

@@ -110,7 +110,7 @@ async fn request(client: &Client, stale: bool, output: &Output) -> Result<Backup
         Ok(_) if stale => output.note("warning: this backup holds one node's state, and may lack the latest acknowledged writes"),
         Err(error) if error.is_transient() && !output.is_json() => output.note(
             "if the majority is lost, use --stale; if the surviving node has restarted, stop it and restore from its data \
-             directory. See docs/guides/disaster-recovery.md",
+             directory with `punctual backup restore DIRECTORY --config FILE`",
         ),
         _ => {}
     }

@@ -301,7 +301,7 @@ fn show(cluster: &Cluster, output: &Output) {
     let (up, all) = count_voters(cluster);
     if all > 0 && !has_majority(cluster) {
         return output.line(&format!(
-            "no majority: this node reaches only {up} of {all} voting nodes. The others may still work: list them all in --server to check. If they are down, start them. If they are lost, see docs/guides/disaster-recovery.md"
+            "no majority: this node reaches only {up} of {all} voting nodes. The others may still work: list them all in --server to check. If they are down, start them. If their data is lost, stop all nodes and create a new cluster with `punctual backup restore`, from a surviving data directory or a backup"
         ));
     }
     let leads = cluster.members.iter().find(|m| m.leader);

@@ -112,7 +112,7 @@ pub(crate) struct RunWorkerArgs {
     #[arg(long, value_parser = mail_program, value_name = "PROGRAM")]
     #[arg(requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     mail_with: Option<String>,
-    /// Run HTTP jobs, as created with `--post` and `--get`. See docs/reference/workers.md.
+    /// Run HTTP jobs, as created with `--post` and `--get`.
     #[arg(long, conflicts_with_all = ["command", "shell", "run_payload_commands", "kinds"])]
     http: bool,
     /// Host that HTTP jobs may contact, such as api.example.com or '*.example.com'. Without it, the tenant `default`

@@ -32,8 +32,8 @@ fn verdict(cluster: &Cluster) -> String {
         (0 | 1, ..) => "This cluster has one node. Nothing runs while it is down.".to_owned(),
         _ if there * 2 <= voters => format!(
             "This node reaches no majority: only {there} of {voters} voting nodes are up. Without a majority, no schedule \
-             fires. Check the other nodes, which may still work without this one. If they are lost, follow \
-             docs/guides/disaster-recovery.md."
+             fires. Check the other nodes, which may still work without this one. If their data is lost, \
+             stop all nodes and create a new cluster with `punctual backup restore`, from a surviving data directory or a backup."
         ),
         (_, _, 0) if there < voters => {
             format!(

@@ -84,7 +84,7 @@ impl PgCron {
         let said = error_of(&output);
         Err(match sqlstate(&said) {
             "42501" | "3F000" | "42P01" => format!(
-                "{said}; connect to pg_cron's database, with the grants listed in docs/reference/providers.md"
+                "{said}; connect to pg_cron's database, and let an administrator run `grant usage on schema cron to ROLE; create schema punctual authorization ROLE` there"
             ),
             _ => said,
         })
