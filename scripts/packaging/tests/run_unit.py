@@ -1,6 +1,6 @@
 """Runs a unit's ExecStart with its user, read-only file system and system call filter: run_unit.py ROOT UNIT.
 
-It stands in for systemd, which cannot boot inside a test. Run it as root, in a mount namespace of its own.
+It stands in for systemd, which needs a virtual machine. Run it as root, in a mount namespace of its own.
 """
 
 import ctypes
