@@ -1,6 +1,6 @@
 //! Warns about commands that no known worker could run, or that would run in the wrong shell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Api;
 use punctual_base::command_job::{
@@ -98,7 +98,10 @@ fn worker_warning(
     let admits = |worker: &HostWorker, requires: &Labels| {
         host::admits(worker.kinds.as_ref(), &worker.labels, &kind, requires)
     };
-    let workers = known_workers(api, tenant, queue);
+    let mut workers = known_workers(api, tenant, queue);
+    if queue == ALL_HOSTS_QUEUE {
+        workers.extend(workers_of_absent_hosts(api, tenant, &workers));
+    }
     let mut serving: Vec<_> = workers.iter().filter(|it| serves(it, queue)).collect();
     let detail = if serving.iter().any(|worker| admits(worker, requires)) {
         (queue == ALL_HOSTS_QUEUE).then(|| hosts_left_out(&workers, &kind, requires))??
@@ -197,6 +200,25 @@ fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<HostWorker> {
         workers.extend(recorded.unwrap_or_default());
     }
     workers
+}
+
+/// The recorded workers of the hosts that are switched off. A command for all hosts is meant for those too.
+fn workers_of_absent_hosts(
+    api: &Api,
+    tenant: TenantNo,
+    connected: &[HostWorker],
+) -> Vec<HostWorker> {
+    let present = BTreeSet::from_iter(connected.iter().filter_map(|it| host::name_in(&it.labels)));
+    let hosts =
+        [None, Some(tenant)].map(|scope| api.replica.read().hosts(scope).unwrap_or_default());
+    let absent = hosts
+        .into_iter()
+        .flatten()
+        .filter(|it| !present.contains(it.name.as_str()));
+    absent
+        .flat_map(|it| it.workers)
+        .map(|(worker, _)| worker)
+        .collect()
 }
 
 fn serves(worker: &HostWorker, queue: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Reports problems without a request for them: as notifications and as metrics.
 //!
-//! Invariant: however many problems there are, each of the two takes a small, fixed part of one core.
+//! Invariant: each of the two takes a small, fixed part of one core, but never rests for more than a minute.
 
 mod delayed_overlaps;
 
@@ -29,6 +29,8 @@ use punctual_validate::problem::Error;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After a search for problems, the next one waits this many times as long as it took.
 const REST_FACTOR: u32 = 30;
+/// A search that waited for a stalled disk must not silence alerts for long.
+const REST_MAX: Duration = Duration::from_secs(60);
 const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const ITEMS_PER_COMMAND: usize = 50;
 /// Maximum number of time series that name a tenant.
@@ -41,11 +43,15 @@ pub async fn watch_problems(api: Arc<Api>) {
     let mut rest = INTERVAL;
     loop {
         tokio::time::sleep(rest).await;
-        rest = INTERVAL.max(run_round(&api).await * REST_FACTOR);
+        rest = INTERVAL.max(rest_after(run_round(&api).await));
         if api.replica.memory().cluster.has(feature::PROBLEM_ALERTS) {
             report_warnings(&api).await;
         }
     }
+}
+
+fn rest_after(search: Duration) -> Duration {
+    search.saturating_mul(REST_FACTOR).min(REST_MAX)
 }
 
 /// A manual clock can pass days between two rounds, so each of its steps gets a round if anything depends on that.
@@ -227,13 +233,26 @@ pub(crate) fn problem_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<
             };
             *counts.entry([tenant, it.cause]).or_default() += 1;
         }
+        let ended = clock.monotonic().0;
+        let rest = rest_after(Duration::from_millis(ended.saturating_sub(began)));
         *cached = (
             counts,
-            began + clock.monotonic().0.saturating_sub(began) * u64::from(REST_FACTOR),
+            ended.saturating_add(u64::try_from(rest.as_millis()).unwrap_or(0)),
         );
     }
     all.extend(cached.0.iter().map(|([tenant, cause], count)| {
         NodeMetric::Problems.sample(&[tenant, cause], Value::Whole(*count))
     }));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_search_delays_the_next_by_at_most_a_minute() {
+        let rests = [0, 1, 60].map(|took| rest_after(Duration::from_secs(took)).as_secs());
+        assert_eq!(rests, [0, 30, 60]);
+    }
 }
