@@ -331,6 +331,12 @@ fn a_quiet_runner_reports_skips_failures_a_rejected_file_and_its_shutdown() {
         machine.is_ready() && !machine.read("began").is_empty()
     });
     assert!(machine.ask("problem list").to_string().contains("rejected"));
+    assert!(
+        machine
+            .ask("tenant notify default")
+            .to_string()
+            .contains("recommended")
+    );
     let edited = machine.ask("schedule set a --concurrency-key db");
     assert!(
         edited.to_string().contains("short_start_timeout"),

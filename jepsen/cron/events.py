@@ -72,7 +72,7 @@ EVENTS = [
     Event(
         "kill",
         lambda it: it.kill(),
-        dict.fromkeys((Runner, Host), Difference("SIGKILL", "long", "long needs attention")),
+        dict.fromkeys((Runner, Host), Difference("SIGKILL", "long", '"name":"long"')),
     ),
     Event(
         "long-restart",

@@ -22,7 +22,7 @@ MIB = 1 << 20
 
 RUNNER_OPTIONS = "--notify-problems --follow-clock"
 WORKER_OPTIONS = "--survive-outage 30m"
-ALERT_OPTIONS = "--channel ops --problems --cluster"
+ALERT_OPTIONS = "--channel ops --problems --cluster --recommended"
 
 
 @dataclass(frozen=True)

@@ -11,6 +11,7 @@ use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
 use punctual_model::host::{self, HostWorker};
 use punctual_model::schedule::JobTemplate;
+use punctual_problems::text::label_advice;
 use punctual_validate::convert::command_job::{
     CRONTAB_LABEL, command_out, default_queue, worker_labels,
 };
@@ -242,20 +243,4 @@ fn start_advice(queue: &str) -> String {
         "no command worker serves the queue cron-{host}; on {place}, start the service punctual-cron or \
          `punctual worker --host {host} --run-payload-commands`"
     )
-}
-
-/// Says what to do if no worker has this required label.
-fn label_advice(name: &str, value: &str) -> String {
-    match (name, value) {
-        OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),
-        DIRECTORY_LABEL => "a directory needs a worker of release 0.4.0 or later".to_owned(),
-        SUCCESS_CODES_LABEL => "success codes need a worker of release 0.5.0 or later".to_owned(),
-        SECRETS_LABEL => {
-            "secrets need a worker that was started with --command-secrets DIR".to_owned()
-        }
-        (USER_LABEL, _) => format!(
-            "the worker cannot run commands as {value}; start it as root or as that user, and check its --users"
-        ),
-        _ => format!("no worker has the label {name}={value}"),
-    }
 }

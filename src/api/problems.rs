@@ -19,6 +19,7 @@ impl Viewer for CallerPermissions {
     fn may(&self, access: Access<'_>) -> bool {
         self.any(|it| match access {
             Access::Tenant(tenant) => it.allows_tenant(tenant),
+            Access::WholeTenant(tenant) => it.allows_tenant(tenant) && it.allows_all_queues(),
             Access::AllQueues => self.allows_all_queues(),
             Access::Queue(tenant, queue) => it.allows_tenant(tenant) && it.allows_queue(queue),
             Access::Jobs(tenant, state, queue) => {

@@ -37,3 +37,13 @@ pub fn host_of(queue: &str) -> Option<&str> {
     let host = queue.strip_prefix(HOST_QUEUE_PREFIX);
     host.filter(|host| !host.is_empty())
 }
+
+/// Joins an error's type and message, but leaves out the type of a command's exit, which its message repeats.
+#[must_use]
+pub fn describe_error(kind: Option<&str>, message: Option<&str>) -> String {
+    let parts = kind
+        .filter(|it| *it != "Exit" || message.is_none())
+        .into_iter()
+        .chain(message);
+    Vec::from_iter(parts.filter(|it| !it.is_empty())).join(": ")
+}

@@ -173,3 +173,6 @@ pub const INVITED_HOSTS: Feature = Feature(6);
 pub const TRANSIENT_JOBS: Feature = Feature(6);
 /// A channel can leave HTTP response bodies out of its messages.
 pub const HIDDEN_RESPONSES: Feature = Feature(6);
+/// Paused schedules, missing channels and restarted hung jobs are indexed. Alerts have a first line, and tenants can choose
+/// the recommended rules for them.
+pub const RECOMMENDED_ALERTS: Feature = Feature(6);

@@ -260,6 +260,8 @@ words! {
         ClusterProblems: "cluster_problems",
         /// Extends `problems` with a daily reminder of each open problem.
         DailyReminder: "daily_reminder",
+        /// Extends `problems` with the recommended rules, which include `daily_reminder`.
+        Recommended: "recommended",
     }
 
     /// How an attempt ended.

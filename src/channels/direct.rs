@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::job_details::JobDetails;
 use super::message::NotificationMessage;
 use super::{TIMEOUT, explained, invalid, no_secret, service_formats, webhook, with_secrets};
 use punctual_base::time::Timestamp;
@@ -53,8 +54,14 @@ impl DirectAlert {
         });
         let notification =
             serde_json::from_value(notification).map_err(|why| invalid(why.to_string()))?;
-        let message =
-            NotificationMessage::new(&notification, TENANT, &self.console_url, String::new());
+        let mut message = NotificationMessage::new(
+            &notification,
+            TENANT,
+            &self.console_url,
+            String::new(),
+            &JobDetails::default(),
+        );
+        message.use_first_line();
         let channel = with_secrets(delivery, channel).map_err(no_secret)?;
         let call = match ChannelType::of(&channel) {
             Some(ChannelType::Slack) => service_formats::slack(&channel, &message),

@@ -5,42 +5,89 @@ use serde_json::Value;
 use super::message::{Event, head};
 use punctual_api::Api;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_model::execution::ExecutionState;
+use punctual_problems::other_program;
 use punctual_validate::convert::command_job::summary;
+use punctual_wire::CommandSummary;
 
 /// Maximum number of bytes quoted from an HTTP response.
 const RESPONSE_MAX: usize = 200;
 
-/// Returns a sentence about the event's job, if there is something to add. `shows_response` is false for a channel that
+#[derive(Debug, Default)]
+pub(super) struct JobDetails {
+    pub(super) sentence: String,
+    pub(super) host: Option<String>,
+    /// The program that ran instead of the schedule's command.
+    pub(super) other_program: Option<String>,
+}
+
+impl JobDetails {
+    fn of_command(command: CommandSummary, remark: &str) -> Self {
+        Self {
+            sentence: format!("Command: {command}{remark}."),
+            host: command.host,
+            other_program: None,
+        }
+    }
+
+    fn of_other_command(command: CommandSummary) -> Self {
+        Self {
+            other_program: Some(command.program.clone()),
+            ..Self::of_command(command, ", instead of the schedule's own command")
+        }
+    }
+}
+
+/// Describes the event's job, if there is something to add. `shows_response` is false for a channel that
 /// must not receive response bodies.
 pub(super) fn describe(
     api: &Api,
     tenant: TenantNo,
     event: &Event,
     shows_response: bool,
-) -> Option<String> {
+) -> Option<JobDetails> {
     let reader = api.replica.read();
     let id = event.execution_id.as_deref();
     let run = id.and_then(|id| reader.execution(tenant, &ExecutionId::new(id).ok()?).ok()?);
     let Some(run) = run else {
         let id = ScheduleId::new(event.schedule_id.as_deref()?).ok()?;
-        let (row, _) = reader.schedule(tenant, &id).ok()??;
+        let (row, status) = reader.schedule(tenant, &id).ok()??;
+        // The recovery of a problem names no run, so the latest success stands in.
+        let success = status
+            .recent
+            .iter()
+            .rfind(|it| it.state == ExecutionState::Succeeded);
+        let success = success.filter(|_| event.event == "recovered");
+        if let Some(other) =
+            success.and_then(|it| other_program(&reader, tenant, it.execution.as_str()))
+        {
+            return Some(JobDetails::of_other_command(other));
+        }
         let job = &row.spec.template;
         let command = summary(job, &job.payload, reader.queue_name(row.queue)?.as_str())?;
-        return Some(format!("Command: {command}."));
+        return Some(JobDetails::of_command(command, ""));
     };
     let run = run.execution();
     let attempt = run.attempts.last();
     if run.template.is_http_job() {
         let error: Value = serde_json::from_slice(&attempt?.error).ok()?;
         let response = response_start(&error["details"]).filter(|_| shows_response)?;
-        return Some(format!("Response: {response}"));
+        return Some(JobDetails {
+            sentence: format!("Response: {response}"),
+            ..JobDetails::default()
+        });
+    }
+    if let Some(other) = other_program(&reader, tenant, run.id.as_str()) {
+        return Some(JobDetails::of_other_command(other));
     }
     let queue = reader.queue_name(run.queue)?.as_str();
     let command = summary(&run.template, &reader.payload(run).ok()?, queue)?;
     Some(match attempt.filter(|_| command.host.is_none()) {
         // A worker's id starts with the name of its machine.
-        Some(attempt) => format!("Command: {command} on the worker {}.", attempt.worker),
-        None => format!("Command: {command}."),
+        Some(attempt) => {
+            JobDetails::of_command(command, &format!(" on the worker {}", attempt.worker))
+        }
+        None => JobDetails::of_command(command, ""),
     })
 }
 

@@ -62,8 +62,9 @@ pub struct NotificationSender {
 struct DeliveryContext {
     channel: Channel,
     log: String,
-    /// A sentence about the job, such as its command and host.
-    job_details: Option<String>,
+    job_details: Option<job_details::JobDetails>,
+    /// Whether the tenant has chosen the recommended rules for alerts.
+    is_recommended: bool,
     /// Whether a newer message about the same source, such as a schedule, has made this one outdated.
     is_superseded: bool,
     cluster_id: u64,
@@ -144,9 +145,17 @@ impl NotificationSender {
             Outcome::fail("Channel", "this node does not know the channel's type")
         })?;
         let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
-        let message =
-            NotificationMessage::new(notification, &lease.tenant, &self.console_url, stored.log)
-                .with_details(stored.job_details);
+        let mut message = NotificationMessage::new(
+            notification,
+            &lease.tenant,
+            &self.console_url,
+            stored.log,
+            &stored.job_details.unwrap_or_default(),
+        );
+        // Programs can match on the title of these two types, so it changes only on request.
+        if stored.is_recommended || !matches!(kind, ChannelType::Webhook | ChannelType::PagerDuty) {
+            message.use_first_line();
+        }
         let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;
         let is_checked = is_late || kind == ChannelType::PagerDuty;
         if is_checked && stored.is_superseded {
@@ -251,6 +260,12 @@ impl NotificationSender {
         };
         let cluster_id = reader.cluster.original_id.unwrap_or(reader.cluster.id);
         let tenant = Some(row.tenant).filter(|_| origin == Some(Cause::Notification));
+        let settings = reader
+            .tenants
+            .get(&row.tenant)
+            .and_then(|it| it.notify.as_ref());
+        let is_recommended = settings
+            .is_some_and(|it| it.wants(NoticeEvent::Recommended) && it.channels.contains(&row.id));
         drop(reader);
         let shows_response = lines > 0 && channel.response_body != Some(false);
         Ok(DeliveryContext {
@@ -261,6 +276,7 @@ impl NotificationSender {
             log: log.and_then(Result::ok).unwrap_or_default(),
             is_superseded,
             cluster_id,
+            is_recommended,
         })
     }
 }

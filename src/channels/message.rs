@@ -5,8 +5,13 @@
 
 use serde::Deserialize;
 
+use super::job_details::JobDetails;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use punctual_base::http_job::KIND as HTTP_KIND;
+use punctual_problems::stored_error::essence;
+
+/// Maximum length of a title with an error, in bytes.
+const TITLE_MAX: usize = 250;
 
 /// The payload of a notification's execution, as the state machine writes it.
 #[derive(Debug, Deserialize)]
@@ -50,6 +55,8 @@ pub(super) struct Event {
     /// In an alert, the object that has the problem.
     name: Option<String>,
     next_step: Option<String>,
+    /// In an alert, the first line.
+    title: Option<String>,
     /// Whether the channel has been told of the problem before.
     repeated: bool,
 }
@@ -77,6 +84,10 @@ pub(super) struct NotificationMessage {
     pub(super) name: String,
     /// One line, such as `billing/invoices failed`.
     pub(super) title: String,
+    /// A title that also has the host and the error.
+    pub(super) first_line: String,
+    /// Whether `title` is that line.
+    pub(super) has_error_in_title: bool,
     /// One line of details.
     pub(super) text: String,
     pub(super) execution_id: String,
@@ -96,6 +107,7 @@ impl NotificationMessage {
         tenant: &str,
         console: &str,
         log: String,
+        job: &JobDetails,
     ) -> Self {
         let event = &notification.event;
         let (group, name) = notification.source.split_once('/').unwrap_or_default();
@@ -115,7 +127,7 @@ impl NotificationMessage {
             "running_longer_than" => (MessageSeverity::Bad, "is running too long"),
             _ => (MessageSeverity::Bad, "failed"),
         };
-        let title = match (tone, group, tenant) {
+        let title = |name: &str| match (tone, group, tenant) {
             (MessageSeverity::Test, ..) => format!("Test of the channel {}", notification.channel),
             (_, "brake", _) => format!("The circuit breaker of {name} {happened}"),
             (_, "http", "default") => format!("{HTTP_KIND} {happened} for {name}"),
@@ -123,6 +135,23 @@ impl NotificationMessage {
             (.., "default") => format!("{name} {happened}"),
             _ => format!("{tenant}/{name} {happened}"),
         };
+        let located = title(
+            &job.host
+                .as_ref()
+                .map_or_else(|| name.to_owned(), |host| format!("{name} on {host}")),
+        );
+        let mut first_line = match (&event.title, &event.error) {
+            (Some(own), _) if tenant == "default" => own.clone(),
+            (Some(own), _) => format!("{tenant}: {own}"),
+            (None, Some(error)) => format!("{located}: {}", essence(error)),
+            (None, None) => located,
+        };
+        if let Some(program) = &job.other_program {
+            first_line += &format!(" (a manual run of {program}, not its own command)");
+        }
+        if event.repeated && event.title.is_some() {
+            first_line += " (still open)";
+        }
         let page = match (&event.execution_id, &event.schedule_id) {
             (Some(id), _) => format!("/t/{tenant}/executions/{}", encoded(id)),
             (None, Some(id)) => format!("/t/{tenant}/schedules/{}", encoded(id)),
@@ -135,8 +164,10 @@ impl NotificationMessage {
             tone,
             tenant: tenant.to_owned(),
             name: line(if group == "http" { HTTP_KIND } else { name }),
-            title: line(&title),
-            text: line(&details(event, tone)),
+            title: line(&title(name)),
+            first_line: head(&line(&first_line), TITLE_MAX),
+            has_error_in_title: false,
+            text: line(format!("{} {}", details(event, tone), job.sentence).trim_end()),
             execution_id: line(event.execution_id.as_deref().unwrap_or_default()),
             error: line(event.error.as_deref().unwrap_or_default()),
             log,
@@ -149,12 +180,10 @@ impl NotificationMessage {
         }
     }
 
-    /// Appends a sentence about the job to the text.
-    pub(super) fn with_details(mut self, details: Option<String>) -> Self {
-        if let Some(details) = details {
-            self.text = line(&format!("{} {details}", self.text));
-        }
-        self
+    /// Puts the host and the error into the title.
+    pub(super) fn use_first_line(&mut self) {
+        self.title.clone_from(&self.first_line);
+        self.has_error_in_title = true;
     }
 
     /// Everything but the title and the link as plain text, with at most `log_max` bytes of the log.
@@ -228,6 +257,18 @@ pub(super) fn head(text: &str, max: usize) -> String {
     }
     let (kept, _) = text.split_at(text.floor_char_boundary(max.saturating_sub(CUT.len())));
     format!("{kept}{CUT}")
+}
+
+/// The start of `text` with each character escaped, in at most `max` bytes. An escape is never cut in two.
+pub(super) fn head_escaped(text: &str, max: usize, escape: impl Fn(char) -> String) -> String {
+    let mut kept = String::new();
+    for piece in text.chars().map(escape) {
+        if kept.len() + piece.len() + CUT.len() > max {
+            return kept + CUT;
+        }
+        kept += &piece;
+    }
+    kept
 }
 
 /// The end of `text`, in at most `max` bytes.

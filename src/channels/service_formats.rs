@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::message::{MessageSeverity, NotificationMessage, head, tail, tail_escaped};
+use super::message::{
+    MessageSeverity, NotificationMessage, head, head_escaped, tail, tail_escaped,
+};
 use punctual_wire::{Channel, HttpCall, Json};
 
 const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
@@ -55,7 +57,7 @@ pub(super) fn slack(channel: &Channel, message: &NotificationMessage) -> HttpCal
     // `verbatim` turns off the automatic links for URLs, @names and #channels.
     let markup = |text: String| json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}});
     let mut blocks = vec![
-        json!({"type": "header", "text": plain(escaped(&message.title, 150))}),
+        json!({"type": "header", "text": plain(head_escaped(&message.title, 150, for_slack))}),
         json!({"type": "section", "text": plain(escaped(&message.text, 3_000))}),
     ];
     for (heading, text) in [("Error", &message.error), ("Last log lines", &message.log)] {
@@ -110,7 +112,7 @@ pub(super) fn discord(channel: &Channel, message: &NotificationMessage) -> HttpC
         MessageSeverity::Good => 0x0012_b76a,
         MessageSeverity::Test => 0x002e_90fa,
     };
-    let title = tail_escaped(&message.title, 256, for_discord);
+    let title = head_escaped(&message.title, 256, for_discord);
     let body = json!({
         "embeds": [{"title": title, "description": description, "color": color}],
         "allowed_mentions": {"parse": []},
@@ -192,6 +194,7 @@ pub(super) fn pagerduty(
         return post(channel, &body);
     }
     let summary = match message.error.as_str() {
+        _ if message.has_error_in_title => message.title.clone(),
         "" => message.title.clone(),
         error => format!("{}: {error}", message.title),
     };

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::job_details::JobDetails;
 use crate::message::{NotificationMessage, head, tail, tail_escaped};
 use crate::service_formats::{dedup_key, slack};
 
@@ -13,6 +14,7 @@ fn message(event: &Value) -> NotificationMessage {
         "billing",
         "https://jobs.example",
         String::new(),
+        &JobDetails::default(),
     )
 }
 
@@ -73,5 +75,45 @@ fn a_problem_keeps_its_incident_key() {
     assert_eq!(
         dedup_key(1, "default", "problem/85e5e01f8eb79b79"),
         "punctual-9bfb8d58d4b0b9324d570eb62b6d6fb2"
+    );
+}
+
+#[test]
+fn a_long_first_line_keeps_its_start() {
+    let error = format!("exit status 1: no space {}", "<".repeat(200));
+    let mut failed = message(&json!({"event": "failed", "error": error}));
+    failed.use_first_line();
+    let body: Value = slack(&punctual_wire::Channel::default(), &failed)
+        .body
+        .unwrap()
+        .parse()
+        .unwrap();
+    let header = body["blocks"][0]["text"]["text"].as_str().unwrap();
+    assert!(
+        header.starts_with("billing/invoices failed: no space &lt;") && header.len() <= 150,
+        "{header}"
+    );
+}
+
+#[test]
+fn a_recovery_by_another_command_says_what_ran() {
+    let payload =
+        json!({"channel": "ops", "source": "schedule/backup", "event": {"event": "recovered"}});
+    let job = JobDetails {
+        host: Some("db1".to_owned()),
+        other_program: Some("df".to_owned()),
+        ..JobDetails::default()
+    };
+    let sent = NotificationMessage::new(
+        &serde_json::from_value(payload).unwrap(),
+        "default",
+        "",
+        String::new(),
+        &job,
+    );
+    assert_eq!(sent.title, "backup recovered");
+    assert_eq!(
+        sent.first_line,
+        "backup on db1 recovered (a manual run of df, not its own command)"
     );
 }

@@ -58,11 +58,12 @@ impl JobReport {
         let Ok(error) = json.parse::<WorkerError>() else {
             return Self::of(json);
         };
-        let headline: Vec<_> = error.kind.into_iter().chain(error.message).collect();
+        let headline = punctual_base::command_job::describe_error(
+            error.kind.as_deref(),
+            error.message.as_deref(),
+        );
         let mut report = Self::of(&error.details);
-        report
-            .0
-            .insert(0, ("", ReportSection::Headline(headline.join(": "))));
+        report.0.insert(0, ("", ReportSection::Headline(headline)));
         report
     }
 }

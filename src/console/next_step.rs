@@ -1,69 +1,74 @@
-//! Turns the commands in a problem's next step into buttons.
+//! Shows a problem's next step with buttons instead of commands.
 
-use punctual_wire::v1::OpenProblem;
+use punctual_wire::v1::{NextStepPart, OpenProblem};
 
-use crate::formatting::split_commands;
 use crate::layout::Button;
 use crate::visitor::RequestContext;
 
-/// The commands that the console has a form for: noun, verb, route id and the button's label. The noun also names the
-/// route's path parameter.
-const COMMANDS: &[[&str; 4]] = &[
-    ["schedule", "trigger", "triggerSchedule", "Run now"],
-    ["schedule", "resume", "resumeSchedule", "Resume"],
-    ["schedule", "set", "patchSchedule", "Edit"],
-    ["schedule", "backfill", "backfillSchedule", "Backfill"],
-    ["execution", "replay", "replayExecution", "Replay"],
-    ["execution", "cancel", "cancelExecution", "Cancel the run"],
-    ["batch", "retry", "retryBatch", "Retry failures"],
-    ["batch", "cancel", "cancelBatch", "Cancel batch"],
-    ["queue", "resume", "resumeQueue", "Resume queue"],
-    ["tenant", "resume", "resumeTenant", "Resume tenant"],
-    ["kind", "resume", "resumeKind", "Resume kind"],
-    ["key", "resume", "resumeKey", "Resume key"],
-    ["cluster", "resume", "resumeCluster", "Resume cluster"],
-    ["cluster", "accept-clock", "acceptClock", "Accept clock"],
-    ["operation", "resume", "resumeOperation", "Resume"],
-    ["operation", "abort", "abortOperation", "Abort"],
-    ["host", "retire", "retireHost", "Retire host"],
-    ["channel", "test", "testChannel", "Test channel"],
+/// The operations that the console has a form for, each with its button's label.
+const LABELS: &[(&str, &str)] = &[
+    ("triggerSchedule", "Run now"),
+    ("resumeSchedule", "Resume"),
+    ("replayExecution", "Replay"),
+    ("cancelExecution", "Cancel the run"),
+    ("resumeQueue", "Resume queue"),
+    ("resumeTenant", "Resume tenant"),
+    ("resumeKind", "Resume kind"),
+    ("resumeKey", "Resume key"),
+    ("resumeCluster", "Resume cluster"),
+    ("retireHost", "Retire host"),
+    ("testChannel", "Test channel"),
 ];
 
-/// The buttons for the commands in the problem's next step that the user may run.
-pub(crate) fn buttons(visitor: &RequestContext, problem: &OpenProblem) -> Vec<Button> {
-    let commands = split_commands(&problem.next_step)
-        .into_iter()
-        .skip(1)
-        .step_by(2);
-    commands
-        .filter_map(|command| button(visitor, problem, command))
-        .collect()
+#[derive(Default)]
+pub(crate) struct Advice {
+    /// Words, each followed by a command that has no button, if there is one.
+    pub(crate) parts: Vec<(String, Option<String>)>,
+    pub(crate) buttons: Vec<Button>,
 }
 
-/// `None` if no form does exactly what `command` does.
-fn button(visitor: &RequestContext, problem: &OpenProblem, command: &str) -> Option<Button> {
-    let mut words = command.split_whitespace().skip(1);
-    let asked = [words.next()?, words.next()?];
-    let [noun, _, call, label] = *COMMANDS.iter().find(|it| it.starts_with(&asked))?;
-    let mut named = Vec::new();
-    if noun != "cluster" {
-        // A name in shell quotes, or a placeholder, needs a person.
-        let is_name =
-            |word: &&str| !word.starts_with('\'') && !["NAME", "HOST", "ID"].contains(word);
-        named.push((noun, words.next().filter(is_name)?));
-    }
-    // The tenant comes from the problem, because the text can quote names that another tenant chose.
-    let tenant = problem.tenant.as_deref().unwrap_or("default");
-    if !["cluster", "queue", "kind", "tenant", "operation"].contains(&noun) {
-        named.push(("tenant", tenant));
-    }
-    while let Some(flag) = words.next() {
-        match flag {
-            "--tenant" if words.next() == Some(tenant) => {}
-            "--force" if call == "replayExecution" => named.push(("/force", "true")),
-            "--cancel-outdated" => named.push(("outdated", "cancel")),
-            _ => return None,
+impl Advice {
+    /// `details` is the label of the link that shows more about the problem.
+    pub(crate) fn of(
+        visitor: &RequestContext,
+        problem: &OpenProblem,
+        details: Option<&str>,
+    ) -> Self {
+        let mut advice = Self::default();
+        // The leader runs an earlier release.
+        if problem.next_step_parts.is_empty() {
+            advice.parts.push((problem.next_step.clone(), None));
         }
+        for part in &problem.next_step_parts {
+            let (label, button) = button(visitor, part).unzip();
+            advice.buttons.extend(button);
+            advice
+                .parts
+                .push(match label.or(details.filter(|_| part.shows_details)) {
+                    Some(label) => (format!("press “{label}”"), None),
+                    None => (part.text.clone(), part.command.clone()),
+                });
+        }
+        advice
     }
-    Some(visitor.button(call, &named).named(label))
+}
+
+/// `None` if the console has no form for the command, or the user may not use it.
+fn button(visitor: &RequestContext, part: &NextStepPart) -> Option<(&'static str, Button)> {
+    let (call, label) = *LABELS
+        .iter()
+        .find(|it| Some(it.0) == part.operation.as_deref())?;
+    let named = Vec::from_iter(
+        part.arguments
+            .iter()
+            .map(|(name, value)| match name.as_str() {
+                "force" => ("/force", "true"),
+                "cancel-outdated" => ("outdated", "cancel"),
+                name => (name, value.as_str()),
+            }),
+    );
+    let tenant = part.arguments.get("tenant").map(String::as_str);
+    visitor
+        .may_in(call, tenant)
+        .then(|| (label, visitor.button(call, &named).named(label)))
 }

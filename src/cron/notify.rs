@@ -67,6 +67,23 @@ async fn subscribe_tenant(
     } else {
         notify = Notify::default();
     }
+    // A subscription that an operator made keeps its rules.
+    let has = |event: &str| stored.on.iter().flatten().any(|it| it == event);
+    let keeps_rules = has("recommended") || (has_others && has("problems"));
+    if is_wanted && !keeps_rules {
+        let mut preferred = notify.clone();
+        preferred
+            .on
+            .get_or_insert_default()
+            .push("recommended".to_owned());
+        match client.put_tenant_notify(client.tenant(), &preferred).await {
+            // The cluster may not have been upgraded yet.
+            Err(error) if !error.is_transient() => output.note(&format!(
+                "warning: --notify-problems: cannot use the recommended rules: {error}"
+            )),
+            done => return done.map(drop),
+        }
+    }
     if notify != stored {
         client.put_tenant_notify(client.tenant(), &notify).await?;
     }

@@ -24,14 +24,15 @@ pub(super) fn route() -> Route {
         .asks_leader()
         .needs(Permission::Read)
         .scoped()
-        .response::<wire::Overview>(200, "The problems that nobody has acknowledged. `/v1/problems` has their ids and next steps.")
+        .response::<wire::v1::Overview>(200, "The problems that nobody has acknowledged. `/v1/problems` has their ids and next steps.")
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let found = api.long_read(move |api| {
-        let mut all = merged(problems::find_all(api, &call.rights)?);
+        let mut finder = problems::finder(api, &call.rights);
+        let mut all = merged(finder.all(&problems::system_facts(api, &call.rights)?)?);
         all.retain(|problem| problem.shown.acknowledged_by.is_none());
-        let mut answer = wire::Overview::default();
+        let mut answer = wire::v1::Overview::default();
         if call.rights.is_unscoped() {
             let (minutes, mut hour) = (api.leader.last_hour(), ActivityCounts::default());
             for (from, minute) in &minutes {
@@ -42,6 +43,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 .first()
                 .map(|(from, _)| activity_out(api.leader.counted_from(*from), &hour));
         }
+        answer.paused_schedules = finder.count_paused()?;
         answer.more = width::to_u64(all.len().saturating_sub(SHOWN));
         all.truncate(SHOWN);
         answer.concerns = all.into_iter().map(FoundProblem::into_concern).collect();

@@ -47,7 +47,7 @@ pub(crate) fn finder<'a>(api: &'a Api, rights: &'a CallerPermissions) -> Finder<
     Finder::new(&api.replica, rights, api.leader.now(), facts)
 }
 
-fn system_facts(api: &Api, rights: &CallerPermissions) -> Result<SystemFacts, Error> {
+pub(crate) fn system_facts(api: &Api, rights: &CallerPermissions) -> Result<SystemFacts, Error> {
     Ok(SystemFacts {
         cluster: rights.is_unscoped().then(|| cluster_facts(api)),
         workers: workers_of(api, rights, None),

@@ -42,6 +42,8 @@ pub struct AlertMessage {
     pub next_step: String,
     /// The execution whose log the message includes.
     pub execution: Option<ExecutionId>,
+    /// The first line, with the job, its host and its error.
+    pub title: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

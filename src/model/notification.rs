@@ -45,6 +45,7 @@ impl Notify {
     pub fn wants(&self, event: NoticeEvent) -> bool {
         let has = |event| self.on.contains(&event);
         has(event)
+            || (event == NoticeEvent::DailyReminder && has(NoticeEvent::Recommended))
             || (event == NoticeEvent::Recovered
                 && (has(NoticeEvent::AttemptFailed) || has(NoticeEvent::Problem)))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::AlertChange;
-use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
+use punctual_base::ids::{ChannelId, ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 pub use punctual_base::vocabulary::ProblemCause;
 
@@ -148,11 +148,16 @@ pub enum EvidenceChange {
     },
     /// A queue in which one-off jobs expired has a worker for them again.
     WorkerReturned { tenant: TenantNo, queue: QueueNo },
-    /// The schedule's latest run did not succeed, and ended before the problem index existed.
+    /// The schedule failed or was paused before the problem index recorded that.
     OldOutcome {
         tenant: TenantNo,
         schedule: ScheduleId,
     },
     /// All such schedules have been found.
     OldOutcomesExamined,
+    /// A channel that was missing exists now, or is no longer named.
+    ChannelFixed {
+        tenant: TenantNo,
+        channel: ChannelId,
+    },
 }

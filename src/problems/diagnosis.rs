@@ -7,9 +7,11 @@ mod misses;
 mod open_runs;
 mod outdated_runs;
 mod parents;
+mod recommended;
 mod waits;
 
-pub use open_runs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN, silent_since};
+pub use open_runs::silent_since;
+pub use punctual_state::problems::hangs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN};
 pub use waits::{ConnectedWorkers, LATE_IF_BUSY, Wait, waiting_since};
 
 use crate::symptom::{Description, Title};
@@ -20,6 +22,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::http_target::http_target;
+use punctual_state::problems::has_recommended_rules;
 use punctual_state::reader::StateReader;
 
 /// A pause without an end time counts as forgotten after this long.
@@ -205,7 +208,12 @@ impl<'a> Diagnosis<'a> {
             );
         }
         let mut distinct = Vec::<Finding>::new();
-        for found in all {
+        for mut found in all {
+            if has_recommended_rules(self.reader, row.tenant)
+                && let Some(until) = self.tolerated_until(row, status, &found)
+            {
+                found.notify_at = found.notify_at.max(until);
+            }
             let subject = |it: &Finding| it.subject(row.tenant, &row.id);
             let Some(first) = distinct
                 .iter_mut()
@@ -240,6 +248,7 @@ impl<'a> Diagnosis<'a> {
         if let Some(missed) = missed.cloned() {
             found.description.error = missed.description.error;
             found.description.target = missed.description.target;
+            found.description.failed_host = missed.description.failed_host;
             found.execution = missed.execution;
             found.shared = missed
                 .shared

@@ -22,6 +22,8 @@ pub trait Viewer {
 #[derive(Clone, Copy)]
 pub enum Access<'a> {
     Tenant(&'a str),
+    /// The tenant's work in every queue.
+    WholeTenant(&'a str),
     AllQueues,
     Queue(&'a str, &'a str),
     Jobs(&'a str, &'a MemoryState, QueueNo),

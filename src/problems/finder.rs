@@ -11,6 +11,7 @@ mod cluster;
 mod dead_letters;
 mod evidence;
 mod jobs;
+mod pauses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,6 +136,7 @@ impl<'a> Finder<'a> {
             if self.tenants.contains_key(&tenant) {
                 self.failed_jobs(tenant)?;
                 self.indexed_work(tenant)?;
+                self.suspect_pauses(tenant)?;
             }
         }
         self.untracked_dead_letters()?;
@@ -290,6 +292,15 @@ impl<'a> Finder<'a> {
             condition: it.condition.clone(),
         };
         let mut problem = FoundProblem::new(tenant, subject, it, Symptom::System(symptom).into());
+        match &problem.description.symptom {
+            Symptom::System(SystemSymptom::ChannelFailing { channel, .. }) => {
+                problem.next_step = NextStep::TestChannel(channel.clone())
+            }
+            Symptom::System(SystemSymptom::ChannelMissing { channel, .. }) => {
+                problem.next_step = NextStep::CreateChannel(channel.clone())
+            }
+            _ => {}
+        }
         let is_paused = problem.cause() == Some(ProblemCause::Paused);
         let is_always_listed = problem.shown.object == About::Resources && is_paused;
         let is_decided_by_people = is_always_listed || problem.shown.object == About::Plans;

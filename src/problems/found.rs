@@ -51,6 +51,12 @@ pub struct FoundProblem {
     /// Names it in the title of a message, if `shown.name` does not.
     pub(crate) title: Option<Title>,
     pub(crate) may_name_other_tenants: bool,
+    /// The host that the affected jobs run on, if they all have the same.
+    pub(crate) host: Option<String>,
+    /// The host that the problem's queue belongs to.
+    pub(crate) queue_host: Option<String>,
+    /// The program or kind of the affected one-off jobs, if they all have the same.
+    pub(crate) job: Option<String>,
 }
 
 impl FoundProblem {
@@ -80,6 +86,9 @@ impl FoundProblem {
             is_muted: false,
             title: None,
             may_name_other_tenants: false,
+            host: None,
+            queue_host: None,
+            job: None,
         }
     }
 
@@ -117,12 +126,27 @@ impl FoundProblem {
 
     pub(crate) fn render_next_step(&mut self) {
         let tenant = self.shown.tenant.as_deref().unwrap_or_default();
-        self.shown.next_step = text::next_step(&self.next_step, &self.description.symptom, tenant);
+        self.shown.next_step_parts =
+            text::next_step_parts(&self.next_step, &self.description.symptom, tenant);
+        self.shown.next_step = text::joined(&self.shown.next_step_parts);
     }
 
     /// `None` for most states of managed resources and plans.
     pub fn cause(&self) -> Option<ProblemCause> {
         ProblemCause::from_word(&self.shown.cause)
+    }
+
+    /// For dead letters, the subject that the jobs had if they hung before they failed.
+    #[must_use]
+    pub fn subject_if_hung(&self) -> Option<Subject> {
+        let Symptom::FailedJobs { job, queue, .. } = &self.description.symptom else {
+            return None;
+        };
+        Some(Subject::HungJobs {
+            tenant: self.tenant,
+            queue: queue.clone()?,
+            kind: job.clone(),
+        })
     }
 
     /// Adds another case of the same cause. Normally the older one describes both.
@@ -132,6 +156,10 @@ impl FoundProblem {
             std::mem::swap(self, &mut other);
         }
         let is_equal = self.is_consequence == other.is_consequence;
+        if is_equal {
+            self.host.take_if(|it| Some(&*it) != other.host.as_ref());
+            self.job.take_if(|it| Some(&*it) != other.job.as_ref());
+        }
         self.is_muted &= other.is_muted || !is_equal;
         self.grew_at = self.grew_at.max(other.grew_at);
         self.missed_at = self.missed_at.max(other.missed_at);

@@ -32,6 +32,8 @@ pub struct Observations {
     pub logged_waits: BTreeSet<(TenantNo, ScheduleId)>,
     /// Where the search for outcomes from before the problem index continues.
     pub old_outcomes_from: (TenantNo, Option<Vec<u8>>),
+    /// The feature level at which that search began. A higher level indexes more, so the search begins again.
+    pub old_outcomes_level: u16,
 }
 
 /// Tells a backlog that drains from one that falls further and further behind. Only its size shows that, because the

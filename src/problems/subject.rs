@@ -72,6 +72,8 @@ pub enum Subject {
     Target(TenantNo, String),
     /// A cause that can stop any of a tenant's schedules.
     Tenant(TenantNo, ProblemCause),
+    /// Schedules that have been paused for long, without an end time.
+    ForgottenPauses(TenantNo),
     ClusterPause,
     /// A setting that stops jobs in any queue.
     Setting(ProblemCause, Scope),
@@ -116,6 +118,7 @@ impl Subject {
             Self::Workers(queue) => format!("queue {queue} no_worker queue {queue}"),
             Self::Target(tenant, host) => format!("{} target {host}", tenant.0),
             Self::Tenant(tenant, cause) => format!("{} {}", tenant.0, cause.as_str()),
+            Self::ForgottenPauses(tenant) => format!("{} forgotten pauses", tenant.0),
             Self::ClusterPause => "cluster pause".to_owned(),
             Self::Setting(cause, scope) => format!("{} {}", cause.as_str(), scope.key()),
             Self::QueueSetting(queue, cause, scope) => {

@@ -21,6 +21,16 @@ pub struct Description {
     pub error: String,
     /// The host that an HTTP job calls. It is part of the payload, so it is shown only with the error.
     pub target: Option<String>,
+    /// For a run on every host, the first host that failed.
+    pub failed_host: Option<FailedHost>,
+}
+
+#[derive(Clone, Debug)]
+pub struct FailedHost {
+    pub name: String,
+    pub error: String,
+    /// The number of other hosts that failed.
+    pub others: usize,
 }
 
 impl From<Symptom> for Description {
@@ -31,6 +41,7 @@ impl From<Symptom> for Description {
             host: None,
             error: String::new(),
             target: None,
+            failed_host: None,
         }
     }
 }
@@ -52,6 +63,12 @@ pub enum Symptom {
     Overlaps {
         count: u64,
     },
+    /// One run has lasted for `age`, and `skipped` runs were lost meanwhile.
+    BlocksRuns {
+        age: Millis,
+        skipped: u64,
+    },
+    ForgottenPause(Millis),
     NoTimesLeft,
     Skipped(Skip),
     ParentStopped(ScheduleId, ParentFault),
@@ -138,6 +155,12 @@ pub enum SystemSymptom {
         tenant: String,
         channel: String,
     },
+    /// Messages were lost, because the settings of `owner` name a channel that does not exist.
+    MessagesLost {
+        tenant: String,
+        channel: String,
+        owner: SettingsOwner,
+    },
     BatchBlocked {
         batch: String,
         error: String,
@@ -179,13 +202,34 @@ pub enum Delay {
 #[derive(Clone, Debug)]
 pub struct Workers {
     pub queue: String,
+    /// The host that the queue belongs to.
+    pub host: Option<String>,
+}
+
+/// Why no worker takes a job.
+#[derive(Clone, Debug)]
+pub enum Lack {
+    /// None is connected. The job requires these labels.
+    Worker(BTreeMap<String, String>),
+    /// The connected workers do not handle this kind.
+    Kind(String),
+    /// The connected workers do not have this label.
+    Label(String, String),
+    /// A suitable worker has connected since.
+    Ended,
+}
+
+#[derive(Clone, Debug)]
+pub enum SettingsOwner {
+    Queue(String),
+    Schedule(ScheduleId),
+    JobOrBreaker,
 }
 
 /// What a ready job waits for.
 #[derive(Clone, Debug)]
 pub enum Awaited {
-    /// A worker with these labels.
-    Worker(Workers, Vec<(String, String)>),
+    Worker(Workers, Lack),
     Slot(Workers),
     Limit(Scope),
     ZeroLimit(Scope),

@@ -254,3 +254,17 @@ fn each_missed_run_has_its_cause_and_next_step() {
         );
     }
 }
+
+#[test]
+fn the_first_line_keeps_what_explains_an_error() {
+    for (stored, shown) in [
+        ("Exit: exit status 1: tar: no space", "tar: no space"),
+        ("Exit: exit status 1", "exit status 1"),
+        ("Exit: exit status 137: copying", "exit status 137: copying"),
+        ("Signal: ended by SIGKILL", "ended by SIGKILL"),
+        ("KeyError: 'id'", "KeyError: 'id'"),
+        ("lease_expired", "its worker stopped responding"),
+    ] {
+        assert_eq!(crate::stored_error::essence(stored), shown);
+    }
+}

@@ -1,10 +1,13 @@
 //! Renders problems as text: their descriptions, their next steps and the names of their alerts.
 
 mod advice;
+mod first_line;
 mod jobs;
 mod system;
 
-pub use advice::{next_step, outdated_runs_warning, remedy};
+pub(crate) use advice::{joined, next_step_parts};
+pub use advice::{label_advice, next_step, outdated_runs_warning, remedy};
+pub use first_line::first_line;
 pub use jobs::{sentence, unreported_wait};
 pub use system::{LEASE_SHORTAGE, certificate_warning, disk_warning};
 
@@ -14,7 +17,6 @@ use crate::diagnosis::Finding;
 use crate::found::Counted;
 use crate::symptom::{SystemSymptom, Title};
 use crate::{FoundProblem, Scope, Subject, Symptom};
-use punctual_base::command_job::host_of;
 use punctual_model::problem::ProblemCause;
 use punctual_wire::ConcernObject as About;
 
@@ -94,9 +96,10 @@ pub fn alert_name(problem: &FoundProblem) -> String {
         (None, _) => match (problem.shown.object, problem.cause()) {
             (About::Schedule, _) if name.is_empty() => "a group of schedules".to_owned(),
             (About::Schedule | About::DeadLetters, _) => name.clone(),
-            (About::Queue, _) => {
-                host_of(name).map_or_else(|| format!("queue {name}"), |host| format!("host {host}"))
-            }
+            (About::Queue, _) => problem
+                .queue_host
+                .as_ref()
+                .map_or_else(|| format!("queue {name}"), |host| format!("host {host}")),
             (About::Operation, _) => format!("operation {name}"),
             (About::Provider, _) => format!("provider {name}"),
             (About::Resources, _) => "a managed resource".to_owned(),

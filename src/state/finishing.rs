@@ -354,12 +354,18 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
     let key = keys::status(tenant, id);
     status.open.retain(|open| *open != execution.id);
     status.buffered.retain(|buffered| *buffered != execution.id);
-    count_outcome(context, &mut status, done);
-    if execution.state == ExecutionState::Succeeded {
-        alarm::restart(context, tenant, id, &mut status);
+    // The outcome of another command says nothing about the schedule's own.
+    let is_ignored =
+        problems::has_other_command(&context.txn, execution, &execution.template.payload)?
+            && problems::has_recommended_rules(context.state, tenant);
+    if !is_ignored {
+        count_outcome(context, &mut status, done);
+        if execution.state == ExecutionState::Succeeded {
+            alarm::restart(context, tenant, id, &mut status);
+        }
+        problems::note_end(context, &mut status, done)?;
+        notifications::on_execution_end(context, done, Some(&mut status))?;
     }
-    problems::note_end(context, &mut status, done)?;
-    notifications::on_execution_end(context, done, Some(&mut status))?;
     overlap::start_next(context, tenant, &mut status)?;
     let failed = execution.state == ExecutionState::DeadLettered;
     let may_be_over = status.next.is_none() && status.open.is_empty();

@@ -19,6 +19,7 @@ pub(crate) mod channels;
 pub(crate) mod delayed;
 mod event;
 mod eviction;
+mod missing_channels;
 mod mutes;
 pub(crate) mod overdue;
 
@@ -302,6 +303,7 @@ fn notify(
             enqueue(context, tenant, &notify.queue, template(notify, payload))?;
         }
     }
+    missing_channels::note(context, occasion, own)?;
     match context.state.channels.is_empty() {
         true => Ok(()),
         false => channels::publish(context, occasion, own),

@@ -1,4 +1,4 @@
-//! Records the evidence that due work did not succeed, and indexes it. The API derives problems from this evidence.
+//! Records the evidence that due work did not succeed, and indexes it. The crate `problems` derives problems from this evidence.
 //!
 //! Invariants:
 //! 1. Work that succeeds at its first attempt writes no additional key, and neither does a tolerated skip.
@@ -8,10 +8,13 @@
 mod blockers;
 mod commands;
 pub mod failed_jobs;
+pub mod hangs;
 pub(crate) mod missed_hosts;
+mod other_commands;
 mod skips;
 
 pub use blockers::{Stoppage, stoppage};
+pub(crate) use other_commands::has_other_command;
 pub use punctual_store::keys::ProblemRow;
 pub(crate) use skips::{note_parent_skip, note_skip};
 
@@ -20,8 +23,9 @@ use serde::Deserialize;
 use crate::context::Context;
 use crate::firing::overlap::CANCELLED_BY_POLICY;
 use crate::history::first_row;
+use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
-use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX, PURGING};
+use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX, PURGING, RECOMMENDED_ALERTS};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::terminal;
@@ -29,6 +33,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{
     AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution, FinalReason,
 };
+use punctual_model::notification::NoticeEvent;
 use punctual_model::problem::{Miss, MissCause, REPEATED, ScheduleEvidence};
 use punctual_model::schedule::{RecentOutcome, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, KeyRange, keys};
@@ -42,6 +47,13 @@ const HOLIDAYS_TOLERATED: Millis = Millis::days(21);
 /// Calendars that leave no time for this long have run out.
 const NEVER: Millis = Millis::days(3_650);
 const ERROR_BYTES: usize = 200;
+
+/// Whether the tenant's subscription to problems has the option `recommended`.
+#[must_use]
+pub fn has_recommended_rules(state: &MemoryState, tenant: TenantNo) -> bool {
+    let settings = state.tenants.get(&tenant).and_then(|it| it.notify.as_ref());
+    settings.is_some_and(|it| it.wants(NoticeEvent::Recommended))
+}
 
 /// Twice the time that the schedule's runs usually take.
 #[must_use]
@@ -304,6 +316,15 @@ pub(crate) fn note_end(
             }
             _ => false,
         };
+    // The overlap policy has replaced a hung run. Tolerating that would announce a recovery.
+    let has_hung = miss.cause == MissCause::Overlap
+        && context.has(RECOMMENDED_ALERTS)
+        && hangs::longest_attempt(run) >= hangs::hung_after(context.state, run, Some(status));
+    if has_hung {
+        update(context, run.tenant, &of.schedule, status, |it| {
+            it.miss.get_or_insert_with(|| miss.clone());
+        });
+    }
     match is_excused {
         true => update(context, run.tenant, &of.schedule, status, |it| {
             it.has_excused_run = true;
@@ -395,12 +416,25 @@ pub fn has_run_out(status: &ScheduleStatus) -> bool {
     }
 }
 
+/// Adds a schedule to the index of paused schedules, or removes it.
+pub(crate) fn index_pause(context: &mut Context<'_>, schedule: &Schedule, is_paused: bool) {
+    let key = keys::problem(schedule.tenant, ProblemRow::Paused, schedule.id.as_str());
+    match is_paused {
+        _ if !context.has(RECOMMENDED_ALERTS) => {}
+        true => context.txn.put(Family::Live, key, Vec::new()),
+        false => context.delete(Family::Live, key),
+    }
+}
+
 /// Removes a deleted schedule from the index.
 pub(crate) fn remove_schedule(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &ScheduleStatus,
 ) {
+    if matches!(status.state, ScheduleState::Paused(_)) {
+        index_pause(context, schedule, false);
+    }
     if let Some(evidence) = status.evidence.as_ref().filter(|it| it.is_indexed) {
         let key = keys::problem(schedule.tenant, ProblemRow::Schedule, schedule.id.as_str());
         context.delete(Family::Live, key);
@@ -426,7 +460,9 @@ pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_del
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
         None => failures >= REPEATED,
     };
-    if is_wanted && !execution.is_watched && context.has(PROBLEM_INDEX) {
+    let may_have_hung =
+        context.has(RECOMMENDED_ALERTS) && hangs::longest_attempt(execution) >= hangs::HUNG_MIN;
+    if (is_wanted || may_have_hung) && !execution.is_watched && context.has(PROBLEM_INDEX) {
         execution.is_watched = true;
         context
             .txn

@@ -129,7 +129,7 @@ pub use object::{Fields, Object};
 pub use operation::{
     OperationExecutions, OperationFilter, OperationObstacle, OperationState, SteerOperation,
 };
-pub use overview::{Activity, Concern, ConcernObject, Overview, ScheduleDay, ScheduleDays};
+pub use overview::{Activity, Concern, ConcernObject, ScheduleDay, ScheduleDays};
 pub use page::{ItemStatus, Page, View};
 pub use plan::{
     Attribution, ChildPlan, CreatePlan, CreateRollback, Manifest, PlanChange, PlanDecision,

@@ -73,6 +73,7 @@ pub struct Activity {
 /// Response body of `/v1/overview`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct Overview {
     /// The 20 most severe problems.
     pub concerns: Vec<Concern>,
@@ -82,6 +83,9 @@ pub struct Overview {
     pub hour: Option<Activity>,
     /// Activity by minute, oldest first. The last minute is incomplete.
     pub minutes: Vec<Activity>,
+    /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_schedules: Option<u64>,
 }
 
 /// The outcomes of a schedule's executions that were due on one day.

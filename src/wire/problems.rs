@@ -1,5 +1,7 @@
 //! Defines the API types of problems that need attention. Error responses are in `problem.rs`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -39,6 +41,33 @@ pub struct OpenProblem {
     pub can_acknowledge: bool,
     /// Whether the problem is so new that it may end by itself. Channels are notified only if it lasts.
     pub pending: bool,
+    /// `next_step` in parts, so that a user interface can offer buttons instead of commands.
+    pub next_step_parts: Vec<NextStepPart>,
+}
+
+/// Some words of a next step, and the command that they introduce, if any.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NextStepPart {
+    /// The words, including any spaces around them.
+    pub text: String,
+    /// A `punctual` command.
+    pub command: Option<String>,
+    /// Whether the command only shows more about the problem.
+    pub shows_details: bool,
+    /// The id of the API operation that the command calls, if it changes something.
+    pub operation: Option<String>,
+    /// The operation's path parameters, and the command's flags with the value `true`.
+    pub arguments: BTreeMap<String, String>,
+}
+
+impl Concern {
+    /// The arguments of the `punctual` command that shows more about the problem.
+    #[must_use]
+    pub fn suggested_command(&self) -> String {
+        suggested_command(self)
+    }
 }
 
 /// Response body of `/v1/problems`.
@@ -52,6 +81,9 @@ pub struct OpenProblems {
     pub more: u64,
     /// The number of open problems that are acknowledged, whether or not they are listed.
     pub acknowledged: u64,
+    /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_schedules: Option<u64>,
 }
 
 impl From<Concern> for OpenProblem {

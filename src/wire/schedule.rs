@@ -519,5 +519,8 @@ object! {
         /// The parent schedule that caused the skip.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub parent: Option<String>,
+        /// The program that ran, if the run was triggered with another command than the schedule's.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub other_program: Option<String>,
     }
 }

@@ -15,9 +15,10 @@ pub use crate::lease::{
     Claim, ClaimResult, CompleteLeases, FailLeases, Lease, ReleaseLeases, ReportLeases,
 };
 pub use crate::operation::{Backfill, CreateOperation, Operation, ScheduleChanges};
+pub use crate::overview::Overview;
 pub use crate::plan::Plan;
 pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
-pub use crate::problems::{OpenProblem, OpenProblems};
+pub use crate::problems::{NextStepPart, OpenProblem, OpenProblems};
 pub use crate::provider::{ProviderJob, ScanReport, StepReport};
 pub use crate::queue::{Queue, QueueStats};
 pub use crate::schedule::{

@@ -258,7 +258,7 @@ class Messages(unittest.TestCase):
             return [body for it in web.at("/pagerduty/guide") if (body := it.json())["event_action"] == action]
 
         opened = until("the alert", lambda: [it for it in events("trigger") if "dump" in it["payload"]["summary"]])[0]
-        self.assertEqual(opened["payload"]["summary"], "dump needs attention: dump failed: Oops: disk is full")
+        self.assertEqual(opened["payload"]["summary"], "dump failed: Oops: disk is full")
         first.run("schedule trigger dump")
         first.run(f"backup create {root}/backups")
         first.run(f"backup restore {next((root / 'backups').iterdir())} --dev --data-dir {root}/restored")

@@ -246,6 +246,10 @@ pub(crate) struct SubscribeArgs {
     /// Repeat each unacknowledged problem once a day.
     #[arg(long, requires = "problems")]
     remind: bool,
+    /// Use the recommended rules: respect each schedule's timeouts and --notify-after-failures, ignore short reboots and runs
+    /// of another command, report schedules that are paused for a week, and remind daily.
+    #[arg(long, requires = "problems")]
+    recommended: bool,
     /// Event to notify on: failed, recovered, problem, attempt_failed, dead_lettered, succeeded, skipped, paused_itself or
     /// running_longer_than:1h (default without --problems: failed and recovered). Repeatable.
     #[arg(long, value_name = "EVENT", requires = "channels")]
@@ -304,6 +308,7 @@ impl SubscribeArgs {
             (self.problems, "problems"),
             (self.cluster, "cluster_problems"),
             (self.remind, "daily_reminder"),
+            (self.recommended, "recommended"),
         ];
         let mut on = self.on;
         on.extend(options.iter().filter(|it| it.0).map(|it| it.1.to_owned()));

@@ -27,9 +27,10 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
 }
 
 fn row(group: &DeadLetterGroup) -> Vec<String> {
-    let error = [&group.error_type, &group.message];
-    let error = error.into_iter().flatten().filter(|text| !text.is_empty());
-    let error = error.cloned().collect::<Vec<_>>().join(": ");
+    let error = punctual_base::command_job::describe_error(
+        group.error_type.as_deref(),
+        group.message.as_deref(),
+    );
     // An all-zero id marks the catch-all group, which is used when there are too many different errors.
     let is_rest = group.group.bytes().all(|digit| digit == b'0');
     vec![

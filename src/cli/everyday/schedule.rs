@@ -509,7 +509,15 @@ async fn occurrences(
         let outcome = match o.kind {
             OccurrenceKind::Execution => {
                 let by_hand = o.triggered_at.map_or("", |_| " (triggered manually)");
-                format!("{}{by_hand}", o.state.map_or("", ExecutionState::as_str))
+                let other = o
+                    .other_program
+                    .as_ref()
+                    .map(|it| format!(", ran another command: {it}"))
+                    .unwrap_or_default();
+                format!(
+                    "{}{by_hand}{other}",
+                    o.state.map_or("", ExecutionState::as_str)
+                )
             }
             OccurrenceKind::Skipped => {
                 let reason = o.parent_reason.as_ref().or(o.reason.as_ref());

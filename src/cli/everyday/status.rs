@@ -21,7 +21,13 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         let mut plain = OpenProblems::default();
         plain.items = overview.concerns.iter().cloned().map(Into::into).collect();
         plain.more = overview.more;
+        let paused = problems.as_ref().and_then(|it| it.value.paused_schedules);
         crate::everyday::problem::print(&problems.map_or(plain, |it| it.value), client, output);
+        if let Some(count @ 1..) = paused {
+            output.line(&format!(
+                "paused schedules: {count}; see `punctual schedule list --state paused`"
+            ));
+        }
         if let Some(backup) = backup.filter(|backup| backup.value.scheduled) {
             output.line(&last_backup(&backup.value));
         }

@@ -33,7 +33,8 @@ pub(crate) struct NotifyArgs {
     /// Send notifications to this queue, for your own worker to handle.
     #[arg(long, value_name = "QUEUE", help_heading = HEADING)]
     notify_queue: Option<String>,
-    /// Notify only after N failures in a row: failed runs of a schedule, or failed attempts for attempt_failed.
+    /// Notify only after N failures in a row: failed runs of a schedule, or failed attempts for attempt_failed. It also applies to
+    /// `tenant notify --problems --recommended`.
     #[arg(long, value_name = "N", help_heading = HEADING)]
     notify_after_failures: Option<u32>,
 }
@@ -80,7 +81,7 @@ pub(crate) async fn hint_at_problems(
         .await;
     if !of_tenant.is_ok_and(|it| reports_waits(&it.value)) {
         output.note(&format!(
-            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems"
+            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems --recommended"
         ));
     }
 }

@@ -10,7 +10,12 @@ use crate::pages::redirect_to;
 use crate::visitor::{PageError, RequestContext, read};
 
 /// The switch's event, followed by those of its options.
-const EVENTS: [&str; 3] = ["problems", "cluster_problems", "daily_reminder"];
+const EVENTS: [&str; 4] = [
+    "problems",
+    "cluster_problems",
+    "daily_reminder",
+    "recommended",
+];
 
 #[derive(Template)]
 #[template(path = "subscription.html")]

@@ -76,7 +76,18 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     ];
     let tiles = lists.into_iter().zip(counts.into_iter().flatten());
     let tiles = tiles.map(|((name, list), count)| (name, list_address(&tenant, &list), count));
-    let tiles = tiles.collect();
+    let paused = problems
+        .as_ref()
+        .map(|it| it.paused_schedules)
+        .filter(|count| *count > 0);
+    let paused = paused.map(|count| {
+        (
+            "Paused schedules",
+            list_address(&tenant, "schedules?state=paused"),
+            count,
+        )
+    });
+    let tiles = tiles.chain(paused).collect();
     let f = &Layout::new(visitor, "Overview", "Overview").await.every(5);
     let running = activity.iter().flat_map(|it| &it.running);
     render(&OverviewPage {

@@ -11,6 +11,7 @@ use punctual_wire::v1::{OpenProblem, OpenProblems, Schedule};
 use super::render;
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
+use crate::next_step::Advice;
 use crate::visitor::{PageError, RequestContext, read};
 
 const PATH: &str = "/v1/problems";
@@ -25,13 +26,12 @@ pub(super) struct ProblemRow {
     pub(super) link: Option<(String, &'static str)>,
     /// The names and URLs of some schedules that share the problem.
     pub(super) schedules: Vec<(String, String)>,
-    /// The buttons that take the next step.
-    pub(super) steps: Vec<Button>,
+    pub(super) advice: Advice,
     pub(super) acknowledge: Button,
 }
 
 impl ProblemRow {
-    fn of(visitor: &RequestContext, problem: OpenProblem) -> Self {
+    fn of(visitor: &RequestContext, problem: OpenProblem, is_on_schedule_page: bool) -> Self {
         let schedule = |name: &String| match &problem.tenant {
             Some(tenant) => format!("/t/{}/schedules/{}", encoded(tenant), encoded(name)),
             None => format!("/schedules?prefix={}", encoded(name)),
@@ -42,9 +42,14 @@ impl ProblemRow {
             .filter(|name| !(is_of_one_schedule(&problem) && **name == problem.name))
             .filter(|_| problem.cause != ProblemCause::Removed.as_str());
         let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
+        let link = link(visitor, &problem);
+        let details = match is_on_schedule_page {
+            true => problem.execution_id.as_ref().map(|_| "Open the run"),
+            false => link.as_ref().map(|it| it.1),
+        };
         Self {
-            link: link(visitor, &problem),
-            steps: crate::next_step::buttons(visitor, &problem),
+            link,
+            advice: Advice::of(visitor, &problem, details),
             schedules: others.map(|name| (name.clone(), schedule(name))).collect(),
             acknowledge: match problem.can_acknowledge && problem.acknowledged_by.is_none() {
                 true => visitor.button("acknowledgeProblem", &named),
@@ -93,6 +98,7 @@ pub(super) struct ProblemList {
     pub(super) rows: Vec<ProblemRow>,
     pub(super) more: u64,
     pub(super) acknowledged: u64,
+    pub(super) paused_schedules: u64,
 }
 
 impl ProblemList {
@@ -115,11 +121,12 @@ impl ProblemList {
         let rows = found
             .items
             .into_iter()
-            .map(|it| ProblemRow::of(visitor, it));
+            .map(|it| ProblemRow::of(visitor, it, query.iter().any(|it| it.0 == "schedule")));
         Ok(Self {
             rows: rows.collect(),
             more: found.more,
             acknowledged: found.acknowledged,
+            paused_schedules: found.paused_schedules.unwrap_or(0),
         })
     }
 

@@ -59,7 +59,6 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "tracestate",
         ],
     ),
-    ("OccurrenceRecord", &["parent_reason", "parent"]),
     (
         "Forecast",
         &[
@@ -70,8 +69,13 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("Operation", &["jitter", "all_tenants", "scan_cursor"]),
-    ("OpenProblem", &["pending"]),
-    ("OpenProblems", &["acknowledged"]),
+    (
+        "OccurrenceRecord",
+        &["parent_reason", "parent", "other_program"],
+    ),
+    ("OpenProblem", &["pending", "next_step_parts"]),
+    ("OpenProblems", &["acknowledged", "paused_schedules"]),
+    ("Overview", &["paused_schedules"]),
     ("ParentResult", &["expired", "kind", "result_types"]),
     ("Plan", &["outcome"]),
     ("Token", &["collections", "providers", "grants"]),

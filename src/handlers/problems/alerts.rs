@@ -17,13 +17,15 @@ use punctual_model::alert::{AlertAction, AlertChange, AlertMessage, AlertTopic, 
 use punctual_model::channel::Channel;
 use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::problem::ProblemCause;
-use punctual_problems::{Finder, FoundProblem, NO_TENANT, Subject, text};
+use punctual_problems::{Finder, FoundProblem, NO_TENANT, NextStep, Subject, text};
 use punctual_validate::problem::Error;
 use punctual_wire::ConcernObject as About;
 
 const REMIND_EVERY: Millis = Millis::days(1);
 /// An open alert is repeated at most this often because its problem got worse.
 const UPDATE_EVERY: Millis = Millis::hours(1);
+/// A reminder waits up to this long for a running job, whose outcome may change or end the problem.
+const REMINDER_GRACE: Millis = Millis::hours(2);
 /// A new leader needs this long to hear from all nodes and workers.
 const LEARNING_TIME: Millis = Millis::minutes(2);
 /// Memory of an open alert.
@@ -165,6 +167,12 @@ impl AlertReview<'_> {
         let Follower {
             channel, problems, ..
         } = follower;
+        let has_title = self
+            .api
+            .replica
+            .memory()
+            .cluster
+            .has(punctual_base::feature::RECOMMENDED_ALERTS);
         let summary_id = Subject::Summary.id();
         let mut free = follower.alerts_max.saturating_sub(channel.alerts.len());
         let mut actions = Vec::new();
@@ -185,7 +193,7 @@ impl AlertReview<'_> {
             }
             match channel.alerts.get(&shown.id) {
                 Some(alert) if self.is_repeated(follower, alert, problem) => {
-                    actions.push(send(problem))
+                    actions.push(send(problem, has_title))
                 }
                 Some(alert) if redelivery::can_retry_now(self.api, channel, alert)? => {
                     actions.push((shown.id.clone(), AlertAction::Retry));
@@ -194,7 +202,7 @@ impl AlertReview<'_> {
                 None if free == 0 => unsent.push(*problem),
                 None => {
                     free -= 1;
-                    actions.push(send(problem));
+                    actions.push(send(problem, has_title));
                 }
             }
         }
@@ -205,7 +213,7 @@ impl AlertReview<'_> {
                 .get(&summary_id)
                 .is_none_or(|it| self.is_repeated(follower, it, &summary))
             {
-                actions.push(send(&summary));
+                actions.push(send(&summary, has_title));
             }
         }
         for (id, alert) in &channel.alerts {
@@ -236,9 +244,15 @@ impl AlertReview<'_> {
             || (was_served && problem.cause() == Some(ProblemCause::NoWorker))
             || (shown.object == About::Resources && shown.count > alert.topic.count);
         let is_reminded = follower.settings.wants(NoticeEvent::DailyReminder);
+        let has_hung = alert.topic.cause == ProblemCause::Overlap.as_str()
+            && problem.cause() == Some(ProblemCause::Hung);
+        let awaits_outcome = follower.settings.wants(NoticeEvent::Recommended)
+            && matches!(problem.next_step, NextStep::WaitForRun(..))
+            && self.finder.now < alert.sent_at.plus(REMIND_EVERY).plus(REMINDER_GRACE);
         (is_worse && age >= UPDATE_EVERY)
+            || has_hung
             || self.reopened.contains(&(problem.tenant, shown.id.as_str()))
-            || (is_reminded && age >= REMIND_EVERY)
+            || (is_reminded && age >= REMIND_EVERY && !awaits_outcome)
             || redelivery::needs_new_delivery(self.api, follower.channel, alert, age)
     }
 
@@ -257,7 +271,20 @@ impl AlertReview<'_> {
             it.cause() == Some(TooMany)
                 || (it.shown.object == About::Provider && is_of_resources(tenant, id, alert))
         };
-        if follower.problems.values().any(hides)
+        // A hung job that has become a dead letter has another problem now, but it has not recovered.
+        let continues = |it: &&FoundProblem| {
+            cause == Some(ProblemCause::Hung)
+                && it.shown.object == About::DeadLetters
+                && it
+                    .shown
+                    .since
+                    .is_some_and(|at| at.0.logged() >= alert.sent_at)
+                && it.subject_if_hung().is_some_and(|hung| hung.id() == id)
+        };
+        if follower
+            .problems
+            .values()
+            .any(|it| hides(it) || continues(it))
             || self.flapping.contains_key(&(tenant, id.to_owned()))
         {
             return Ok(false);
@@ -291,7 +318,7 @@ fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
     subject(tenant).id() == id || subject(NO_TENANT).id() == id
 }
 
-fn send(problem: &FoundProblem) -> (String, AlertAction) {
+fn send(problem: &FoundProblem, has_title: bool) -> (String, AlertAction) {
     let shortened = |mut text: String| {
         text.truncate(text.floor_char_boundary(TEXT_MAX));
         text
@@ -307,6 +334,7 @@ fn send(problem: &FoundProblem) -> (String, AlertAction) {
                 .filter(|_| shown.object == About::Schedule),
         },
         detail: shortened(text::alert_detail(problem)),
+        title: has_title.then(|| shortened(text::first_line(problem))),
         next_step: shortened(shown.next_step.clone()),
         execution: shown
             .execution_id

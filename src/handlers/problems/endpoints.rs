@@ -86,17 +86,22 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             tenant = Some(*finder.tenants.keys().next().ok_or_else(missing)?);
         }
         let Some(name) = call.param("schedule")? else {
-            return Ok(finder.all(&system_facts(api, &call.rights)?)?);
+            return Ok((
+                finder.all(&system_facts(api, &call.rights)?)?,
+                finder.count_paused()?,
+            ));
         };
         let tenant = tenant
             .ok_or_else(|| Error::parameter("query:tenant", "name the schedule's tenant too"))?;
         let id = ScheduleId::new(name)
             .map_err(|why| Error::parameter("query:schedule", why.to_string()))?;
         finder.schedule(tenant, &id)?;
-        Ok(finder.finish()?)
+        Ok((finder.finish()?, None))
     });
-    let all = merged(found.await?);
+    let (parts, paused) = found.await?;
+    let all = merged(parts);
     let mut list = OpenProblems::default();
+    list.paused_schedules = paused;
     list.acknowledged = width::to_u64(
         all.iter()
             .filter(|it| it.shown.acknowledged_by.is_some())

@@ -172,7 +172,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     if api.replica.memory().cluster.has(feature::PROBLEM_ALERTS) {
         let mut evidence = std::mem::take(&mut finder.outdated);
         evidence.extend(finder.backlog_changes(&mut seen)?);
-        evidence.extend(finder.old_outcomes(&mut seen.old_outcomes_from)?);
+        evidence.extend(finder.old_outcomes(&mut seen)?);
         let mut alerts = AlertReview {
             api,
             finder: &finder,

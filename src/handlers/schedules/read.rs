@@ -255,11 +255,28 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
             None => (!only_skips, None),
             Some((part, place)) => (*part == OPEN, (!place.is_empty()).then_some(place)),
         };
+        let is_command = row.spec.template.kind.as_str() == punctual_base::command_job::KIND;
+        let with_program = |mut record: v1::OccurrenceRecord| {
+            let is_manual = matches!(
+                record.cause,
+                Some(wire::Cause::Triggered | wire::Cause::Replay)
+            );
+            if let Some(run) = record
+                .execution_id
+                .as_ref()
+                .filter(|_| is_command && is_manual)
+            {
+                record.other_program =
+                    punctual_problems::other_program(&api.replica.read(), tenant, run)
+                        .map(|it| it.program);
+            }
+            record
+        };
         let mut items = Vec::new();
         if is_open {
             let size = PageLimits::of(query.page_size);
             let page = listing.open_executions_of(tenant, &id, place, size, |_| true)?;
-            items.extend(page.items.iter().filter_map(open_record));
+            items.extend(page.items.iter().filter_map(open_record).map(with_program));
             if page.next.is_some() || items.len() >= query.page_size {
                 let next = match page.next {
                     Some(next) => [&[OPEN], next.as_slice()].concat(),
@@ -278,7 +295,7 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
             (start, size),
             only_skips,
         )?;
-        items.extend(found.items.iter().map(occurrence_row_out));
+        items.extend(found.items.iter().map(occurrence_row_out).map(with_program));
         let next = found.next.map(|next| [&[ENDED], next.as_slice()].concat());
         Ok(wire::Page {
             items,

@@ -1,16 +1,17 @@
 //! Describes a schedule's due work that ended without success.
 
 use super::{Diagnosis, Finding, SharedCause, Wait, latest_time};
-use crate::symptom::{Skip, Title};
+use crate::symptom::{Awaited, FailedHost, Lack, Skip, Title};
 use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::command_job::host_queue;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
+use punctual_model::execution::ExecutionState;
 use punctual_model::problem::{Blocker, Miss, MissCause, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
-use punctual_state::problems::{has_run_out, miss_of_outcome, stoppage};
+use punctual_state::problems::{error_line, has_run_out, miss_of_outcome, stoppage};
 use punctual_state::quotas;
 use punctual_validate::convert::command_job::summary;
 use punctual_wire::CommandSummary;
@@ -71,6 +72,22 @@ impl Diagnosis<'_> {
             if let Some(run) = running.filter(|_| miss.cause != MissCause::Overlap) {
                 found.next_step = NextStep::WaitForRun(row.id.clone(), run.clone());
             }
+            if miss.cause == MissCause::Overlap
+                && miss.execution.is_none()
+                && let Some(lease) = status
+                    .open
+                    .first()
+                    .and_then(|id| self.reader.lease(row.tenant, id))
+            {
+                found.description.symptom = Symptom::BlocksRuns {
+                    age: self.now.since(lease.granted_at),
+                    skipped: miss.count,
+                };
+                found.next_step = NextStep::CancelIfStuck(lease.execution.clone());
+            }
+            if miss.cause == MissCause::Failed && row.spec.each.is_some() {
+                found.description.failed_host = self.failed_host(row, &miss)?;
+            }
             if found.is_consequence && !status.open.is_empty() {
                 // The parent has been repaired, and the chain is catching up.
                 found.notify_at = Timestamp::MAX;
@@ -82,6 +99,26 @@ impl Diagnosis<'_> {
             all.push(self.missed_host(row, status, host, *since));
         }
         Ok(all)
+    }
+
+    /// The error of a run on every host only counts its hosts, so this reads the first one's own.
+    fn failed_host(&self, row: &Schedule, miss: &Miss) -> Result<Option<FailedHost>, Fault> {
+        let Some(run) = &miss.execution else {
+            return Ok(None);
+        };
+        let failed = self
+            .reader
+            .host_jobs(row.tenant, run, Some(ExecutionState::DeadLettered))?;
+        let Some((first, others)) = failed.split_first() else {
+            return Ok(None);
+        };
+        Ok(self.reader.execution(row.tenant, first)?.and_then(|job| {
+            Some(FailedHost {
+                name: job.execution().host()?.to_owned(),
+                error: error_line(job.execution(), &[]),
+                others: others.len(),
+            })
+        }))
     }
 
     fn missed_host(
@@ -126,12 +163,21 @@ impl Diagnosis<'_> {
     ) -> Finding {
         let jobs = jobs_of(row, blocker);
         let wait = condition_of(blocker).map_or(Wait::NoWorker, Wait::Stopped);
-        let obstacle = self.obstacle(row.tenant, blocker.queue, jobs, wait);
+        let mut obstacle = self.obstacle(row.tenant, blocker.queue, jobs, wait);
+        if let Awaited::Worker(workers, _) = obstacle.awaited {
+            obstacle.awaited = match self.lack(row.tenant, blocker.queue, &row.spec.template) {
+                Lack::Ended if blocker.was_busy => Awaited::Slot(workers),
+                lack => Awaited::Worker(workers, lack),
+            };
+        }
         let (cause, next_step) = match wait {
             Wait::NoWorker if blocker.was_busy => (
                 ProblemCause::Expired,
                 NextStep::CheckQueueOrTimeout.then(again),
             ),
+            _ if matches!(obstacle.awaited, Awaited::Worker(_, Lack::Ended)) => {
+                (obstacle.cause, NextStep::WaitOr(Box::new(again)))
+            }
             Wait::Stopped(_) if stoppage(self.reader, self.now, jobs).is_none() => {
                 (obstacle.cause, NextStep::WaitOr(Box::new(again)))
             }

@@ -1,7 +1,7 @@
 //! Decides whether an unfinished execution is running or waiting as usual.
 
 use super::{Diagnosis, Finding, SharedCause, latest_time};
-use crate::symptom::{Delay, Workers};
+use crate::symptom::Delay;
 use crate::{NextStep, Subject, Symptom};
 use punctual_base::command_job::HEARTBEAT_PREFIX;
 use punctual_base::fault::Fault;
@@ -13,15 +13,10 @@ use punctual_model::problem::{ProblemCause, REPEATED};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::memory::MemoryState;
 use punctual_state::overlap;
-use punctual_state::problems::{error_line, twice_usual};
+use punctual_state::problems::error_line;
+use punctual_state::problems::hangs::{hung_after, longest_attempt};
 use punctual_state::reader::StoredExecution;
 
-/// No attempt counts as hung before it has run for this long.
-pub const HUNG_MIN: Millis = Millis::hours(1);
-/// The same, for a job that has no usual duration.
-pub const HUNG_IF_NEW: Millis = Millis::hours(6);
-/// Every attempt counts as hung after this long.
-pub const HUNG_MAX: Millis = Millis::days(1);
 /// A run that was retried or postponed should have succeeded after this long.
 const DELAY_MAX: Millis = Millis::hours(1);
 /// How many of a schedule's oldest runs, and of each run's hosts, are examined.
@@ -54,16 +49,6 @@ fn is_overtaken(run: &Execution, status: &ScheduleStatus) -> bool {
     })
 }
 
-fn hung_after(run: &Execution, status: Option<&ScheduleStatus>) -> Millis {
-    let timeouts = &run.template.timeouts;
-    match status.filter(|it| it.succeeded > 0) {
-        // The user has said how long it may take.
-        _ if timeouts.attempt.or(timeouts.total).is_some() => HUNG_MAX,
-        None => HUNG_IF_NEW,
-        Some(status) => twice_usual(status).clamp(HUNG_MIN, HUNG_MAX),
-    }
-}
-
 impl Diagnosis<'_> {
     /// Examines a schedule's open runs. A problem of the job itself comes before a wait.
     pub(super) fn open_runs(
@@ -85,7 +70,7 @@ impl Diagnosis<'_> {
             if run.is_host_run() && run.started_at.is_some() {
                 ids.extend(
                     self.reader
-                        .open_host_jobs(&run)?
+                        .host_jobs(run.tenant, &run.id, None)?
                         .into_iter()
                         .take(EXAMINED_MAX),
                 );
@@ -139,21 +124,23 @@ impl Diagnosis<'_> {
         lease: Option<&Lease>,
         status: Option<&ScheduleStatus>,
     ) -> impl Iterator<Item = Finding> + use<> {
-        let limit = hung_after(run, status);
-        let running = lease.and_then(|it| {
-            self.lost_contact(run, it)
-                .or_else(|| self.hung(run, it, limit))
+        let limit = hung_after(self.reader, run, status);
+        // A job that hung before its worker went silent has not recovered.
+        let running = lease.and_then(|it| match self.lost_contact(run, it) {
+            Some(lost) if lost.since.since(it.granted_at) < limit => Some(lost),
+            _ => self.hung(run, it, limit),
         });
-        let earlier = hung_before(run, limit).filter(|_| status.is_some());
+        let is_hung = running
+            .as_ref()
+            .is_some_and(|it| it.cause == ProblemCause::Hung);
+        let earlier = hung_before(run, limit).filter(|_| !is_hung);
         [running, retrying(run), earlier].into_iter().flatten()
     }
 
     /// Reports a running job whose worker is missing, long before its lease expires.
     fn lost_contact(&self, run: &Execution, lease: &Lease) -> Option<Finding> {
         let since = silent_since(self.reader, lease, self.now)?;
-        let workers = Workers {
-            queue: self.queue_name(run.queue),
-        };
+        let workers = self.workers_of(run.tenant, run.queue, Some(&run.template.kind));
         let subject = Subject::Workers(workers.queue.clone());
         let what = Symptom::LostContact {
             workers,
@@ -232,11 +219,7 @@ fn about(
 
 /// Losing its worker does not repair a run that hung.
 fn hung_before(run: &Execution, limit: Millis) -> Option<Finding> {
-    let longest = run
-        .attempts
-        .iter()
-        .map(|it| it.ended_at.since(it.leased_at))
-        .max()?;
+    let longest = longest_attempt(run);
     (run.is_watched && longest >= limit).then(|| {
         about(
             run,

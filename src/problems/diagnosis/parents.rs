@@ -2,7 +2,7 @@
 
 use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause};
 use crate::symptom::ParentFault;
-use crate::{NextStep, Subject, Symptom};
+use crate::{NextStep, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::problem::ProblemCause;
@@ -13,12 +13,12 @@ const ANCESTORS_MAX: usize = 32;
 
 impl Diagnosis<'_> {
     /// Follows a finding upstream. Returns the first schedule of the chain that has a problem of its own, or had one, and
-    /// the subject of that problem.
+    /// its finding.
     pub fn root_cause(
         &self,
         tenant: TenantNo,
         parent: &ScheduleId,
-    ) -> Result<(ScheduleId, Subject), Fault> {
+    ) -> Result<(ScheduleId, Option<Finding>), Fault> {
         let mut id = parent.clone();
         for _ in 0..ANCESTORS_MAX {
             let rows = self.reader.schedule(tenant, &id)?;
@@ -27,13 +27,11 @@ impl Diagnosis<'_> {
                 break;
             };
             let Some(SharedCause::Parent(above)) = &found.shared else {
-                let subject = found.subject(tenant, &id);
-                return Ok((id, subject));
+                return Ok((id, Some(found)));
             };
             id = above.clone();
         }
-        let subject = Subject::Schedule(tenant, id.clone());
-        Ok((id, subject))
+        Ok((id, None))
     }
 
     /// Finds a parent that passes on no times, so that the child records no skips.

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::{Diagnosis, FORGOTTEN_AFTER, Finding, SharedCause, latest_time};
-use crate::symptom::{Awaited, Title, Workers};
+use crate::symptom::{Awaited, Lack, Title, Workers};
 use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::fault::Fault;
-use punctual_base::feature;
-use punctual_base::ids::{QueueId, QueueNo, TenantNo};
+use punctual_base::ids::{Kind, QueueId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_base::{command_job, feature, http_job};
 use punctual_leader::KnownWorker;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
+use punctual_model::host;
 use punctual_model::problem::ProblemCause;
-use punctual_model::schedule::ScheduleStatus;
+use punctual_model::schedule::{JobTemplate, ScheduleStatus};
 use punctual_state::grant_conditions::{BlockReason, GrantCondition, GrantSubject, first_blocking};
-use punctual_state::problems::{Stoppage, stoppage};
+use punctual_state::problems::{Stoppage, has_recommended_rules, stoppage};
 
 /// A ready job is late after this long if nothing runs in its queue.
 const LATE_IF_IDLE: Millis = Millis::secs(10);
@@ -25,7 +26,7 @@ const WAIT_MAX: Millis = Millis::days(1);
 /// If the workers are unknown, a job in a busy queue is taken to wait for its turn for this long.
 const TURN_MAX: Millis = Millis::hours(1);
 /// A worker without a lease or an open request counts as gone after this long.
-const GONE_AFTER: Millis = Millis::minutes(1);
+pub(super) const GONE_AFTER: Millis = Millis::minutes(1);
 
 /// Why a ready job has not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,13 +46,15 @@ pub struct ConnectedWorkers {
     by_queue: BTreeMap<Option<QueueId>, Vec<usize>>,
 }
 
+/// Whether a worker is in contact now. Holding a lease does not show that.
+fn is_live(worker: &KnownWorker, now: Timestamp) -> bool {
+    !worker.draining && (worker.polling > 0 || now.since(worker.last_seen_at) < GONE_AFTER)
+}
+
 impl ConnectedWorkers {
     #[must_use]
     pub fn new(mut all: Vec<KnownWorker>, now: Timestamp) -> Self {
-        all.retain(|it| {
-            it.leased > 0
-                || (!it.draining && (it.polling > 0 || now.since(it.last_seen_at) < GONE_AFTER))
-        });
+        all.retain(|it| it.leased > 0 || is_live(it, now));
         let mut by_queue = BTreeMap::<_, Vec<_>>::new();
         for (place, worker) in all.iter().enumerate() {
             let named = worker.queues.iter().cloned().map(Some);
@@ -60,6 +63,12 @@ impl ConnectedWorkers {
             }
         }
         Self { all, by_queue }
+    }
+
+    pub(super) fn has_host(&self, name: &str, now: Timestamp) -> bool {
+        self.all
+            .iter()
+            .any(|it| is_live(it, now) && host::name_in(&it.filter.labels) == Some(name))
     }
 
     /// The workers that may claim the tenant's jobs from `queue`.
@@ -177,7 +186,9 @@ impl Diagnosis<'_> {
             .timeouts
             .start
             .filter(|_| run.started_at.is_none());
-        timeout.is_some_and(|it| self.now.since(run.due_at) <= it.min(WAIT_MAX))
+        let age = self.now.since(run.due_at);
+        Some(age) <= timeout
+            && (age <= WAIT_MAX || has_recommended_rules(self.reader, run.tenant))
             && (run.host().is_some() || latest_time(status) <= Some(run.created_at))
     }
 
@@ -224,8 +235,8 @@ impl Diagnosis<'_> {
         let age = self.now.since(since);
         let subject = GrantSubject::of(run);
         let mut obstacle = self.obstacle(run.tenant, run.queue, subject, wait);
-        if let Awaited::Worker(_, labels) = &mut obstacle.awaited {
-            labels.extend(run.template.requires.clone());
+        if let Awaited::Worker(_, lack) = &mut obstacle.awaited {
+            *lack = self.lack(run.tenant, run.queue, &run.template);
         }
         let next_step = NextStep::Unblock(obstacle.awaited.clone(), Some(run.id.clone()));
         let what = Symptom::Waiting {
@@ -255,6 +266,58 @@ impl Diagnosis<'_> {
         found
     }
 
+    /// A queue is a host's only if it holds commands or that host serves it. Its name alone can be an application's choice.
+    pub(crate) fn workers_of(
+        &self,
+        tenant: TenantNo,
+        queue: QueueNo,
+        kind: Option<&Kind>,
+    ) -> Workers {
+        let queue = self.queue_name(queue);
+        let serves = |name: &str| {
+            let known = self.reader.host_workers(tenant, name).unwrap_or_default();
+            known
+                .iter()
+                .any(|it| it.host_queue().is_some_and(|own| own.as_str() == queue))
+        };
+        let is_command = kind.is_some_and(|it| it.as_str() == command_job::KIND);
+        let host = command_job::host_of(&queue).filter(|name| is_command || serves(name));
+        Workers {
+            host: host.map(str::to_owned),
+            queue,
+        }
+    }
+
+    /// Says why no worker takes `job`.
+    pub(super) fn lack(&self, tenant: TenantNo, queue: QueueNo, job: &JobTemplate) -> Lack {
+        let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();
+        let serving = known.flat_map(|(workers, name)| workers.serving(tenant, name));
+        let mut live = Vec::from_iter(serving.filter(|it| it.has_claimed && is_live(it, self.now)));
+        if live
+            .iter()
+            .any(|it| it.filter.admits(&job.kind, &job.requires))
+        {
+            return Lack::Ended;
+        }
+        // The nodes' own workers serve every queue, so they say nothing about this one.
+        live.retain(|it| !it.queues.is_empty() && !http_job::has_label(&it.filter.labels));
+        let is_rejected = |labels| {
+            !live.is_empty() && !live.iter().any(|it| it.filter.admits(&job.kind, &labels))
+        };
+        if is_rejected(BTreeMap::new()) {
+            return Lack::Kind(job.kind.to_string());
+        }
+        match job
+            .requires
+            .clone()
+            .into_iter()
+            .find(|label| is_rejected(BTreeMap::from([label.clone()])))
+        {
+            Some((name, value)) => Lack::Label(name, value),
+            None => Lack::Worker(job.requires.clone()),
+        }
+    }
+
     /// Describes what jobs wait for. Jobs that wait, runs that expired and times that were skipped for one reason get the
     /// same shared cause.
     pub(crate) fn obstacle(
@@ -264,9 +327,7 @@ impl Diagnosis<'_> {
         job: GrantSubject<'_>,
         wait: Wait,
     ) -> Obstacle {
-        let workers = Workers {
-            queue: self.queue_name(queue),
-        };
+        let workers = self.workers_of(tenant, queue, job.kind);
         let shared = SharedCause::Queue(queue, Subject::Workers(workers.queue.clone()));
         let (cause, awaited) = match wait {
             Wait::Stopped(condition) => return self.stopped(tenant, queue, job, condition),
@@ -275,9 +336,10 @@ impl Diagnosis<'_> {
                 Awaited::Limit(Scope::of(self.reader, limit, job)),
             ),
             Wait::Turn(None) => (ProblemCause::Backlog, Awaited::Slot(workers)),
-            Wait::NoWorker | Wait::Planned => {
-                (ProblemCause::NoWorker, Awaited::Worker(workers, Vec::new()))
-            }
+            Wait::NoWorker | Wait::Planned => (
+                ProblemCause::NoWorker,
+                Awaited::Worker(workers, Lack::Worker(BTreeMap::new())),
+            ),
         };
         Obstacle {
             cause,

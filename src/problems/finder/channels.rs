@@ -1,9 +1,11 @@
 //! Finds the channels that cannot deliver or do not exist.
 
 use super::{Finder, concern};
-use crate::symptom::SystemSymptom;
-use punctual_base::ids::{ChannelId, TenantId};
-use punctual_model::problem::ProblemCause;
+use crate::symptom::{SettingsOwner, SystemSymptom};
+use crate::{FoundProblem, NextStep, Subject, Symptom};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ChannelId, ScheduleId, TenantId, TenantNo};
+use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
 use punctual_wire::{Concern, ConcernObject};
 
 /// A channel counts as part of the cluster, because the released enum `ConcernObject` cannot gain a variant.
@@ -19,6 +21,71 @@ fn about(tenant: &TenantId, channel: &ChannelId) -> Concern {
 }
 
 impl Finder<'_> {
+    /// Describes the messages that found no channel, unless the channel or the settings have been fixed.
+    pub(super) fn lost_messages(
+        &mut self,
+        tenant: TenantNo,
+        channel: ChannelId,
+        lost: &FailedJobs,
+    ) -> Result<Option<FoundProblem>, Fault> {
+        let reader = &self.replica.read();
+        let schedule = lost
+            .job
+            .strip_prefix("schedule/")
+            .and_then(|it| ScheduleId::new(it).ok());
+        let (is_named, owner) = match schedule {
+            Some(id) => {
+                let settings = reader
+                    .schedule(tenant, &id)?
+                    .and_then(|(row, _)| row.spec.template.notify);
+                (
+                    settings.is_some_and(|it| it.channels.contains(&channel)),
+                    SettingsOwner::Schedule(id),
+                )
+            }
+            None if lost.job.is_empty() => {
+                let settings = reader
+                    .queues
+                    .get(&lost.queue)
+                    .and_then(|it| it.notify.as_ref());
+                (
+                    settings.is_some_and(|it| it.channels.contains(&channel)),
+                    SettingsOwner::Queue(self.diagnosis(reader).queue_name(lost.queue)),
+                )
+            }
+            None => (true, SettingsOwner::JobOrBreaker),
+        };
+        if !is_named || reader.channels.contains_key(&(tenant, channel.clone())) {
+            self.outdated
+                .push(EvidenceChange::ChannelFixed { tenant, channel });
+            return Ok(None);
+        }
+        let Some(name) = self
+            .tenants
+            .get(&tenant)
+            .filter(|_| self.sees(reader, tenant, lost.queue))
+        else {
+            return Ok(None);
+        };
+        let about = about(name, &channel);
+        let subject = Subject::Object {
+            tenant,
+            object: about.object,
+            name: about.id.clone(),
+            condition: about.condition.clone(),
+        };
+        let symptom = SystemSymptom::MessagesLost {
+            tenant: name.to_string(),
+            channel: channel.to_string(),
+            owner,
+        };
+        let mut problem =
+            FoundProblem::new(tenant, subject, about, Symptom::System(symptom).into());
+        problem.next_step = NextStep::CreateChannel(channel.to_string());
+        problem.shown.since = Some(lost.since.into());
+        Ok(Some(problem))
+    }
+
     pub(super) fn channels(&mut self) {
         let state = self.replica.memory();
         let mut all = Vec::new();

@@ -1,15 +1,16 @@
 //! Finds the failed jobs that have no schedule.
 
+use super::jobs::name_job;
 use super::{Finder, FoundProblem, concern};
 use crate::diagnosis::{Finding, Wait};
 use crate::symptom::{Description, Title};
 use crate::{NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{Kind, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
 use punctual_state::grant_conditions::GrantSubject;
-use punctual_state::problems::failed_jobs::{name_of_expired, target_in};
+use punctual_state::problems::failed_jobs::{missing_channel_in, name_of_expired, target_in};
 use punctual_state::problems::{ProblemRow, error_line};
 use punctual_state::reader::lists::ListReader;
 use punctual_validate::convert::filters::group_name;
@@ -31,7 +32,10 @@ impl Finder<'_> {
                 Some(row) if name == name_of_expired(row.queue) => {
                     self.expired_jobs(tenant, row)?
                 }
-                Some(row) => self.describe_tracked(tenant, &name, &row)?,
+                Some(row) => match missing_channel_in(&name) {
+                    Some(channel) => self.lost_messages(tenant, channel, &row)?,
+                    None => self.describe_tracked(tenant, &name, &row)?,
+                },
                 None => None,
             };
             if let Some(mut problem) = problem {
@@ -54,7 +58,11 @@ impl Finder<'_> {
             .as_ref()
             .map(|id| self.replica.read().execution(tenant, id))
             .transpose()?;
-        Ok(self.describe(tenant, name, jobs, matches!(latest, Some(None))))
+        let mut problem = self.describe(tenant, name, jobs, matches!(latest, Some(None)));
+        if let Some((problem, job)) = problem.as_mut().zip(latest.flatten()) {
+            name_job(problem, &self.replica.read(), job.execution());
+        }
+        Ok(problem)
     }
 
     /// Describes the one-off jobs that expired without a worker, unless their queue has one again.
@@ -85,7 +93,13 @@ impl Finder<'_> {
                 .push(EvidenceChange::WorkerReturned { tenant, queue });
             return Ok(None);
         }
-        let obstacle = diagnosis.obstacle(tenant, queue, GrantSubject::default(), Wait::NoWorker);
+        let kind = Kind::new(&jobs.job).ok();
+        let job = GrantSubject {
+            kind: kind.as_ref(),
+            ..GrantSubject::default()
+        };
+        let host = diagnosis.workers_of(tenant, queue, job.kind).host;
+        let obstacle = diagnosis.obstacle(tenant, queue, job, Wait::NoWorker);
         let next_step = NextStep::Unblock(obstacle.awaited.clone(), None);
         let mut found = Finding::new(
             obstacle.cause,
@@ -98,6 +112,8 @@ impl Finder<'_> {
         found.execution = jobs.execution;
         let mut problem = self.problem(reader, (tenant, queue), subject, None, found);
         problem.shown.count = jobs.count;
+        problem.job = Some(jobs.job);
+        problem.queue_host = host;
         Ok(self.sees(reader, tenant, queue).then_some(problem))
     }
 

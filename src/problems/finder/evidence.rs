@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{EXAMINED_MAX, Finder};
+use super::{EXAMINED_MAX, Finder, NO_TENANT};
 use crate::observations::{BacklogTrend, Observations};
 use punctual_base::fault::Fault;
+use punctual_base::feature::RECOMMENDED_ALERTS;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::problem::EvidenceChange;
+use punctual_model::schedule::ScheduleState;
 use punctual_state::problems::{ProblemRow, miss_of_outcome};
 use punctual_state::reader::lists::{ListReader, PageLimits};
 
@@ -65,13 +67,15 @@ impl Finder<'_> {
         })))
     }
 
-    /// Continues the one search, after an upgrade, for schedules that failed before the problem index existed.
-    pub fn old_outcomes(
-        &self,
-        from: &mut (TenantNo, Option<Vec<u8>>),
-    ) -> Result<Vec<EvidenceChange>, Fault> {
+    /// Continues the one search, after an upgrade, for schedules that failed or were paused before that was indexed.
+    pub fn old_outcomes(&self, seen: &mut Observations) -> Result<Vec<EvidenceChange>, Fault> {
         if !self.replica.memory().cluster.has_unexamined_outcomes {
             return Ok(Vec::new());
+        }
+        let level = self.replica.memory().cluster.level();
+        let from = &mut seen.old_outcomes_from;
+        if std::mem::replace(&mut seen.old_outcomes_level, level) != level {
+            *from = (NO_TENANT, None);
         }
         let listing = ListReader::of(self.replica);
         for _ in 0..TENANTS_PER_ROUND {
@@ -84,9 +88,17 @@ impl Finder<'_> {
                 "",
                 after,
                 PageLimits::of(OUTCOMES_PER_PAGE),
-                |_, status| {
-                    status.evidence.as_ref().is_none_or(|it| it.miss.is_none())
-                        && miss_of_outcome(status).is_some()
+                |row, status| {
+                    let has_old_pause = RECOMMENDED_ALERTS.is_in(level)
+                        && matches!(status.state, ScheduleState::Paused(_))
+                        && !self
+                            .replica
+                            .read()
+                            .is_pause_indexed(tenant, row.id.as_str())
+                            .unwrap_or(false);
+                    has_old_pause
+                        || (status.evidence.as_ref().is_none_or(|it| it.miss.is_none())
+                            && miss_of_outcome(status).is_some())
                 },
             )?;
             if !page.items.is_empty() {

@@ -18,16 +18,37 @@ use punctual_model::execution::{Execution, UNLISTED_LABEL};
 use punctual_model::problem::{ProblemCause, ProblemChange};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::http_target::http_target;
-use punctual_state::problems::ProblemRow;
 use punctual_state::problems::failed_jobs::name_if_dead;
+use punctual_state::problems::{ProblemRow, has_recommended_rules};
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_state::wants_problems;
+use punctual_validate::convert::command_job::summary;
 use punctual_wire::ConcernObject as About;
 
 /// After a long pause, workers get this long to start the old runs.
 const CATCH_UP_TIME: Millis = Millis::hours(1);
 
+/// Notes the name and host of a job that has the problem. A large payload is not read for that.
+pub(super) fn name_job(problem: &mut FoundProblem, reader: &StateReader<'_>, job: &Execution) {
+    let queue = reader.queue_name(job.queue);
+    let command = queue.and_then(|it| summary(&job.template, &job.template.payload, it.as_str()));
+    problem.host = command.as_ref().and_then(|it| it.host.clone());
+    problem.job = job
+        .occurrence
+        .is_none()
+        .then(|| command.map_or_else(|| job.template.kind.to_string(), |it| it.program));
+}
+
 impl Finder<'_> {
+    fn add_of_job(&mut self, reader: &StateReader<'_>, job: &Execution, mut problem: FoundProblem) {
+        name_job(&mut problem, reader, job);
+        problem.queue_host = self
+            .diagnosis(reader)
+            .workers_of(job.tenant, job.queue, Some(&job.template.kind))
+            .host;
+        self.add_late(problem);
+    }
+
     /// Reads an open execution that the caller may see, and marks its schedule for examination.
     fn suspect(
         &mut self,
@@ -89,7 +110,7 @@ impl Finder<'_> {
             let problem = self.problem(reader, (tenant, job.queue), subject, None, found);
             let known = self.found.get(&(tenant, problem.shown.id.clone()));
             if known.is_none_or(|it| it.shown.object != About::DeadLetters) {
-                self.add_late(problem);
+                self.add_of_job(reader, &job, problem);
             }
         }
         Ok(())
@@ -238,7 +259,7 @@ impl Finder<'_> {
             let mut problem = self.problem(reader, queue, subject, schedule, found);
             problem.shown.count = count;
             problem.is_muted = status.is_some_and(|it| it.muted_until > Some(self.now));
-            self.add_late(problem);
+            self.add_of_job(reader, &job, problem);
         } else if let Some((row, _)) = &rows
             && self.now.since(waiting_since(&job)) >= LATE_IF_BUSY
             && wants_problems(reader, row)
@@ -315,7 +336,8 @@ impl Finder<'_> {
             let children = reader.followers_of(tenant, id).into_iter();
             self.suspects.extend(children.map(|id| (tenant, id)));
         }
-        for found in findings {
+        let forgotten = self.forgotten_pause(reader, &row, &status);
+        for found in findings.into_iter().chain(forgotten) {
             self.add_finding(reader, &row, &status, &found)?;
         }
         Ok(())
@@ -337,7 +359,15 @@ impl Finder<'_> {
             found.clone(),
         );
         if let Some(SharedCause::Parent(parent)) = &found.shared {
-            let (root, subject) = self.diagnosis(reader).root_cause(tenant, parent)?;
+            let (root, cause) = self.diagnosis(reader).root_cause(tenant, parent)?;
+            let subject = cause.as_ref().map_or_else(
+                || Subject::Schedule(tenant, root.clone()),
+                |it| it.subject(tenant, &root),
+            );
+            // What is tolerated for the parent is tolerated for the runs that it costs the child.
+            problem.shown.pending |= has_recommended_rules(reader, tenant)
+                && matches!(found.description.symptom, Symptom::Skipped(_))
+                && cause.is_some_and(|it| self.now < it.notify_at);
             self.suspects.insert((tenant, root));
             problem.shown.id = subject.id();
             problem.subject = subject;
@@ -345,6 +375,17 @@ impl Finder<'_> {
             self.must_last(&mut problem, LASTING);
         } else {
             problem.grew_at = found.paused_at.max(Some(found.since));
+        }
+        problem.host = found
+            .description
+            .host
+            .clone()
+            .or_else(|| self.diagnosis(reader).command_of(row)?.host);
+        if let Some(SharedCause::Queue(queue, _) | SharedCause::Queues(queue, _)) = found.shared {
+            problem.queue_host = self
+                .diagnosis(reader)
+                .workers_of(tenant, queue, Some(&row.spec.template.kind))
+                .host;
         }
         problem.is_muted = status.muted_until > Some(self.now);
         let is_outage = (found.title.is_some() && problem.shown.object == About::Schedule)
@@ -430,6 +471,7 @@ impl Finder<'_> {
         );
         if !self.sees_payloads(reader, tenant, queue) {
             problem.description.error.clear();
+            problem.description.failed_host = None;
         }
         problem.next_step = found.next_step.clone();
         let shown = &mut problem.shown;

@@ -1,11 +1,14 @@
 //! Renders next steps, with the commands that take them.
 
-use crate::symptom::{Awaited, ParentFault};
+use crate::symptom::{Awaited, Lack, ParentFault, Workers};
 use crate::{NextStep, Scope, Symptom};
+use punctual_base::command_job::{
+    CRONTAB_LABEL, DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, USER_LABEL,
+};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
 use punctual_wire::Warning;
-use punctual_wire::v1::OpenProblem;
+use punctual_wire::v1::NextStepPart;
 
 /// How many of a job's required labels the advice names.
 const LABELS_NAMED: usize = 5;
@@ -15,13 +18,29 @@ const RUNS_NAMED: usize = 3;
 /// Renders the next step of a problem of `tenant`.
 #[must_use]
 pub fn next_step(step: &NextStep, symptom: &Symptom, tenant: &str) -> String {
+    joined(&next_step_parts(step, symptom, tenant))
+}
+
+pub(crate) fn next_step_parts(
+    step: &NextStep,
+    symptom: &Symptom,
+    tenant: &str,
+) -> Vec<NextStepPart> {
     let mut advice = Advice {
         tenant,
         symptom,
-        text: String::new(),
+        parts: Vec::new(),
     };
     advice.step(step);
-    advice.text
+    advice.parts
+}
+
+pub(crate) fn joined(parts: &[NextStepPart]) -> String {
+    let text = |part: &NextStepPart| match &part.command {
+        Some(command) => format!("{}`{command}`", part.text),
+        None => part.text.clone(),
+    };
+    parts.iter().map(text).collect()
 }
 
 /// Whether a name that a user chose freely can go into a next step, which people paste into a shell.
@@ -42,18 +61,56 @@ fn in_tenant(words: &str, tenant: &str) -> String {
 struct Advice<'a> {
     tenant: &'a str,
     symptom: &'a Symptom,
-    text: String,
+    parts: Vec<NextStepPart>,
 }
 
 impl Advice<'_> {
     fn say(&mut self, text: &str) -> &mut Self {
-        self.text += text;
+        self.parts.push(NextStepPart::default());
+        self.edit(|part| text.clone_into(&mut part.text))
+    }
+
+    fn edit(&mut self, change: impl FnOnce(&mut NextStepPart)) -> &mut Self {
+        if let Some(last) = self.parts.last_mut() {
+            change(last);
+        }
         self
+    }
+
+    /// Names the API operation behind the last command.
+    fn calls(&mut self, operation: &str) -> &mut Self {
+        self.edit(|part| part.operation = Some(operation.to_owned()))
+    }
+
+    fn with(&mut self, name: &str, value: &str) -> &mut Self {
+        self.edit(|part| {
+            part.arguments.insert(name.to_owned(), value.to_owned());
+        })
+    }
+
+    /// Adds a command for one object of the problem's tenant. The noun also names the operation's path parameter.
+    fn act(
+        &mut self,
+        operation: &str,
+        [noun, verb, name]: [&str; 3],
+        flag: Option<&str>,
+    ) -> &mut Self {
+        let tenant = self.tenant;
+        match flag {
+            Some(flag) => self
+                .run(&format!("{noun} {verb} {name} --{flag}"))
+                .with(flag, "true"),
+            None => self.run(&format!("{noun} {verb} {name}")),
+        };
+        self.calls(operation)
+            .with(noun, name)
+            .with("tenant", tenant)
     }
 
     /// Adds a command, after the `verb` that introduces it.
     fn command(&mut self, verb: &str, words: &str) -> &mut Self {
-        self.say(&format!("{verb}`punctual {words}`"))
+        self.say(verb)
+            .edit(|part| part.command = Some(format!("punctual {words}")))
     }
 
     /// Adds a command that acts in the problem's tenant.
@@ -64,17 +121,14 @@ impl Advice<'_> {
     /// Adds a command that only shows more.
     fn look(&mut self, verb: &str, words: &str) -> &mut Self {
         self.command(verb, &in_tenant(words, self.tenant))
+            .edit(|part| part.shows_details = true)
     }
 
-    fn trigger(&mut self, verb: &str, id: &ScheduleId, cancels_outdated: bool) -> &mut Self {
-        let flag = if cancels_outdated {
-            " --cancel-outdated"
-        } else {
-            ""
-        };
-        self.command(
-            verb,
-            &in_tenant(&format!("schedule trigger {id}{flag}"), self.tenant),
+    fn trigger(&mut self, id: &ScheduleId, cancels_outdated: bool) -> &mut Self {
+        self.act(
+            "triggerSchedule",
+            ["schedule", "trigger", id.as_str()],
+            cancels_outdated.then_some("cancel-outdated"),
         )
     }
 
@@ -87,12 +141,19 @@ impl Advice<'_> {
                 cancels_outdated,
                 or_replay,
             } => {
-                self.trigger("run ", schedule, *cancels_outdated);
+                self.trigger(schedule, *cancels_outdated);
                 let Some(run) = or_replay else { return self };
-                self.say("; to repeat the failed run unchanged, ")
-                    .run(&format!("execution replay {run}"))
+                self.say("; to repeat the failed run unchanged, ").act(
+                    "replayExecution",
+                    ["execution", "replay", run.as_str()],
+                    None,
+                )
             }
-            N::ReplayHosts(run) => self.run(&format!("execution replay {run} --force")),
+            N::ReplayHosts(run) => self.act(
+                "replayExecution",
+                ["execution", "replay", run.as_str()],
+                Some("force"),
+            ),
             N::IfStillNeeded(step) => self.say("if the run is still needed, ").step(step),
             N::WaitOr(step) => self.say("wait for the next run, or ").step(step),
             N::FixJob if matches!(self.symptom, Symptom::Unreachable) => {
@@ -102,26 +163,27 @@ impl Advice<'_> {
             N::FixRetrying(id) => self
                 .step(&N::FixJob)
                 .say("; if that changes its definition, ")
-                .trigger("run ", id, true),
+                .trigger(id, true),
             N::ResumeAndRerun(id) => self
-                .run(&format!("schedule resume {id}"))
+                .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
                 .say(" and ")
-                .trigger("", id, false),
+                .trigger(id, false),
             N::ReplaceOutdated(id) => self
                 .say(&format!(
                     "the run has an earlier definition of {id}; to replace it, "
                 ))
-                .trigger("run ", id, true),
+                .trigger(id, true),
             N::WaitForRun(id, run) => self.say(&format!(
                 "wait for {id} to finish the run {run}, which is running now"
             )),
             N::WaitForChain(id) => self.say(&format!("wait for the open run of {id}")),
             N::StartHost(host, step) => {
-                self.say("start the host's worker, then ")
+                self.start_host(host)
+                    .say(", then ")
                     .step(step)
                     .say("; if the host is gone for good, ");
                 match is_plain(host) {
-                    true => self.run(&format!("host retire {host}")),
+                    true => self.act("retireHost", ["host", "retire", host], None),
                     false => self.run("host retire NAME"),
                 }
             }
@@ -131,6 +193,13 @@ impl Advice<'_> {
             N::SpeedUp(id) => self
                 .say("make the job faster or run it less often; ")
                 .look("see ", &format!("schedule explain {id}")),
+            N::ResumeOrAcknowledge(id) => self
+                .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
+                .say("; if the pause is intended, acknowledge this problem"),
+            N::CreateChannel(name) => self.say(&format!(
+                "create the channel {name}, or correct the notification settings"
+            )),
+            N::TestChannel(name) => self.act("testChannel", ["channel", "test", name], None),
             N::CorrectCalendars => self.say("correct its calendars"),
             N::CheckParent(id) => self.say(&format!("check {id}")),
             N::FixParent(id, fault) => {
@@ -159,13 +228,17 @@ impl Advice<'_> {
             N::CheckLostWorker(run) => self
                 .say("check the worker's host and network; if the host will not return, ")
                 .run(&format!("execution cancel {run} --now")),
-            N::CancelIfStuck(run) => self
-                .say("check its log; if it is stuck, ")
-                .run(&format!("execution cancel {run}")),
+            N::CancelIfStuck(run) => self.say("check its log; if it is stuck, ").act(
+                "cancelExecution",
+                ["execution", "cancel", run.as_str()],
+                None,
+            ),
             N::ShowRun(run) => self.look("run ", &format!("execution get {run}")),
             N::ExplainRun(run) => self.look("run ", &format!("execution explain {run}")),
             N::ExplainSchedule(id) => self.look("run ", &format!("schedule explain {id}")),
-            N::Inspect(object) => self.say(&OpenProblem::from(object.clone()).next_step),
+            N::Inspect(object) => self
+                .command("run ", &object.suggested_command())
+                .edit(|part| part.shows_details = true),
             N::ReplayOrDiscard { may_have_expired } => {
                 self.say("replay or discard the jobs");
                 if !may_have_expired {
@@ -196,13 +269,33 @@ impl Advice<'_> {
         }
     }
 
+    fn start_host(&mut self, host: &str) -> &mut Self {
+        let host = if is_plain(host) { host } else { "the host" };
+        self.say(&format!(
+            "check that {host} is up and its worker runs (service punctual-cron)"
+        ))
+    }
+
     fn resume(&mut self, scope: &Scope) -> &mut Self {
         match scope {
-            Scope::Cluster => self.command("run ", "cluster resume"),
-            Scope::Tenant(name) => self.command("run ", &format!("tenant resume {name}")),
-            Scope::Queue(name) => self.command("run ", &format!("queue resume {name}")),
-            Scope::Kind(name) if is_plain(name) => self.run(&format!("kind resume {name}")),
-            Scope::Key(name) if is_plain(name) => self.run(&format!("key resume {name}")),
+            Scope::Cluster => self
+                .command("run ", "cluster resume")
+                .calls("resumeCluster"),
+            Scope::Tenant(name) => self
+                .command("run ", &format!("tenant resume {name}"))
+                .calls("resumeTenant")
+                .with("tenant", name),
+            Scope::Queue(name) => self
+                .command("run ", &format!("queue resume {name}"))
+                .calls("resumeQueue")
+                .with("queue", name),
+            Scope::Kind(name) if is_plain(name) => self
+                .run(&format!("kind resume {name}"))
+                .calls("resumeKind")
+                .with("kind", name),
+            Scope::Key(name) if is_plain(name) => {
+                self.act("resumeKey", ["key", "resume", name], None)
+            }
             Scope::Kind(_) | Scope::Key(_) => self.say(&format!("resume {scope}")),
         }
     }
@@ -210,10 +303,26 @@ impl Advice<'_> {
     fn unblock(&mut self, awaited: &Awaited) -> &mut Self {
         let text = match awaited {
             Awaited::Resume(scope) => return self.resume(scope),
-            Awaited::Worker(workers, labels) => {
-                let plain = labels
-                    .iter()
-                    .filter(|it| is_plain(&it.0) && is_plain(&it.1));
+            Awaited::Worker(_, Lack::Label(name, value)) if is_plain(name) && is_plain(value) => {
+                label_advice(name, value)
+            }
+            Awaited::Worker(workers, Lack::Kind(_) | Lack::Label(..)) => format!(
+                "start a worker for these jobs of {workers}, or correct their kind and required labels"
+            ),
+            Awaited::Worker(
+                Workers {
+                    host: Some(host), ..
+                },
+                _,
+            ) => return self.start_host(host),
+            Awaited::Worker(workers, Lack::Ended) => format!("check the workers of {workers}"),
+            Awaited::Worker(_, Lack::Worker(labels)) if labels.contains_key(CRONTAB_LABEL) => {
+                return self
+                    .command("start ", "cron")
+                    .say(" with this job's crontab");
+            }
+            Awaited::Worker(workers, Lack::Worker(labels)) => {
+                let plain = labels.iter().filter(|it| is_plain(it.0) && is_plain(it.1));
                 let labels = Vec::from_iter(
                     plain
                         .take(LABELS_NAMED)
@@ -280,4 +389,21 @@ pub fn outdated_runs_warning(
             "{subject} the earlier definition; to cancel {object}, run `punctual {cancel}`"
         ),
     })
+}
+
+/// Says what to do if no worker has this required label.
+#[must_use]
+pub fn label_advice(name: &str, value: &str) -> String {
+    match (name, value) {
+        OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),
+        DIRECTORY_LABEL => "a directory needs a worker of release 0.4.0 or later".to_owned(),
+        SUCCESS_CODES_LABEL => "success codes need a worker of release 0.5.0 or later".to_owned(),
+        SECRETS_LABEL => {
+            "secrets need a worker that was started with --command-secrets DIR".to_owned()
+        }
+        (USER_LABEL, _) => format!(
+            "the worker cannot run commands as {value}; start it as root or as that user, and check its --users"
+        ),
+        _ => format!("no worker has the label {name}={value}"),
+    }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::Symptom;
 use crate::diagnosis::Wait;
+use crate::stored_error::without_repetition;
 use crate::symptom::{Awaited, Delay, Description, ParentFault, Skip, Workers};
 use punctual_base::time::duration::rough;
 
@@ -11,10 +12,16 @@ use punctual_base::time::duration::rough;
 #[must_use]
 pub fn sentence(who: &str, it: &Description, shows_error: bool) -> String {
     let what = predicate(&it.symptom);
-    let error = match &it.target {
-        _ if !shows_error || it.error.is_empty() => String::new(),
-        Some(target) => format!(": {} (target {target})", it.error),
-        None => format!(": {}", it.error),
+    let own = without_repetition(&it.error);
+    let error = match (&it.target, &it.failed_host) {
+        _ if !shows_error || own.is_empty() => String::new(),
+        (Some(target), _) => format!(": {own} (target {target})"),
+        (_, Some(host)) => format!(
+            ": {own} (on {}: {})",
+            host.name,
+            without_repetition(&host.error)
+        ),
+        _ => format!(": {own}"),
     };
     match &it.symptom {
         Symptom::System(_) => what,
@@ -72,6 +79,12 @@ pub(super) fn predicate(symptom: &Symptom) -> String {
         S::MissedHosts(at) => format!("did not run on every host for {at}"),
         S::NotStarted(at) => format!("did not start its run for {at} within timeouts.start"),
         S::Cancelled(at) => format!("did not finish its run for {at}, which was cancelled"),
+        S::BlocksRuns { age, skipped } => format!(
+            "has been running for {} and may be stuck; {skipped} runs were skipped",
+            rough(*age)
+        ),
+        S::ForgottenPause(age) => format!("stayed paused for {}, without an end time", rough(*age)),
+        S::Overlaps { count: 1 } => "hung until its next run replaced it".to_owned(),
         S::Overlaps { count } => format!("lost {count} runs in a row to its overlap policy"),
         S::NoTimesLeft => "cannot run, because its calendars exclude every future time".to_owned(),
         S::Skipped(skip) => format!("did not run, because {}", reason(skip)),
@@ -143,7 +156,10 @@ fn reason(skip: &Skip) -> String {
 
 impl fmt::Display for Workers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "queue {}", self.queue)
+        match &self.host {
+            Some(host) => write!(f, "host {host}"),
+            None => write!(f, "queue {}", self.queue),
+        }
     }
 }
 
@@ -151,6 +167,7 @@ impl fmt::Display for Awaited {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Worker(workers, _) => write!(f, "a worker of {workers}"),
+            Self::Slot(workers) if workers.host.is_some() => write!(f, "a free slot on {workers}"),
             Self::Slot(workers) => write!(f, "a free slot in {workers}"),
             Self::Limit(scope) | Self::ZeroLimit(scope) => write!(f, "a limit of {scope}"),
             Self::Resume(scope) => write!(f, "the end of the pause of {scope}"),

@@ -2,7 +2,7 @@
 
 use crate::EXAMINED_MAX;
 use crate::facts::ManagedGroup;
-use crate::symptom::SystemSymptom;
+use crate::symptom::{SettingsOwner, SystemSymptom};
 use punctual_base::time::Timestamp;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
@@ -101,6 +101,20 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::ChannelMissing { tenant, channel } => format!(
             "Channel {tenant}/{channel} does not exist, but the tenant's notification settings name it"
         ),
+        S::MessagesLost {
+            tenant,
+            channel,
+            owner,
+        } => {
+            let owner = match owner {
+                SettingsOwner::Queue(name) => format!("queue {name}"),
+                SettingsOwner::Schedule(id) => format!("schedule {id}"),
+                SettingsOwner::JobOrBreaker => "a job or circuit breaker".to_owned(),
+            };
+            format!(
+                "Channel {tenant}/{channel} does not exist, so notifications of {owner} were lost"
+            )
+        }
         S::BatchBlocked { batch, error } => {
             format!("Batch {batch} cannot submit its next job: {error}")
         }
@@ -111,7 +125,7 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
     }
 }
 
-pub(super) fn paused(pause: &PauseInfo) -> String {
+fn paused(pause: &PauseInfo) -> String {
     match &pause.reason {
         Some(reason) => format!("paused by {}: {reason}", pause.by),
         None => format!("paused by {}", pause.by),

@@ -42,7 +42,7 @@ pub(crate) fn apply(context: &mut Context<'_>, change: &AlertChange) -> Result<(
         }
     };
     // The keys are in alphabetical order, so that the bytes do not depend on how serde_json orders them.
-    let event = json!({
+    let mut event = json!({
         "at": context.state.cluster.corrections.shown(context.now).to_string(),
         "error": message.map(|it| &it.detail),
         "event": event.as_str(),
@@ -54,6 +54,12 @@ pub(crate) fn apply(context: &mut Context<'_>, change: &AlertChange) -> Result<(
         "schedule_id": topic.schedule.as_ref().map(ScheduleId::as_str),
         "tenant": tenant.id.as_str(),
     });
+    if let Some((fields, title)) = event
+        .as_object_mut()
+        .zip(message.and_then(|it| it.title.as_deref()))
+    {
+        fields.insert("title".to_owned(), title.into());
+    }
     let delivery = enqueue(context, change, event.to_string().as_bytes())?;
     let alert = message.map(|message| OpenAlert {
         topic: message.topic.clone(),

@@ -11,6 +11,7 @@ use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::problem::{
     AcknowledgeProblem, Acknowledgement, EvidenceChange, ReviewProblems,
 };
+use punctual_model::schedule::ScheduleState;
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
 
@@ -119,6 +120,12 @@ fn store_evidence(context: &mut Context<'_>, change: &EvidenceChange) -> Result<
                 keys::problem(*tenant, ProblemRow::FailedJobs, &name),
             );
         }
+        EvidenceChange::ChannelFixed { tenant, channel } => {
+            context.delete(
+                Family::Live,
+                super::failed_jobs::key_of_missing_channel(*tenant, channel),
+            );
+        }
         EvidenceChange::OldOutcome { tenant, schedule } => {
             index_old_outcome(context, *tenant, schedule)?
         }
@@ -137,6 +144,9 @@ fn index_old_outcome(
     let Some((schedule, mut status)) = schedules::load(context, tenant, id)? else {
         return Ok(());
     };
+    if matches!(status.state, ScheduleState::Paused(_)) {
+        super::index_pause(context, &schedule, true);
+    }
     let Some(mut miss) = super::miss_of_outcome(&status) else {
         return Ok(());
     };

@@ -6,12 +6,15 @@ use crate::dead_letter_groups::ErrorSignature;
 use crate::http_target::http_target;
 use punctual_base::fault::Fault;
 use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX};
-use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::ids::{ChannelId, QueueNo, TenantNo};
 use punctual_model::execution::{Cause, Execution, FinalExecution, FinalReason, UNLISTED_LABEL};
 use punctual_model::problem::FailedJobs;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
+
+/// The messages that found no channel are counted under this prefix and the channel's name.
+const MISSING_CHANNEL: &str = "channel:";
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
 fn name(queue: QueueNo, group: Option<u64>, had_schedule: bool, target: Option<String>) -> String {
@@ -48,6 +51,16 @@ fn key(tenant: TenantNo, name: &str) -> Vec<u8> {
     keys::problem(tenant, ProblemRow::FailedJobs, name)
 }
 
+pub(crate) fn key_of_missing_channel(tenant: TenantNo, channel: &ChannelId) -> Vec<u8> {
+    key(tenant, &format!("{MISSING_CHANNEL}{channel}"))
+}
+
+/// The channel, if the row `name` counts the messages that were lost because it does not exist.
+#[must_use]
+pub fn missing_channel_in(name: &str) -> Option<ChannelId> {
+    ChannelId::new(name.strip_prefix(MISSING_CHANNEL)?).ok()
+}
+
 fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
     let job = &done.execution;
     let is_counted = done.reason == FinalReason::StartTimeout
@@ -80,7 +93,11 @@ fn key_of(context: &Context<'_>, done: &FinalExecution, by_target: bool) -> Opti
     })
 }
 
-fn increase(context: &mut Context<'_>, key: Vec<u8>, mut row: FailedJobs) -> Result<(), Fault> {
+pub(crate) fn increase(
+    context: &mut Context<'_>,
+    key: Vec<u8>,
+    mut row: FailedJobs,
+) -> Result<(), Fault> {
     if let Some(old) = context.get::<FailedJobs>(Family::Live, &key)? {
         row.count = old.count.saturating_add(1);
         row.since = row.since.min(old.since);

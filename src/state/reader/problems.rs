@@ -10,7 +10,7 @@ use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::limits::HOSTS;
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Member;
-use punctual_model::execution::Execution;
+use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::keys::ProblemRow;
 use punctual_store::value::StoredRow;
 use punctual_store::{Direction, Family, KeyRange, keys};
@@ -126,12 +126,27 @@ impl StateReader<'_> {
         Ok(found)
     }
 
-    /// The unfinished jobs of a run on every host.
-    pub fn open_host_jobs(&self, run: &Execution) -> Result<Vec<ExecutionId>, Fault> {
-        let range = KeyRange::prefix(&keys::member(run.tenant, &run.id, ""));
+    /// Whether `run` was triggered with another command than its schedule's.
+    pub fn has_other_command(&self, run: &Execution) -> Result<bool, Fault> {
+        crate::problems::has_other_command(self.store, run, &self.payload(run)?)
+    }
+
+    pub fn is_pause_indexed(&self, tenant: TenantNo, schedule: &str) -> Result<bool, Fault> {
+        let key = keys::problem(tenant, ProblemRow::Paused, schedule);
+        Ok(self.store.get(Family::Live, &key)?.is_some())
+    }
+
+    /// The jobs of a run on every host that have the final state `end`, or that have not finished.
+    pub fn host_jobs(
+        &self,
+        tenant: TenantNo,
+        run: &ExecutionId,
+        end: Option<ExecutionState>,
+    ) -> Result<Vec<ExecutionId>, Fault> {
+        let range = KeyRange::prefix(&keys::member(tenant, run, ""));
         let members: Vec<Member> =
             first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())?;
-        let open = members.into_iter().filter(|member| member.end.is_none());
-        Ok(open.filter_map(|member| member.execution).collect())
+        let found = members.into_iter().filter(|member| member.end == end);
+        Ok(found.filter_map(|member| member.execution).collect())
     }
 }

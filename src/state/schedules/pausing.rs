@@ -67,6 +67,7 @@ fn enter(
 ) {
     disarm(context, schedule, status);
     status.state = ScheduleState::Paused(pause);
+    crate::problems::index_pause(context, schedule, true);
     status.next = None;
     arm(context, schedule, status);
 }
@@ -140,6 +141,7 @@ impl Apply for ResumeSchedule {
         }
         disarm(context, &schedule, &mut status);
         status.state = ScheduleState::Active;
+        crate::problems::index_pause(context, &schedule, false);
         // Resuming resets the count for `pause_after_failures`.
         status.failures_in_row = 0;
         alarm::restart(context, tenant, &self.id, &mut status);

@@ -4,7 +4,7 @@ use super::{StateVerifier, row_name};
 use punctual_base::fault::Fault;
 use punctual_model::execution::Execution;
 use punctual_model::problem::{Acknowledgement, FailedJobs};
-use punctual_model::schedule::ScheduleStatus;
+use punctual_model::schedule::{ScheduleState, ScheduleStatus};
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
 
@@ -33,6 +33,9 @@ impl StateVerifier<'_> {
             let status: Option<ScheduleStatus> = self.read(Family::Live, &key)?;
             let evidence = status.and_then(|it| it.evidence);
             evidence.is_some_and(|it| it.missed_hosts.contains_key(host))
+        } else if is(ProblemRow::Paused) {
+            let status: Option<ScheduleStatus> = self.read(Family::Live, &owner(keys::STATUS))?;
+            status.is_some_and(|it| matches!(it.state, ScheduleState::Paused(_)))
         } else if is(ProblemRow::Schedule) {
             let status: Option<ScheduleStatus> = self.read(Family::Live, &owner(keys::STATUS))?;
             status

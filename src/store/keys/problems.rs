@@ -17,6 +17,8 @@ pub enum ProblemRow {
     Job = b'e',
     /// See [`missed_host`].
     MissedHost = b'h',
+    /// A paused schedule.
+    Paused = b'p',
     /// An open execution of a schedule.
     Run = b'r',
     Schedule = b's',

@@ -64,9 +64,10 @@ impl NotifyOwnerKind {
             NoticeEvent::Skipped | NoticeEvent::PausedItself | NoticeEvent::Problem => {
                 matches!(self, Self::Schedule | Self::Queue | Self::Tenant)
             }
-            NoticeEvent::Problems | NoticeEvent::ClusterProblems | NoticeEvent::DailyReminder => {
-                self == Self::Tenant
-            }
+            NoticeEvent::Problems
+            | NoticeEvent::ClusterProblems
+            | NoticeEvent::DailyReminder
+            | NoticeEvent::Recommended => self == Self::Tenant,
             NoticeEvent::NotSucceeded => self == Self::Schedule,
             NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::CircuitBreaker,
         }
@@ -102,7 +103,16 @@ pub fn notify_spec(
     };
     let usual = || usual.iter().map(|word| (*word).to_owned()).collect();
     let words: Vec<String> = wire.events().unwrap_or_else(usual);
-    let on = events(issues, &at.key("on"), &words, source);
+    // The tenant's recommended rules read a schedule's threshold, so it needs no destination of its own.
+    let is_only_threshold = source == NotifyOwnerKind::Schedule
+        && wire
+            .after_failures()
+            .is_some_and(|count| wire == only_threshold(count));
+    let on = if is_only_threshold {
+        BTreeMap::new()
+    } else {
+        events(issues, &at.key("on"), &words, source)
+    };
     if on.contains_key(&NoticeEvent::Recovered) {
         if !on.keys().copied().any(is_problem) {
             let detail = "the event recovered is sent only after a notification about a problem; also list an event such as failed";
@@ -174,8 +184,12 @@ pub fn shared(
         channel::Subscriber::Queue(_) => NotifyOwnerKind::Queue,
     };
     let notify = notify_spec(issues, at, wire, owner)?;
-    for option in [NoticeEvent::ClusterProblems, NoticeEvent::DailyReminder] {
-        if notify.wants(option) && !notify.wants(NoticeEvent::Problems) {
+    for option in [
+        NoticeEvent::ClusterProblems,
+        NoticeEvent::DailyReminder,
+        NoticeEvent::Recommended,
+    ] {
+        if notify.on.contains(&option) && !notify.wants(NoticeEvent::Problems) {
             let detail = format!(
                 "{} extends the event problems; list that too",
                 option.as_str()
@@ -184,6 +198,10 @@ pub fn shared(
         }
     }
     Some(notify)
+}
+
+fn only_threshold(count: u32) -> wire::Notify {
+    wire::Notify::default().with_after_failures(count)
 }
 
 fn after_failures(
@@ -198,7 +216,7 @@ fn after_failures(
         NoticeEvent::DeadLettered,
         NoticeEvent::AttemptFailed,
     ];
-    if count > 1 && !counted.iter().any(|event| on.contains_key(event)) {
+    if count > 1 && !on.is_empty() && !counted.iter().any(|event| on.contains_key(event)) {
         let detail = "applies only to the events failed, dead_lettered and attempt_failed; list one of them, or set it to 1";
         issues.add(at, "contradiction", detail);
     }
@@ -314,6 +332,7 @@ pub fn notify_out(notify: &Notify, is_basic: bool) -> wire::Notify {
     }
     .with_channels(notify.channels.iter().map(ChannelId::as_str));
     match notify.after_failures {
+        Some(count) if notify.on.is_empty() => only_threshold(count),
         Some(count) => out.with_after_failures(count),
         None => out,
     }

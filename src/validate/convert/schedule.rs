@@ -527,6 +527,7 @@ fn skipped_out(incarnation: u64, record: &SkipRecord) -> v1::OccurrenceRecord {
         parent_reason: parent.map(|skip| skip.reason.as_str().to_owned()),
         cause: None,
         triggered_at: None,
+        other_program: None,
         execution_id: None,
         state: None,
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::each;
-use crate::{ClusterLimits, Figure, Instant, LeaderClock, Paused, v1};
+use crate::{Activity, ClusterLimits, Concern, Figure, Instant, LeaderClock, Paused, v1};
 
 released! {
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -46,5 +46,16 @@ released! {
         pub replicated_index: Option<u64>,
         pub clock_ahead_ms: Option<i64>,
         pub feature_level: Option<u16>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Overview: from Overview {
+        pub concerns: Vec<Concern>,
+        pub more: u64,
+        pub hour: Option<Activity>,
+        pub minutes: Vec<Activity>,
     }
 }

@@ -68,7 +68,8 @@ fn show_attempt(a: &Attempt, output: &Output) {
     };
     if let Some(message) = &error.message {
         let kind = error.kind.as_deref().unwrap_or("error");
-        output.line(&format!("    {kind}: {message}"));
+        let error = punctual_base::command_job::describe_error(Some(kind), Some(message));
+        output.line(&format!("    {error}"));
     }
     show_output(&error.details, output);
 }

@@ -1,5 +1,7 @@
 //! Tests that a channel which follows problems gets one message for each fault, one for its repair, and no other.
 
+mod rules;
+
 use serde_json::{Value, json};
 
 use super::{NONE, Site, ask, created, rarely};
