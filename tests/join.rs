@@ -64,6 +64,16 @@ impl Machine {
         Process(shell.spawn().expect("it starts"))
     }
 
+    /// Stops a command at each of these files in turn, by putting a directory in the file's place.
+    fn interrupt(&self, line: &str, files: &[&str]) {
+        for name in files {
+            let path = self.home.path().join(name);
+            fs::create_dir(&path).expect(name);
+            self.fails(&format!("{line} {}", self.ports), name);
+            fs::remove_dir(path).expect(name);
+        }
+    }
+
     fn read(&self, name: &str) -> String {
         fs::read_to_string(self.home.path().join(name)).expect(name)
     }
@@ -86,16 +96,18 @@ async fn until(is_done: impl Fn() -> bool) {
 }
 
 const INIT: &str = "init --address 127.0.0.1";
+const NODE_FILES: &[&str] = &["authority.pem", "admin-token", "ca.pem"];
 
 #[tokio::test]
 async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
     let [first, second, host] = [(); 3].map(|()| Machine::new());
-    first.run(&format!("{INIT} {}", first.ports));
+    first.interrupt(INIT, NODE_FILES);
     let proxy = "proxy = \"http://ann:secret@127.0.0.1:1/\"\n";
     first.write("punctual.toml", &(first.read("punctual.toml") + proxy));
     let node = first.start(INIT);
 
     let join_host = format!("join {}", first.run("invite host db1"));
+    host.interrupt(&join_host, &["cron-token", "ca.pem"]);
     let _worker = host.start(&join_host);
     assert!(
         host.run(&format!("{join_host} -o json"))
@@ -106,6 +118,16 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
 
     let join_node = format!("join {}", first.run("invite node"));
     second.fails(&format!("{join_node} {}", first.ports), "--port");
+    let wrong_name = format!("{join_node} {} --address jobs-2.invalid", second.ports);
+    second.fails(&wrong_name, "add it to DNS");
+    second.interrupt(&join_node, NODE_FILES);
+    assert_eq!(
+        first
+            .run("cluster status -o json")
+            .matches("\"peer\"")
+            .count(),
+        1
+    );
     let _node = second.start(&join_node);
     assert!(second.read("punctual.toml").contains(proxy));
     for (machine, name) in [
@@ -117,6 +139,27 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
     }
     until(|| !second.has("data/joining") && host.read("servers").contains(',')).await;
+    assert!(
+        second
+            .run(&format!("{join_node} -o json"))
+            .contains("\"changed\":false")
+    );
+
+    first.run(&format!(
+        "backup create {}/backups",
+        first.home.path().display()
+    ));
+    let is_stored = |text: &str| {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqF", text, "data", "backups"])
+            .current_dir(&first.home)
+            .status()
+            .expect("it starts")
+            .success()
+    };
+    let authority = first.read("authority.pem");
+    let key = authority.lines().nth_back(2).expect("a line of the key");
+    assert!(is_stored("joined by invitation") && !is_stored(key));
 
     second.run("cluster remove-member 1");
     drop(node);

@@ -127,6 +127,32 @@ def silent_node() -> Iterator[None]:
 
 
 class Rules(unittest.TestCase):
+    def test_the_output_of_cluster_connection_is_enough_to_connect(self) -> None:
+        home = tempfile.TemporaryDirectory(prefix="punctual-rules-")
+        self.addCleanup(home.cleanup)
+        saved = environment(PUNCTUAL_HOME=home.name, PUNCTUAL_REQUEST_TIMEOUT=f"{PATIENCE:.0f}s")
+
+        def cli(line: str) -> str:
+            return subprocess.check_output([os.environ["PUNCTUAL_BIN"], *line.split()], env=saved, text=True)
+
+        api, peer = (free_address().split(":")[1] for _ in range(2))
+        serve = json.loads(cli(f"init --address localhost --port {api} --peer-port {peer} -o json"))["command"]
+        secured = subprocess.Popen(serve, env=saved, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(secured.wait)
+        self.addCleanup(secured.kill)
+        ca_file = Path(home.name, "cluster.pem")
+        ca_file.write_text(cli("cluster connection"))
+        url = ca_file.read_text().split()[0].removeprefix("PUNCTUAL_SERVER=")
+        variables = environment(
+            PUNCTUAL_COMMAND=json.dumps({"do": "enqueue", "fake": False, "jobs": [job()]}),
+            PUNCTUAL_SERVER=url,
+            PUNCTUAL_CA_FILE=str(ca_file),
+            PUNCTUAL_TOKEN_FILE=f"{home.name}/admin-token",
+            NO_PROXY="*",
+        )
+        self.assertIn(b'"id"', subprocess.check_output(driver, env=variables, timeout=PATIENCE))
+        subprocess.check_output(["curl", "-fsS", "--noproxy", "*", "--cacert", str(ca_file), f"{url}/healthz"])
+
     def test_a_unique_key_of_another_task_is_an_error_unless_the_caller_chose(self) -> None:
         holder, same, other, chosen = enqueue(
             job(unique_key="user-42"),

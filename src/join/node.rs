@@ -161,10 +161,10 @@ impl Node {
         let (config, certificate) = (&self.config, self.authority.certificate());
         let (id, url) = (config.node_id, config.own_api_url());
         if has_changed || !machine.path(SERVERS).exists() {
-            // The other nodes come first, because this one may not run yet.
+            // This node comes first, because a machine that is lost later would delay every command.
             let others = punctual_base::text::read_secret(config.data_dir.join(JOINER_MARKER));
             machine.save_settings(
-                &others.map_or_else(|_| url.clone(), |it| format!("{it},{url}")),
+                &others.map_or_else(|_| url.clone(), |it| format!("{url},{it}")),
                 &certificate,
             )?;
         }
