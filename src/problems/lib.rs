@@ -11,6 +11,7 @@ pub mod diagnosis;
 pub mod facts;
 mod finder;
 mod found;
+mod log_excerpt;
 mod next_step;
 pub mod observations;
 mod other_program;

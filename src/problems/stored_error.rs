@@ -5,10 +5,16 @@ pub(crate) fn is_connection_failure(line: &str) -> bool {
     line.starts_with("Connection:")
 }
 
+/// Whether a command exited by itself.
+pub(crate) fn is_exit(line: &str) -> bool {
+    line.starts_with("Exit: ")
+}
+
 /// Whether the attempt ended because its worker or host went away.
 pub(crate) fn is_interruption(line: &str) -> bool {
     matches!(line, "lease_expired" | "start_unconfirmed")
         || line.starts_with("Signal: ended by SIGTERM")
+        || line.starts_with("Exit: exit status 143")
         || (line.starts_with("Stopped: ") && !line.ends_with("time limit"))
 }
 
@@ -36,6 +42,9 @@ pub fn essence(line: &str) -> &str {
         ("lease_expired" | "start_unconfirmed", _) => "its worker stopped responding",
         ("attempt_timeout", _) => "it reached its attempt timeout",
         ("total_timeout", _) => "it reached its total timeout",
+        _ if line.starts_with("Stopped: ") && line.ends_with("time limit") => {
+            "it reached its time limit, and was stopped"
+        }
         (_, Some((status, output))) if status.parse().is_ok_and(|it: u8| it < SPECIAL_STATUS) => {
             output
         }

@@ -27,6 +27,7 @@ pub struct Description {
 
 #[derive(Clone, Debug)]
 pub struct FailedHost {
+    pub job: ExecutionId,
     pub name: String,
     pub error: String,
     /// The number of other hosts that failed.
@@ -204,6 +205,8 @@ pub struct Workers {
     pub queue: String,
     /// The host that the queue belongs to.
     pub host: Option<String>,
+    /// Whether that host is missing from the list of hosts, as after a typo.
+    pub is_unknown: bool,
 }
 
 /// Why no worker takes a job.

@@ -18,6 +18,7 @@ use punctual_model::channel::Channel;
 use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::problem::ProblemCause;
 use punctual_problems::{Finder, FoundProblem, NO_TENANT, NextStep, Subject, text};
+use punctual_validate::convert::channel::channel_definition_out;
 use punctual_validate::problem::Error;
 use punctual_wire::ConcernObject as About;
 
@@ -34,6 +35,8 @@ const ALERT_BYTES: u64 = 768;
 const ALERTS_MIN: usize = 4;
 /// Maximum length of a text in a message, in bytes.
 const TEXT_MAX: usize = 900;
+/// How many lines at the end of a log are searched for the cause of a failure.
+const LINES_SEARCHED: u32 = 10;
 
 /// Problems by id.
 type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
@@ -167,12 +170,6 @@ impl AlertReview<'_> {
         let Follower {
             channel, problems, ..
         } = follower;
-        let has_title = self
-            .api
-            .replica
-            .memory()
-            .cluster
-            .has(punctual_base::feature::RECOMMENDED_ALERTS);
         let summary_id = Subject::Summary.id();
         let mut free = follower.alerts_max.saturating_sub(channel.alerts.len());
         let mut actions = Vec::new();
@@ -193,7 +190,7 @@ impl AlertReview<'_> {
             }
             match channel.alerts.get(&shown.id) {
                 Some(alert) if self.is_repeated(follower, alert, problem) => {
-                    actions.push(send(problem, has_title))
+                    actions.push(send(self.api, channel, problem))
                 }
                 Some(alert) if redelivery::can_retry_now(self.api, channel, alert)? => {
                     actions.push((shown.id.clone(), AlertAction::Retry));
@@ -202,7 +199,7 @@ impl AlertReview<'_> {
                 None if free == 0 => unsent.push(*problem),
                 None => {
                     free -= 1;
-                    actions.push(send(problem, has_title));
+                    actions.push(send(self.api, channel, problem));
                 }
             }
         }
@@ -213,7 +210,7 @@ impl AlertReview<'_> {
                 .get(&summary_id)
                 .is_none_or(|it| self.is_repeated(follower, it, &summary))
             {
-                actions.push(send(&summary, has_title));
+                actions.push(send(self.api, channel, &summary));
             }
         }
         for (id, alert) in &channel.alerts {
@@ -318,12 +315,35 @@ fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
     subject(tenant).id() == id || subject(NO_TENANT).id() == id
 }
 
-fn send(problem: &FoundProblem, has_title: bool) -> (String, AlertAction) {
+/// The log lines that a title may quote, which are no more than the channel may receive.
+fn log_of(api: &Api, channel: &Channel, problem: &FoundProblem) -> Option<String> {
+    let job = match &problem.description.failed_host {
+        Some(host) => host.job.clone(),
+        None => ExecutionId::new(problem.shown.execution_id.as_deref()?).ok()?,
+    };
+    let allowed = channel_definition_out(&channel.definition, true).log_lines;
+    let lines = allowed.map_or(LINES_SEARCHED, |it| it.min(LINES_SEARCHED));
+    if lines == 0 {
+        return None;
+    }
+    let reader = api.replica.read();
+    reader
+        .log_tail(channel.tenant, &job, None, width::to_usize(lines.into()))
+        .ok()
+}
+
+fn send(api: &Api, channel: &Channel, problem: &FoundProblem) -> (String, AlertAction) {
     let shortened = |mut text: String| {
         text.truncate(text.floor_char_boundary(TEXT_MAX));
         text
     };
     let shown = &problem.shown;
+    let has_title = api
+        .replica
+        .memory()
+        .cluster
+        .has(punctual_base::feature::RECOMMENDED_ALERTS);
+    let log = log_of(api, channel, problem).unwrap_or_default();
     let message = AlertMessage {
         topic: AlertTopic {
             name: text::alert_name(problem),
@@ -334,7 +354,7 @@ fn send(problem: &FoundProblem, has_title: bool) -> (String, AlertAction) {
                 .filter(|_| shown.object == About::Schedule),
         },
         detail: shortened(text::alert_detail(problem)),
-        title: has_title.then(|| shortened(text::first_line(problem))),
+        title: has_title.then(|| shortened(text::first_line(problem, &log))),
         next_step: shortened(shown.next_step.clone()),
         execution: shown
             .execution_id

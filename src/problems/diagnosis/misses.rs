@@ -114,6 +114,7 @@ impl Diagnosis<'_> {
         };
         Ok(self.reader.execution(row.tenant, first)?.and_then(|job| {
             Some(FailedHost {
+                job: first.clone(),
                 name: job.execution().host()?.to_owned(),
                 error: error_line(job.execution(), &[]),
                 others: others.len(),

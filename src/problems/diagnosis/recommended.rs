@@ -2,7 +2,7 @@
 //! Such problems are still listed, as pending.
 
 use super::waits::GONE_AFTER;
-use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY};
+use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, latest_time};
 use crate::symptom::{Lack, Skip};
 use crate::{Symptom, stored_error};
 use punctual_base::time::{Millis, Timestamp};
@@ -13,6 +13,12 @@ use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 const REBOOT_MAX: Millis = Millis::minutes(15);
 /// The next run makes up for a lost one only if it is due within this time. A lost nightly backup needs a person.
 const NEXT_RUN_WITHIN: Millis = Millis::hours(1);
+
+/// The time between the schedule's latest time and its next.
+fn period(status: &ScheduleStatus) -> Option<Millis> {
+    let next = status.next?.nominal_at.shifted(status.offset);
+    Some(next.since(latest_time(status)?))
+}
 
 impl Diagnosis<'_> {
     /// Until when channels should not hear of `found`. `None` if no rule applies.
@@ -30,9 +36,13 @@ impl Diagnosis<'_> {
         let is_served = || matches!(self.lack(row.tenant, row.queue, job), Lack::Ended);
         let (away_since, last_lost, is_back) = match (found.cause, &found.description.symptom) {
             (ProblemCause::Failed, _) if Some(failures) < threshold => return Some(Timestamp::MAX),
-            // Retries can go on for days, in which the count of failed runs does not rise.
+            // Retries can go on for days, in which the count of failed runs does not rise. So each scheduled time that
+            // passes counts as a failure.
             (ProblemCause::Retrying, _) if Some(failures.saturating_add(1)) < threshold => {
-                return Some(found.since.plus(HUNG_MIN));
+                let left = threshold? - failures - 1;
+                let allowed =
+                    period(status).map_or(HUNG_MIN, |it| Millis(it.0.saturating_mul(left.into())));
+                return Some(found.since.plus(allowed.min(HUNG_MIN)));
             }
             (_, Symptom::BlocksRuns { age, .. })
                 if Some(*age) <= job.timeouts.attempt.or(job.timeouts.total) =>

@@ -179,7 +179,8 @@ impl Diagnosis<'_> {
         }
     }
 
-    /// Whether the run is within its own start timeout, and the schedule's next time has not come.
+    /// Whether the run is within its own start timeout. Without the recommended rules, a day or the schedule's next time
+    /// also ends the wait.
     fn may_wait(&self, run: &Execution, status: &ScheduleStatus) -> bool {
         let timeout = run
             .template
@@ -187,9 +188,9 @@ impl Diagnosis<'_> {
             .start
             .filter(|_| run.started_at.is_none());
         let age = self.now.since(run.due_at);
+        let is_latest = run.host().is_some() || latest_time(status) <= Some(run.created_at);
         Some(age) <= timeout
-            && (age <= WAIT_MAX || has_recommended_rules(self.reader, run.tenant))
-            && (run.host().is_some() || latest_time(status) <= Some(run.created_at))
+            && ((age <= WAIT_MAX && is_latest) || has_recommended_rules(self.reader, run.tenant))
     }
 
     /// Reports an execution without a lease that is ready and has waited for too long. `status` is that of its schedule.
@@ -274,15 +275,16 @@ impl Diagnosis<'_> {
         kind: Option<&Kind>,
     ) -> Workers {
         let queue = self.queue_name(queue);
+        let known = |name: &str| self.reader.host_workers(tenant, name).unwrap_or_default();
         let serves = |name: &str| {
-            let known = self.reader.host_workers(tenant, name).unwrap_or_default();
-            known
+            known(name)
                 .iter()
                 .any(|it| it.host_queue().is_some_and(|own| own.as_str() == queue))
         };
         let is_command = kind.is_some_and(|it| it.as_str() == command_job::KIND);
         let host = command_job::host_of(&queue).filter(|name| is_command || serves(name));
         Workers {
+            is_unknown: host.is_some_and(|name| known(name).is_empty()),
             host: host.map(str::to_owned),
             queue,
         }

@@ -311,10 +311,17 @@ impl Advice<'_> {
             ),
             Awaited::Worker(
                 Workers {
-                    host: Some(host), ..
+                    host: Some(host),
+                    is_unknown,
+                    ..
                 },
                 _,
-            ) => return self.start_host(host),
+            ) => {
+                if *is_unknown {
+                    self.say("no host of that name is known, so check its spelling, or ");
+                }
+                return self.start_host(host);
+            }
             Awaited::Worker(workers, Lack::Ended) => format!("check the workers of {workers}"),
             Awaited::Worker(_, Lack::Worker(labels)) if labels.contains_key(CRONTAB_LABEL) => {
                 return self

@@ -2,16 +2,17 @@
 
 use super::jobs::predicate;
 use super::{alert_detail, label_advice};
-use crate::stored_error::essence;
+use crate::log_excerpt::cause_in;
+use crate::stored_error::{essence, is_exit};
 use crate::symptom::{Awaited, Lack, SystemSymptom, Workers};
 use crate::{FoundProblem, Symptom};
 use punctual_wire::ConcernObject;
 
 const NAMED_MAX: usize = 3;
 
-/// Returns a line such as `backup on db1 failed: no space left on device`.
+/// Returns a line such as `backup on db1 failed: no space left on device`. `log` is the end of the job's log.
 #[must_use]
-pub fn first_line(problem: &FoundProblem) -> String {
+pub fn first_line(problem: &FoundProblem, log: &str) -> String {
     let it = &problem.description;
     let what = match &it.symptom {
         Symptom::System(SystemSymptom::Managed(group))
@@ -60,13 +61,15 @@ pub fn first_line(problem: &FoundProblem) -> String {
         _ => String::new(),
     };
     let who = who(problem);
-    match essence(
-        it.failed_host
-            .as_ref()
-            .map_or(&it.error, |host| &host.error),
-    ) {
-        "" => format!("{who}{place} {what}"),
-        error => format!("{who}{place} {what}: {error}"),
+    let stored = it
+        .failed_host
+        .as_ref()
+        .map_or(&it.error, |host| &host.error);
+    let error = essence(stored);
+    match cause_in(log, error).filter(|_| is_exit(stored)) {
+        Some(cause) => format!("{who}{place} {what}: {cause} … {error}"),
+        None if error.is_empty() => format!("{who}{place} {what}"),
+        None => format!("{who}{place} {what}: {error}"),
     }
 }
 

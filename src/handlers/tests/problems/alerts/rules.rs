@@ -169,6 +169,27 @@ async fn the_recommended_rules_respect_a_threshold_and_a_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_recommended_rules_let_a_run_wait_past_the_next_time() {
+    for (is_recommended, early, late) in [(false, 1, 0), (true, 0, 1)] {
+        let site =
+            Site::with_rules(is_recommended, hourly(json!({"timeouts": {"start": "4h"}}))).await;
+        assert_eq!(site.idle(4, 60).await.len(), early);
+        assert_eq!(site.idle(2, 60).await.len(), late);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_times_that_pass_during_retries_count_towards_a_threshold() {
+    let fields = json!({"rule": {"every": "10m"}, "overlap": {"policy": "skip"}, "retry": {"max_attempts": 99}, "notify": {"after_failures": 3}});
+    let site = Site::with_rules(true, fields).await;
+    site.pass(10).await;
+    site.work("fail").await;
+    let fail = async || drop(site.work("fail").await);
+    assert_eq!(site.live(3, 6, fail).await, NONE);
+    assert_eq!(site.live(1, 6, fail).await, ["retrying: s"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reboot_is_quiet_only_if_it_is_short_and_the_next_run_is_near() {
     for (is_recommended, every, away, messages) in [
         (true, 5, 3, 0),
