@@ -11,9 +11,9 @@ use crate::tidy::{is_test_file, product};
 /// The lines of a source file that users can see, and that name a page of the manual.
 fn references<'a>(path: &str, text: &'a str) -> Vec<&'a str> {
     // In these crates, doc comments become help texts and API descriptions.
-    let shows_docs = ["src/cli/", "src/cron/", "src/wire/"]
+    let shows_docs = ["cli", "cron", "import", "join", "terminal", "wire"]
         .iter()
-        .any(|folder| path.starts_with(folder));
+        .any(|name| path.starts_with(&format!("src/{name}/")));
     let mut is_in_docstring = false;
     let is_shown = |line: &&str| {
         let is_docstring = is_in_docstring || line.starts_with(r#"""""#);

@@ -18,7 +18,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: The cluster has no leader
-          description: No schedule fires and writes are rejected. A majority of the nodes must be running and able to reach each other. See docs/guides/disaster-recovery.md.
+          description: No schedule fires and writes are rejected. A majority of the nodes must be running and able to reach each other. If most have lost their data, stop all nodes and create a new cluster with `punctual backup restore`.
       - alert: PunctualLeaderIsNotScraped
         expr: max(punctual_raft_is_leader) == 0 and max(punctual_raft_has_leader) == 1
         for: 1m

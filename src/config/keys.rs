@@ -407,7 +407,7 @@ const TOP: &[Key] = &[
     },
     Key {
         example: "\"admin-token\"",
-        range: "a file, relative to the working directory; the same on every node",
+        range: "a file, relative to the working directory",
         scope: Scope::Cluster,
         set: |c, v| text(v).map(|t| c.admin_token_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.admin_token_file.as_deref()),

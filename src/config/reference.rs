@@ -6,7 +6,7 @@ const HEAD: &str = "\
 # Every configuration key of `punctual serve --config FILE`, with its default.
 # Generated from src/config/keys.rs. Do not edit by hand.
 #
-# A key that is commented out has no default. Every change needs a restart of the node.
+# A key that is commented out has no default. Most changes need a restart of the node.
 # Environment variables such as PUNCTUAL_RAFT_HEARTBEAT override the file, and flags override both.
 # Unknown keys are rejected.
 ";
@@ -48,7 +48,7 @@ fn describe(out: &mut String, key: &Key, name: &str) {
     for line in key.doc {
         out.push_str(&format!("# {line}\n"));
     }
-    out.push_str(&format!("# {}\n", constraints(key)));
+    out.push_str(&format!("# {} Since {}.\n", constraints(key), key.since));
     if key.default.is_empty() {
         out.push_str(&format!("# {name} = {}\n", key.example));
     } else {
@@ -61,7 +61,7 @@ fn constraints(key: &Key) -> String {
         Scope::Node => "",
         Scope::Cluster => " Use the same value on every node.",
     };
-    format!("Allowed: {}.{scope} Since {}.", key.range, key.since)
+    format!("Allowed: {}.{scope}", key.range)
 }
 
 /// Renders the configuration reference as a Markdown page of the manual.
@@ -70,9 +70,10 @@ pub(super) fn page() -> String {
     let mut out = String::from(
         "# Configuration reference\n\n\
          <!-- Generated from src/config/keys.rs. Do not edit by hand. -->\n\n\
-         `punctual serve --config FILE` reads these keys from a TOML file. Every change needs a\n\
-         restart. `punctual config check` validates a file, and `punctual config dump` shows the values in effect.\n\
-         [`config/reference.toml`](../../config/reference.toml) has the same content as a file that you can copy.\n\n\
+         `punctual serve --config FILE` reads these keys from a TOML file. Most changes need a restart, but some can\n\
+         [be reloaded](../guides/deploy.md#reload-settings). `punctual config check` validates a file, and `punctual config dump` shows the values in effect.\n\
+         [`config/reference.toml`](../../config/reference.toml) has the same content as a file that you can copy, and names\n\
+         the release that added each key.\n\n\
          ## Environment variables\n\n\
          Every key has a variable: `raft.heartbeat` is `PUNCTUAL_RAFT_HEARTBEAT`. Variables override the file, and flags override\n\
          both. With `PUNCTUAL_DATA_DIR` set, no file is needed. Text needs no quotes, lists may be comma-separated, and an empty\n\

@@ -79,7 +79,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 fn inviter(api: &Api) -> Result<&Inviter, Error> {
     let detail = "this cluster has no certificate authority of its own, because `punctual init` did not create it; \
-                  follow docs/reference/manual-setup.md";
+                  add a node with `punctual cluster add-member`, or give a host a worker token from `punctual token create`";
     api.inviter
         .get()
         .ok_or_else(|| Error::new(Code::MembershipRefused, detail))

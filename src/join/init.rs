@@ -28,7 +28,8 @@ pub struct InitArgs {
     /// Start with the data of a backup, or of a stopped node's data directory.
     #[arg(long, value_name = "PATH")]
     restore: Option<PathBuf>,
-    /// Replace this node's certificate authority after a theft. See docs/guides/disaster-recovery.md.
+    /// Replace this node's certificate authority after a theft. Afterwards, copy authority.pem and ca.pem to the other
+    /// nodes, restart all nodes, and invite each host again.
     #[arg(long, conflicts_with_all = ["address", "restore", "port", "peer_port"])]
     new_authority: bool,
 }

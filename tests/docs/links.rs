@@ -1,4 +1,4 @@
-//! Checks links between pages, references to pages from code and configuration, the index and the README's size.
+//! Checks links between pages, references to pages and to releases, the index and the README's size.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -165,4 +165,21 @@ fn the_index_lists_every_page() {
 fn the_readme_stays_short() {
     let words = read("README.md").split_whitespace().count();
     assert!(words <= 900, "the README has {words} words");
+}
+
+#[test]
+fn only_the_upgrade_guide_and_the_changelog_name_releases() {
+    let changelog = read("CHANGELOG.md");
+    let headings = changelog
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "));
+    let releases: Vec<_> = headings.collect();
+    assert!(releases.contains(&"0.4.0"), "{releases:?}");
+    let mut pages = files();
+    pages.retain(|path, text| {
+        let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
+        is_page(path) && numbers.any(|number| releases.contains(&number.trim_matches('.')))
+    });
+    let paths: Vec<_> = pages.into_keys().collect();
+    assert_eq!(paths, ["CHANGELOG.md", "docs/guides/upgrade.md"]);
 }

@@ -18,7 +18,7 @@ use jepsen::chaos::{join, network, run, soak};
 
 /// Breaks a Punctual cluster while clients use it, and checks what they saw.
 ///
-/// Exit code: 0 valid, 1 invalid, 2 unknown, 77 skipped. More in docs/guides/chaos-testing.md.
+/// Exit code: 0 valid, 1 invalid, 2 unknown, 77 skipped.
 #[derive(Debug, Parser)]
 #[command(bin_name = "scripts/chaos", args_conflicts_with_subcommands = true)]
 struct ChaosArgs {

@@ -79,11 +79,3 @@ def test_no_page_installs_the_package_of_another_project() -> None:
     assert foreign.search("pip install -U 'punctual[django]'") and foreign.search("pnpm add punctual@latest")
     pages = output("git", "-C", CHECKOUT, "ls-files", "*.md", "*.html", "clients/python/src/*.py").splitlines()
     assert [page for page in pages if foreign.search((CHECKOUT / page).read_text())] == []
-
-
-def test_no_example_names_a_version() -> None:
-    """The next release would not build that file or image."""
-    versioned = re.compile(r"punctual[-\w]*[-_:]v?\d+\.\d+\.\d+")
-    assert versioned.search("punctual-chart-0.3.0.tgz") and versioned.search("REGISTRY/punctual:0.3.0")
-    pages = output("git", "-C", CHECKOUT, "ls-files", "*.md").splitlines()
-    assert [page for page in pages if versioned.search((CHECKOUT / page).read_text())] == []

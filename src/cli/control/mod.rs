@@ -132,7 +132,7 @@ pub(super) struct PlanArgs {
     /// Origin of the manifests, such as a commit id.
     #[arg(long, value_name = "TEXT", requires = "dir")]
     source: Option<String>,
-    /// Let only the plan decide the exit code, as in 0.1.0. Unhealthy resources are still listed.
+    /// Let only the plan decide the exit code. Unhealthy resources are still listed.
     #[arg(long)]
     ignore_health: bool,
     /// Output format for the plan.

@@ -326,7 +326,7 @@ pub(super) const KEYS: &[Key] = &[
             "http_calls.proxy",
             &[
                 "Send HTTP jobs and notifications through this forward proxy; HTTPS_PROXY is not read. The target's",
-                "address is still checked. `config show` leaves the credentials out.",
+                "address is still checked. `config dump` leaves the credentials out.",
             ],
         )
     },

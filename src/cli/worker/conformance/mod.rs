@@ -41,7 +41,7 @@ pub(crate) struct WorkerTestArgs {
     /// Run only this test case, require it to pass, and show the worker's output. Repeatable.
     #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(all_cases().map(|c| c.name)))]
     cases: Vec<String>,
-    /// Require all cases to pass. By default, cases that were added after version 0.1.0 only warn.
+    /// Require all cases to pass. By default, some cases only print a warning when they fail.
     #[arg(long)]
     strict: bool,
     /// The worker program and its arguments.
