@@ -82,9 +82,9 @@ fn no_message_sends_the_user_to_a_file_of_the_manual() {
 #[test]
 fn the_check_tells_messages_from_comments() {
     for (path, text, count) in [
-        ("src/api/a.rs", "Err(\"see docs/a.md\")", 1),
-        ("src/api/a.rs", "/// See docs/a.md.", 0),
-        ("src/cli/a.rs", "/// See docs/a.md.", 1),
+        ("src/api/a.rs", "Err(\"see a.md\")", 1),
+        ("src/api/a.rs", "/// See a.md.", 0),
+        ("src/cli/a.rs", "/// See a.md.", 1),
         (
             "a.py",
             "\"\"\"A.\nSee a.md.\n\"\"\"\nraise Error('see a.md')",
