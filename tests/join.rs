@@ -139,11 +139,11 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
     }
     until(|| !second.has("data/joining") && host.read("servers").contains(',')).await;
-    assert!(
-        second
-            .run(&format!("{join_node} -o json"))
-            .contains("\"changed\":false")
-    );
+    for (machine, purpose) in [(&second, "node"), (&host, "host db1")] {
+        let again = format!("join -o json {}", first.run(&format!("invite {purpose}")));
+        assert!(machine.run(&again).contains("\"changed\":false"));
+        assert!(!first.run("invite list").contains("open"));
+    }
 
     first.run(&format!(
         "backup create {}/backups",
@@ -195,6 +195,9 @@ fn a_restore_and_a_new_authority_end_open_invitations() {
     host.fails(&join, "the cluster was restored");
     let join = format!("join {}", new.run("invite host db1"));
     host.run(&join);
+    let leaked = host.read("cron-token");
+    host.run(&format!("join --replace {}", new.run("invite host db1")));
+    assert_ne!(host.read("cron-token"), leaked);
 
     new.run("init --new-authority");
     drop(node);

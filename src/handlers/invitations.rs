@@ -181,13 +181,15 @@ fn check_token_name(api: &Api, call: &Call, host: &InvitedHost) -> Result<(), Er
     let name = host.queue.as_str();
     let is_replaceable = |spec: &TokenSpec| {
         spec.parent.is_some()
-            || (spec.roles == [Role::Worker] && spec.queues == Some(vec![name.to_owned()]))
+            || (spec.roles == [Role::Worker]
+                && spec.queues == Some(vec![name.to_owned()])
+                && spec.tenants == Some(vec![host.tenant.to_string()]))
     };
     if stored(api, call, name).is_none_or(|row| is_replaceable(&row.spec)) {
         return Ok(());
     }
     let detail = format!(
-        "the host needs the token name {name}, but a token with other permissions has it; revoke that token"
+        "the host needs the token name {name}, but a token with another tenant or other permissions has it; correct --tenant, or run `punctual token revoke {name}`"
     );
     Err(Error::new(Code::AlreadyExists, detail))
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::address::server_list;
-use crate::invitation::{Redemption, VerifiedCluster};
+use crate::invitation::{Redemption, VerifiedCluster, use_up};
 use crate::invite::connection;
 use crate::machine::{self, AUTHORITY, Access, HOST_TOKEN, Machine, PENDING, SERVERS};
 use punctual_api::invitations::{InvitationText, queue_of_host};
@@ -103,7 +103,10 @@ pub(crate) async fn join(
         token.token == queue.as_str() && token.tenants.iter().flatten().eq(&text.tenant)
     };
     let servers = match current {
-        Some((token, client)) if is_as_invited(&token) => connection(&client).await?.value.servers,
+        Some((token, client)) if is_as_invited(&token) && !replaces => {
+            use_up(&client, text, &machine.path(HOST_TOKEN), output).await?;
+            connection(&client).await?.value.servers
+        }
         Some((token, _)) if !replaces => {
             return Err(Failure::usage(format!(
                 "this machine has already joined under another name or tenant, with the token {}; to change that, add --replace",
@@ -167,7 +170,7 @@ pub(crate) async fn join(
     ];
     command.extend(["--run-payload-commands", "--survive-outage", "30m"]);
     let result = json!({"changed": has_changed, "node": null, "host": host, "console": servers.first(), "token_file": token_file});
-    machine::report(result, has_started, &command, output);
+    machine.report(result, has_started, &command, output);
     Ok(())
 }
 

@@ -1,9 +1,10 @@
 //! Uses an invitation on the new machine.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use crate::address::server_list;
-use crate::machine::{Access, Machine, PENDING};
+use crate::machine::{Access, Machine, PENDING, file_error};
 use crate::pinning::{CLOCK_FIX, verify_server};
 use punctual_api::access::{PREFIX, hash};
 use punctual_api::invitations::InvitationText;
@@ -13,6 +14,8 @@ use punctual_client::{Call, Client, Error};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 use punctual_wire::{JoinSettings, RedeemInvitation};
+
+const REDEEM: &str = "/v1/invitations:redeem";
 
 /// The servers of an invitation that have proved to belong to its cluster.
 pub(crate) struct VerifiedCluster {
@@ -103,7 +106,7 @@ impl Redemption {
         (body.check_only, body.addresses) = (Some(check.is_some()), check.map(<[_]>::to_vec));
         match self
             .client
-            .call(Call::repeatable_post("/v1/invitations:redeem").json(&body)?)
+            .call(Call::repeatable_post(REDEEM).json(&body)?)
             .await
         {
             Ok(response) => Ok(response.value),
@@ -112,6 +115,28 @@ impl Redemption {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Ends an invitation on a machine that has already joined and has a valid token. Otherwise, each repeat of `invite` and
+/// `join` would leave a usable secret behind.
+pub(crate) async fn use_up(
+    client: &Client,
+    text: &InvitationText,
+    token_file: &Path,
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut body = RedeemInvitation::default();
+    body.invitation = text.encode();
+    body.token = punctual_base::text::read_secret(token_file).map_err(file_error(token_file))?;
+    let call = Call::repeatable_post(REDEEM).json(&body)?;
+    if let Err(error) = client.call_once::<JoinSettings>(call).await
+        && error.status() != Some(401)
+    {
+        output.note(&format!(
+            "warning: the invitation may still be open; see `punctual invite list` ({error})"
+        ));
+    }
+    Ok(())
 }
 
 /// The leader read its clock between `before` and `after`, so a slow request is not mistaken for a wrong clock.

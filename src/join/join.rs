@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::address::{Address, Endpoints, Ports, dial, server_list};
 use crate::first_start::{JOINER_MARKER, admin_client};
-use crate::invitation::{Redemption, VerifiedCluster};
+use crate::invitation::{Redemption, VerifiedCluster, use_up};
 use crate::machine::{Access, CONFIG, Machine, PENDING, SERVERS};
 use crate::node::{Node, prepare_data_dir, render_config};
 use punctual_api::invitations::{InvitationText, greeting};
@@ -31,7 +31,7 @@ pub struct JoinArgs {
     address: Option<Address>,
     #[command(flatten)]
     ports: Ports,
-    /// For a host that has joined before: accept another certificate authority, name or tenant.
+    /// For a host that has joined before: replace its token, and accept another certificate authority, name or tenant.
     #[arg(long)]
     replace: bool,
 }
@@ -54,7 +54,7 @@ pub async fn join(args: &JoinArgs, output: &Output) -> Result<(), Failure> {
     }
     match Node::existing(&machine, args.address.as_ref())? {
         Some(node) => {
-            check_membership(&machine, &node, &text).await?;
+            check_membership(&machine, &node, &text, output).await?;
             node.start(&machine, false, output).await
         }
         None => {
@@ -80,6 +80,7 @@ async fn check_membership(
     machine: &Machine,
     node: &Node,
     text: &InvitationText,
+    output: &Output,
 ) -> Result<(), Failure> {
     let config = &node.config;
     let cause = if node.authority.fingerprint() == text.fingerprint {
@@ -102,7 +103,11 @@ async fn check_membership(
             Err(error) if error.status() == Some(401) => {
                 "has a token that the cluster no longer accepts"
             }
-            _ => return Ok(()),
+            Ok(_) => {
+                let token_file = config.admin_token_file.clone().unwrap_or_default();
+                return use_up(&client, text, &token_file, output).await;
+            }
+            Err(_) => return Ok(()),
         }
     } else {
         "has another certificate authority than the invitation"

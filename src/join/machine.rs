@@ -204,6 +204,38 @@ impl Machine {
         }
         Ok(true)
     }
+
+    /// Prints the result of `init` or `join`. Unless the service has started, that is the `command` that starts it.
+    pub(crate) fn report(
+        &self,
+        mut result: Value,
+        has_started: bool,
+        command: &[&str],
+        output: &Output,
+    ) {
+        if self.path(AUTHORITY).exists() && self.path(HOST_TOKEN).exists() {
+            output.note("warning: this machine is both a node and a host, so its commands can read the node's keys and control the cluster; \
+                 limit the worker's users with USERS in cron.env or --users");
+        }
+        if std::env::var_os("PUNCTUAL_SERVER").is_some() {
+            output.note(
+                "warning: PUNCTUAL_SERVER is set, so the CLI ignores the saved settings; unset it",
+            );
+        }
+        if output.is_json() {
+            result["started"] = has_started.into();
+            result["command"] = command.into();
+            output.json(&result);
+        } else if !has_started {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=".contains(c);
+            let quote = |word: &&str| match word.chars().all(is_plain) {
+                true => (*word).to_owned(),
+                false => format!("'{}'", word.replace('\'', r"'\''")),
+            };
+            output.note("start it with this command, under a supervisor that restarts it:");
+            output.line(&Vec::from_iter(command.iter().map(quote)).join(" "));
+        }
+    }
 }
 
 fn service_user() -> Result<(u32, u32), Failure> {
@@ -232,26 +264,4 @@ fn chown_all(path: &Path, owner: (u32, u32)) -> io::Result<()> {
 pub(crate) fn program() -> String {
     std::env::current_exe()
         .map_or_else(|_| "punctual".to_owned(), |path| path.display().to_string())
-}
-
-/// Prints the result of `init` or `join`. Unless the service has started, that is the `command` that starts it.
-pub(crate) fn report(mut result: Value, has_started: bool, command: &[&str], output: &Output) {
-    if std::env::var_os("PUNCTUAL_SERVER").is_some() {
-        output.note(
-            "warning: PUNCTUAL_SERVER is set, so the CLI ignores the saved settings; unset it",
-        );
-    }
-    if output.is_json() {
-        result["started"] = has_started.into();
-        result["command"] = command.into();
-        output.json(&result);
-    } else if !has_started {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=".contains(c);
-        let quote = |word: &&str| match word.chars().all(is_plain) {
-            true => (*word).to_owned(),
-            false => format!("'{}'", word.replace('\'', r"'\''")),
-        };
-        output.note("start it with this command, under a supervisor that restarts it:");
-        output.line(&Vec::from_iter(command.iter().map(quote)).join(" "));
-    }
 }

@@ -199,7 +199,7 @@ impl Node {
         ]
         .concat();
         let result = json!({"changed": has_changed, "node": id, "host": null, "console": url, "token_file": token_file});
-        machine::report(result, has_started, &command, output);
+        machine.report(result, has_started, &command, output);
         Ok(())
     }
 

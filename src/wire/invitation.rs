@@ -59,6 +59,7 @@ pub struct RedeemInvitation {
     /// The argument of `punctual join`.
     pub invitation: String,
     /// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat.
+    /// With an existing token, the request uses the invitation up and grants nothing.
     pub token: String,
     /// Checks the invitation without using it.
     pub check_only: Option<bool>,

@@ -93,7 +93,12 @@ pub(crate) async fn run(
             };
             add(&body, client, output).await?;
         }
-        ClusterCommand::RemoveMember { node } => remove(node, client, output).await?,
+        ClusterCommand::RemoveMember { node } => {
+            remove(node, client, output).await?;
+            if connection.saved().is_some() {
+                output.note("a removed node keeps its admin token; find it with `punctual token list` (node-N, or admin for the first node), and revoke it");
+            }
+        }
         ClusterCommand::Replace { node } => replace(node, client, output).await?,
         ClusterCommand::Transfer { to } => {
             let answer = client

@@ -4,6 +4,7 @@
 //! 1. Only the stored invitation decides what the machine gets.
 //! 2. The invitation is bound to one machine's secret before anything is granted. Only that machine can repeat the request.
 //! 3. A repeat does not bring back a token that was revoked after the machine had joined.
+//! 4. A machine whose secret is already a valid token uses the invitation up, and gets nothing new.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +180,9 @@ impl Redemption<'_> {
         let (row, mut invitation) = self.find()?;
         if invitation.used_by.is_none() {
             invitation.used_by = Some(self.machine);
-            invitation.node = invitation.host.is_none().then(|| self.unused_node_id());
+            invitation.has_issued_token = self.api.rights_of(&self.machine).is_some();
+            let is_new_node = invitation.host.is_none() && !invitation.has_issued_token;
+            invitation.node = is_new_node.then(|| self.unused_node_id());
             self.update(&row, invitation, "a machine uses the invitation")
                 .await?;
         }

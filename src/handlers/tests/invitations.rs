@@ -68,6 +68,20 @@ async fn a_host_gets_only_a_token_for_its_queue() {
         json!([["worker"], ["default"], ["cron-db1"]])
     );
 
+    // A mistaken tenant must not take the queue from a working host.
+    ask(&node, &root, "PUT", "/v1/tenants/other", "{}")
+        .await
+        .must(201);
+    ask(
+        &node,
+        &root,
+        "POST",
+        PATH,
+        &HOST.replace('}', r#", "tenant": "other"}"#),
+    )
+    .await
+    .must(409);
+
     // A new machine with the same name ends the old one's tokens, and the old invitation cannot bring them back.
     let derived = ask(&node, &machine(1), "POST", "/v1/tokens:mint", "{}")
         .await
@@ -94,6 +108,11 @@ async fn only_the_first_machine_can_use_an_invitation_and_repeat_its_request() {
         .await
         .must(200);
     assert!(checked.body["authority"].is_null());
+    let body = json!({"invitation": invitation["secret"], "token": machine(9)}).to_string();
+    let dry = node
+        .ask("POST", "/v1/invitations:redeem?dry_run", &body)
+        .await;
+    assert!(dry.body["authority"].is_null());
     for _ in 0..2 {
         let settings = redeem(&node, &invitation, 1).await.must(200).body;
         assert_eq!(
@@ -104,6 +123,9 @@ async fn only_the_first_machine_can_use_an_invitation_and_repeat_its_request() {
     }
     let next = invite(&node, &machine(1), NODE).await;
     assert_eq!(redeem(&node, &next, 2).await.body["node"], 9);
+    let needless = invite(&node, &root, NODE).await;
+    assert!(redeem(&node, &needless, 2).await.must(200).body["authority"].is_null());
+    redeem(&node, &needless, 3).await.must(401);
     let audit = ask(&node, &root, "GET", "/v1/audit", "")
         .await
         .must(200)
