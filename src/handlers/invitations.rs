@@ -18,7 +18,7 @@ use punctual_api::request::Call;
 use punctual_api::routes::{EarlyRepeat, RepeatWith, Route, handler};
 use punctual_base::command_job::host_of;
 use punctual_base::ids::{TenantId, TokenId};
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Invitation, InvitedHost, Role, SecretHash, Token, TokenSpec};
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{PutToken, RestrictQueue};
@@ -55,7 +55,6 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST", "/v1/invitations", "createInvitation", handler!(create, Token))
             .summary("cluster", "Invites one node or host for an hour. An invitation for a node grants full control of the cluster.")
             .asks_leader()
-            .repeated_with(RepeatWith::Nothing)
             .repeated_early(EarlyRepeat::Secret)
             .request::<wire::CreateInvitation>()
             .response::<wire::NewInvitation>(201, "The invitation with its secret, which is shown only once.")
@@ -225,6 +224,47 @@ async fn restrict_queue(
         .map(drop)
 }
 
+/// Returns an invitation's secret. Only its hash is stored, so a request with an idempotency key derives it from the
+/// authority's private key, and any node can compute it again for a repeat.
+fn secret_for(
+    api: &Api,
+    purpose: &WriteContext,
+    creator: &SecretHash,
+    expires_at: Timestamp,
+) -> Result<String, Error> {
+    let Some(key) = purpose.key else {
+        let failed = || {
+            Error::new(
+                Code::Internal,
+                "the operating system's random number generator failed",
+            )
+        };
+        return Ok(fingerprint(&api.runtime.secret().ok_or_else(failed)?));
+    };
+    let end = expires_at.millis().to_be_bytes();
+    let parts: [&[u8]; 4] = [&hash(&inviter(api)?.authority), creator, &key.hash, &end];
+    Ok(fingerprint(&parts.concat()))
+}
+
+/// Returns the invitation that an earlier attempt of this request created.
+fn created_again(
+    api: &Api,
+    call: &Call,
+    purpose: &WriteContext,
+    creator: &SecretHash,
+) -> Result<Reply, Error> {
+    let secret = api.state(call).tokens.values().find_map(|row| {
+        let stored = row.spec.invitation.as_ref()?.secret;
+        let secret = secret_for(api, purpose, creator, row.spec.expires_at?).ok()?;
+        (hash(&secret) == stored).then_some(secret)
+    });
+    let reply = secret.and_then(|it| created(api, call, it).ok());
+    let detail = "the invitation with this idempotency key has ended, or another token created it; use a new key";
+    reply
+        .map(|it| it.replayed(true))
+        .ok_or_else(|| Error::new(Code::AlreadyExists, detail))
+}
+
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreateInvitation = call.body()?;
     let host = requested_host(&body)?;
@@ -235,6 +275,10 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             "an invitation needs an admin's token, even with insecure_no_auth",
         ));
     };
+    let mut purpose = api.epoch_context(&call, None)?;
+    if api.stored_outcome(purpose.key, "")?.is_some() {
+        return created_again(&api, &call, &purpose, &creator);
+    }
     let mut reason = "invites a node, with full control".to_owned();
     if let Some(host) = &host {
         check_token_name(&api, &call, host)?;
@@ -244,13 +288,9 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             host.queue, host.tenant
         );
     }
-    let no_source = || {
-        Error::new(
-            Code::Internal,
-            "the operating system's random number generator failed",
-        )
-    };
-    let secret = fingerprint(&api.runtime.secret().ok_or_else(no_source)?);
+    purpose.reason = Some(reason);
+    let expires_at = api.leader.now().plus(LIFE);
+    let secret = secret_for(&api, &purpose, &creator, expires_at)?;
     let invitation = Invitation {
         secret: hash(&secret),
         creator,
@@ -262,26 +302,34 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let id = id_of(&invitation.secret)?;
     let spec = TokenSpec {
-        expires_at: Some(api.leader.now().plus(LIFE)),
+        expires_at: Some(expires_at),
         invitation: Some(Box::new(invitation)),
         ..TokenSpec::default()
     };
     let put = PutToken {
-        token: id.clone(),
+        token: id,
         spec,
         expect: Expect::Absent,
     };
-    api.submit_or_fail(&call, &WriteContext::unkeyed(Some(reason)), put.into())
-        .await?;
+    if api
+        .submit_or_fail(&call, &purpose, put.into())
+        .await?
+        .is_replayed
+    {
+        return created_again(&api, &call, &purpose, &creator);
+    }
+    created(&api, &call, secret)
+}
 
+fn created(api: &Api, call: &Call, secret: String) -> Result<Reply, Error> {
     let mut created = wire::NewInvitation::default();
-    created.invitation = stored(&api, &call, id.as_str())
-        .and_then(|row| describe(&api, &row))
+    created.invitation = stored(api, call, id_of(&hash(&secret))?.as_str())
+        .and_then(|row| describe(api, &row))
         .ok_or_else(|| unauthenticated("the token has been revoked or has expired"))?;
     if call.dry_run.is_none() {
         let text = InvitationText {
-            servers: servers(&api),
-            fingerprint: inviter(&api)?.fingerprint.clone(),
+            servers: servers(api),
+            fingerprint: inviter(api)?.fingerprint.clone(),
             secret,
             host: created.invitation.host.clone(),
             tenant: created.invitation.tenant.clone(),

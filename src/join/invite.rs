@@ -61,7 +61,7 @@ pub async fn invite(
         }
     };
     let created: Answer<NewInvitation> = client
-        .call(Call::repeatable_post(PATH).json(&body)?)
+        .call(Call::new(Method::Post, PATH).json(&body)?)
         .await?;
     output.note(&format!(
         "{} gives one machine {grants}. Keep it secret.",

@@ -47,6 +47,32 @@ async fn own_token(node: &TestNode, secret: &str) -> TestResponse {
 }
 
 #[tokio::test]
+async fn only_its_creator_gets_the_same_invitation_from_a_repeat() {
+    let (node, root) = cluster().await;
+    let other = created(&node, &root, r#"{"token": "ann", "roles": ["admin"]}"#).await;
+    let attempt = async |token: &str, key: &str| {
+        let (bearer, epoch) = (format!("Bearer {token}"), format!("{:032x}.0", 7));
+        let headers = [
+            ("authorization", bearer.as_str()),
+            ("idempotency-key", key),
+            ("x-write-epoch", &epoch),
+        ];
+        node.ask_with("POST", PATH, HOST, &headers).await
+    };
+    let first = attempt(&root, "k").await.must(201).body;
+    assert_ne!(
+        attempt(&root, "l").await.must(201).body["secret"],
+        first["secret"]
+    );
+    node.wait(Millis::secs(5));
+    assert_eq!(attempt(&root, "k").await.must(201).body, first);
+    attempt(&other, "k").await.must(409);
+    redeem(&node, &first, 1).await.must(200);
+    node.wait(Millis::hours(1));
+    attempt(&root, "k").await.must(409);
+}
+
+#[tokio::test]
 async fn a_host_gets_only_a_token_for_its_queue() {
     let (node, root) = cluster().await;
     let invitation = invite(&node, &root, HOST).await;
