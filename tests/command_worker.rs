@@ -265,7 +265,11 @@ fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
             .enumerate()
             .map(|(at, it)| line(it.0, at))
             .collect();
-        site.submit("job", &json!({"shell": script + "echo > ready; " + WAIT}));
+        std::fs::write(site.dir.path().join("steps"), script).expect("a script");
+        site.submit(
+            "job",
+            &json!({"shell": format!("sh steps; echo > ready; {WAIT}")}),
+        );
         let worker = spawn(site.command(WORKER).args([
             "--slots=2",
             "--drain-timeout=1ms",
@@ -276,11 +280,18 @@ fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
         site.submit("other", &json!({"shell": line(steps[3].0, 99)}));
         site.shows("execution get other", "succeeded");
         let of_other_job = site.read("99");
+        let detaching = line("setsid -w su USER -c 'WORK &'", 98);
+        site.submit(
+            "daemon",
+            &json!({"shell": detaching + "echo > detached; " + WAIT}),
+        );
+        site.read("detached");
+        let detached = site.read("98");
         signal(&worker.0.id().to_string(), how);
         for ((step, escapes), pid) in steps.iter().zip(pids) {
             until(step, || (is_running(&pid) == *escapes).then_some(()));
         }
-        assert!(is_running(&of_other_job));
+        assert!(is_running(&of_other_job) && is_running(&detached));
     }
 }
 

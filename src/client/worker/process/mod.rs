@@ -232,7 +232,8 @@ impl ProcessHandler {
             .other_user
             .as_ref()
             .and_then(|_| run_as_user::failure_code(success_codes));
-        let user = run_as_user::id_under_root(&command);
+        let user = run_as_user::id_under_root(&command)
+            .filter(|_| !orphans::may_be_detached(&command.argv));
         let mut command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
             _ => command,
