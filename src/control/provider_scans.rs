@@ -138,6 +138,7 @@ pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Erro
             overlap: Some(Overlap::Allow),
             traceparent: None,
             requires: None,
+            seen_queue: None,
         };
         api.submit_or_fail(call, &WriteContext::unkeyed(None), command.into())
             .await?;

@@ -83,6 +83,9 @@ impl Apply for TriggerSchedule {
         if matches!(status.state, ScheduleState::Completed { .. }) {
             return Err(Refusal::ScheduleCompleted.into());
         }
+        if self.seen_queue.is_some_and(|seen| seen != schedule.queue) {
+            return Err(Refusal::Superseded.into());
+        }
         let policy = OverlapPolicy {
             policy: self.overlap.unwrap_or(schedule.spec.overlap.policy),
             ..schedule.spec.overlap

@@ -6,6 +6,7 @@
 //! 2. An execution has at most one live lease, its fencing tokens increase, and no lease expires before its deadline.
 //! 3. A completion is accepted under only one fencing token. A stale token is rejected.
 //! 4. Every acknowledged submission still exists at the end, and reaches a final state once the workers have had time.
+//!    The queue of an invited host stays restricted (every eighth seed).
 //! 5. Every node's state passes `store verify` and equals the other nodes' state. Their digests also match during the
 //!    run.
 //! 6. Nothing happens early or late by the true time, and every node can read every entry (`ground_truth`).

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::invited_hosts::HostGuard;
 use crate::actions::command_edits::prepare_trigger;
 use crate::actions::executions::check_payload_level;
 use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
@@ -240,6 +241,15 @@ pub async fn trigger_schedule(
     check_payload_level(api, payload.as_deref().unwrap_or_default())?;
     let overlap = body.overlap.map(overlap_kind);
     issues.finish()?;
+    // The schedule could move to an invited host between the check of this command and its log entry.
+    let seen_queue = match HostGuard::of(api, &call.rights) {
+        Some(_) => Some(
+            reads::schedule_rows(&api.state(call), &tenant, &id)?
+                .0
+                .queue,
+        ),
+        None => None,
+    };
     let command = ScheduleCommand::Trigger(TriggerSchedule {
         tenant,
         id,
@@ -247,6 +257,7 @@ pub async fn trigger_schedule(
         overlap,
         traceparent: call.trace_context(api),
         requires,
+        seen_queue,
     });
     let command = Command::Schedule(command);
     api.submit_or_fail(call, purpose, command).await

@@ -267,6 +267,7 @@ const ROWS: &[Added] = &[
     // Added in feature level 6.
     row("Queue", "", 10, 6),
     row("RestrictQueue", "", 0, 6),
+    row("TriggerSchedule", "", 6, 6),
     row("Refusal", "InvitedHost", 0, 6),
     row("AlertAction", "Retry", 0, 6),
     row("NoticeEvent", "Recommended", 0, 6),

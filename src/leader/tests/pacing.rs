@@ -71,6 +71,7 @@ async fn oversized_commands(leader: &Arc<Leader>, tenant: &str, count: usize) ->
                 overlap: Some(overlap),
                 traceparent: None,
                 requires: None,
+                seen_queue: None,
             };
             envelope(trigger.into())
         };

@@ -9,7 +9,7 @@ use crate::command::{Expect, Idempotency};
 use crate::execution::Cause;
 use crate::policy::Overlap;
 use crate::schedule::{CatchingUp, Planned, ScheduleSpec, SkipRecord};
-use punctual_base::ids::{CalendarId, QueueId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{CalendarId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::{CalendarSpec, When, ZoneRelease};
 use punctual_base::time::Timestamp;
 
@@ -212,6 +212,8 @@ pub struct TriggerSchedule {
     pub traceparent: Option<String>,
     /// Overrides the labels that a worker must have, because a changed command may need another worker.
     pub requires: Option<crate::execution::Labels>,
+    /// The queue for which the caller's rights were checked. The outcome is `Superseded` if the schedule has left it.
+    pub seen_queue: Option<QueueNo>,
 }
 
 /// A decision to run one scheduled time, or to skip a range of them.

@@ -43,9 +43,14 @@ pub(super) fn of_host(
     if !are_used_by(context, run) {
         return Ok(None);
     }
+    // Other workers can push an invited host's worker out of its record, but must not get its job.
+    let own = host_queue(name);
+    let invited_for = context.state.invited_for(&own);
+    if invited_for.is_some_and(|tenant| context.tenant(tenant) == Ok(run.tenant)) {
+        return Ok(QueueId::new(&own).ok());
+    }
     let workers = hosts::workers(&context.txn, run.tenant, name, context.now)?;
     let queues = workers.iter().filter_map(|it| of_worker(context, run, it));
     // Any worker can use this host's name as its label, so the queue with that name wins. Otherwise the latest one does.
-    let own = host_queue(name);
     Ok(queues.max_by_key(|queue| queue.as_str() == own))
 }

@@ -198,6 +198,7 @@ pub(super) fn put(
             overlap: None,
             traceparent: None,
             requires: None,
+            seen_queue: None,
         }
         .try_apply(context)?;
     }

@@ -293,6 +293,7 @@ fn an_after_end_rule_waits_for_everything_open() {
             overlap: None,
             traceparent: None,
             requires: None,
+            seen_queue: None,
         },
     )));
     assert!(matches!(outcome, Outcome::Submitted { .. }), "{outcome:?}");

@@ -235,6 +235,9 @@ impl Model {
         if let ScheduleState::Completed { .. } = planned.status.state {
             return Err(Refusal::ScheduleCompleted);
         }
+        if command.seen_queue.is_some_and(|it| it != planned.row.queue) {
+            return Err(Refusal::Superseded);
+        }
         let policy = command.overlap.unwrap_or(planned.row.spec.overlap.policy);
         let buffered = planned
             .admits(policy)

@@ -232,7 +232,10 @@ impl Model {
                 let open = open.expect("open");
                 let run = open.row.occurrence.as_ref().expect("a run");
                 let stays = self.queues[&queue.0].invited_for.is_some()
-                    && (run.nominal_at.is_none() || run.generation != newest - 1);
+                    && (run.nominal_at.is_none()
+                        || run.generation != newest - 1
+                        || planned.former[&(newest - 1)].spec.template.payload
+                            != command.spec.template.payload);
                 if open.lease.is_none() && open.row.queue != queue && !stays {
                     (open.row.queue, open.row.revision) = (queue, revision);
                 }

@@ -317,14 +317,14 @@ fn move_open_executions(
     schedule: &Schedule,
     status: &ScheduleStatus,
 ) -> Result<(), Fault> {
+    let queue = context.state.queues.get(&schedule.queue);
+    let is_invited = queue.is_some_and(|row| row.invited_for.is_some());
     // A command's queue is its host, and the earlier command was not meant for the new host.
-    if schedule.spec.has_command_field
+    if (schedule.spec.has_command_field || is_invited)
         && schedule.spec.template.payload != former.spec.template.payload
     {
         return Ok(());
     }
-    let queue = context.state.queues.get(&schedule.queue);
-    let is_invited = queue.is_some_and(|row| row.invited_for.is_some());
     for id in &status.open {
         if context.state.lease(schedule.tenant, id).is_some() {
             continue;

@@ -208,6 +208,7 @@ impl StateFixture {
             overlap: None,
             traceparent: None,
             requires: None,
+            seen_queue: None,
         }
     }
 

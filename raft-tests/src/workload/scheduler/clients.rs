@@ -26,6 +26,7 @@ use punctual_model::command::schedules::{
     PauseSchedule, PutSchedule, ResumeSchedule, ScheduleCommand,
 };
 use punctual_model::command::{Actor, Command, Envelope, Expect};
+use punctual_model::host::RestrictQueue;
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
 use punctual_state::reader::StoredExecution;
@@ -50,6 +51,8 @@ pub(super) const SLOTS: u32 = 6;
 #[derive(Default)]
 pub(super) struct ClientExpectations {
     acked: Mutex<BTreeSet<ExecutionId>>,
+    /// The queues whose restriction to an invited host was acknowledged.
+    invited: Mutex<BTreeSet<QueueId>>,
     undrained: Mutex<Option<String>>,
     /// Each schedule's possible start times: one for each attempt to create it.
     planned: Mutex<BTreeMap<String, Vec<Timestamp>>>,
@@ -65,7 +68,7 @@ impl ClientExpectations {
             .unwrap_or_default()
     }
 
-    /// Reports acknowledged executions that are missing from `replica`, and work that never finished.
+    /// Reports acknowledged writes that are missing from `replica`, and work that never finished.
     pub(super) fn broken(&self, replica: &Replica) -> Vec<String> {
         let mut wrong: Vec<String> = self.undrained.lock().iter().cloned().collect();
         for id in self.acked.lock().iter() {
@@ -73,6 +76,11 @@ impl ClientExpectations {
                 Ok(Some(_)) => {}
                 Ok(None) => wrong.push(format!("acknowledged execution {id} is gone")),
                 Err(fault) => wrong.push(format!("execution {id}: {fault}")),
+            }
+        }
+        for queue in self.invited.lock().iter() {
+            if !replica.published().invited_hosts.contains_key(queue) {
+                wrong.push(format!("the API would not guard the invited queue {queue}"));
             }
         }
         wrong
@@ -103,6 +111,9 @@ pub(super) async fn run(workload: SchedulerWorkload, world: World) {
     if workload.seed % 8 == 1 {
         let (user, stop) = (client("fair", 0), Arc::clone(&stop));
         world.spawn(async move { user.use_fair_queue(&stop).await });
+    }
+    if workload.seed % 8 == 2 {
+        world.spawn(client("inviter", 0).invite_hosts());
     }
     let submitters = (0..count).map(|n| client("submitter", n).submit());
     let people = client("people", 0).edit();
@@ -308,6 +319,30 @@ impl Client {
         };
         self.schedule(&leader, ScheduleCommand::Resume(resume))
             .await
+    }
+
+    /// Restricts new queues until fault injection ends. The leader rejects this until every node is upgraded.
+    async fn invite_hosts(mut self) {
+        while !self.world.is_chaos_over() {
+            if let Some((leader, _)) = self.leader() {
+                let queue = name(QueueId::new(&format!("cron-{}", self.rng.random::<u8>())));
+                let command = RestrictQueue {
+                    queue: queue.clone(),
+                    tenant: TenantId::default_tenant(),
+                    if_unused: true,
+                };
+                let answers = answered(leader.submit(vec![envelope(command.into())])).await;
+                if answers
+                    .iter()
+                    .flatten()
+                    .any(|it| !matches!(it.outcome, Outcome::Refused(_)))
+                {
+                    self.workload.shared.promises.invited.lock().insert(queue);
+                    self.world.counters().add("invited_hosts", 1);
+                }
+            }
+            self.pause(500..2_000).await;
+        }
     }
 
     /// Edits, pauses and resumes random schedules until fault injection ends.

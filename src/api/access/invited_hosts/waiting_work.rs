@@ -38,11 +38,27 @@ pub fn waiting_work(api: &Api, tenant: &TenantId, queue: &QueueId) -> Result<Vec
     let used: Vec<_> = used
         .map(|((queue, _), counts)| (*queue, counts.schedules, counts.open()))
         .collect();
+    // These cannot run on the host, but their owners would lose the right to change them.
+    let own = memory.queue_numbers.get(queue).copied();
+    let counts = own.into_iter().flat_map(|own| memory.tenant_counts(own));
+    let foreign = counts.filter(|(owner, it)| *owner != no && (it.open() > 0 || it.schedules > 0));
+    let owners = foreign.filter_map(|(owner, _)| memory.tenants.get(&owner));
+    found.extend(
+        owners
+            .take(NAMED_MAX)
+            .map(|it| format!("work of the tenant {} (which would only wait)", it.id)),
+    );
     drop(memory);
     let lists = ListReader::of(&api.replica);
     for counts in used {
         found.extend(in_queue(&lists, no, counts)?);
     }
+    let groups = lists.dead_groups(no)?.0.into_iter().map(|(_, group)| group);
+    let dead: u64 = groups
+        .filter(|it| Some(it.queue) == own)
+        .map(|it| it.count)
+        .sum();
+    found.extend((dead > 0).then(|| format!("dead letters, if they are replayed ({dead})")));
     let size = PageLimits::of(punctual_state::reader::lists::EXAMINED_MAX);
     let (batches, is_complete) = search(usize::MAX, |from| {
         lists.batches(no, from, size, |it| {

@@ -26,6 +26,7 @@ const EXISTING: &str = r#"
     PUT ~/schedules/paused {RULE, COMMAND}
     POST ~/schedules/paused:pause {}
     POST ~/executions {"execution_id": "later", "delay": "1h", "unique": {"key": "u"}, COMMAND}
+    PUT /v1/tenants/a-1/schedules/foreign {RULE, COMMAND}
     POST ~/executions {"execution_id": "dead", COMMAND}"#;
 
 /// Requests that affect the host.
@@ -222,7 +223,14 @@ async fn an_invitation_closes_every_route_to_the_host_and_no_other() {
     let listed = waiting_work(&admin.0.api, &TenantId::default_tenant(), &queue)
         .unwrap()
         .join(", ");
-    for name in ["schedule backup", "schedule rotate", "job later", &followed] {
+    for name in [
+        "schedule backup",
+        "schedule rotate",
+        "job later",
+        "replayed (1)",
+        "tenant a-1",
+        &followed,
+    ] {
         assert!(
             listed.contains(name) && !listed.contains("plain"),
             "{listed}"

@@ -1,6 +1,7 @@
 //! Tests the list of known hosts, and schedules that run on every host.
 
 mod interactions;
+mod invited;
 
 use crate::testkit::{LEASE, StateFixture, TENANT, a_follower, a_host, a_put, queue_id};
 use punctual_base::ids::{ExecutionId, Kind};

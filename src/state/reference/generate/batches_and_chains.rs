@@ -250,6 +250,7 @@ fn start(model: &Model, dice: &mut TestRng) -> Option<Command> {
                 overlap: None,
                 traceparent: dice.maybe(|_| "00-trace".to_owned()),
                 requires: None,
+                seen_queue: None,
             };
             return Some(trigger.into());
         }

@@ -2,7 +2,10 @@
 
 use super::{TestRng, expect, kind, queue, tenant};
 use crate::reference::{Model, ModelSchedule};
-use punctual_base::ids::{CalendarId, ExecutionId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::feature;
+use punctual_base::ids::{
+    CalendarId, ExecutionId, QueueNo, Revision, ScheduleId, TenantId, TenantNo,
+};
 use punctual_base::rule::{CalendarSpec, RuleSpec, When, ZoneRelease, ZoneTable};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::CancelMode;
@@ -386,6 +389,8 @@ fn trigger(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
         overlap: dice.maybe(overlap),
         traceparent: dice.maybe(|_| "00-trace".to_owned()),
         requires: None,
+        seen_queue: (model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4))
+            .then_some(QueueNo::DEFAULT),
     })
 }
 
