@@ -129,6 +129,8 @@ pub struct Api {
     pub locks: ObjectLocks,
     pub logs: logs::JobLogLimits,
     pub access: access::AccessRecorder,
+    /// Shared by the writes that a host's invitation could forbid, so that none is in flight while it lists existing work.
+    pub guarded_writes: tokio::sync::RwLock<()>,
     /// The hash of the token in this node's `admin_token_file`.
     token_of_file: OnceLock<punctual_model::access::SecretHash>,
     pub problems: problems::ProblemWatch,
@@ -175,6 +177,7 @@ impl Api {
             locks: ObjectLocks::default(),
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),
+            guarded_writes: tokio::sync::RwLock::default(),
             token_of_file: OnceLock::new(),
             problems: problems::ProblemWatch::default(),
             backups: Pool::new(BACKUPS_AT_ONCE.longest(), 0, Sharing::Separate),

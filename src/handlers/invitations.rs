@@ -200,6 +200,7 @@ async fn restrict_queue(
     host: &InvitedHost,
     accepts_jobs: bool,
 ) -> Result<(), Error> {
+    let _no_new_work = api.guarded_writes.write().await;
     if !accepts_jobs {
         let InvitedHost { queue, tenant } = host.clone();
         let waiting = api

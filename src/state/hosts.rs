@@ -11,9 +11,10 @@ use crate::context::Context;
 use crate::history::first_rows;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
+use punctual_base::command_job::{ALL_HOSTS_QUEUE, host_queue};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::{QueueId, TenantId, TenantNo, TokenId};
+use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_base::limits::{HOST_BYTES, HOST_WORKERS, HOSTS};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Role;
@@ -27,6 +28,16 @@ impl MemoryState {
     pub fn invited_for(&self, queue: &str) -> Option<&TenantId> {
         let row = self.queues.get(self.queue_numbers.get(queue)?)?;
         row.invited_for.as_ref()
+    }
+
+    /// Whether a job of `tenant` in `queue` can run on an invited host.
+    pub(crate) fn reaches_invited_host(&self, queue: QueueNo, tenant: TenantNo) -> bool {
+        let mut served = self.queues.values().flat_map(|row| &row.invited_for);
+        self.queues.get(&queue).is_some_and(|row| {
+            row.invited_for.is_some()
+                || (row.id.as_str() == ALL_HOSTS_QUEUE
+                    && served.any(|it| self.tenant_numbers.get(it) == Some(&tenant)))
+        })
     }
 
     /// If `queue` belongs to an invited host, a valid worker token that names it.
@@ -151,7 +162,7 @@ impl Apply for NoteHosts {
             if context.has(feature::REPLACED_WORKERS) {
                 drop_replaced(&mut row, worker, context.now);
             }
-            remember(&mut row, worker, context.now)?;
+            remember(context.state, &mut row, worker, context.now)?;
             context.put(Family::Live, key, &row)?;
             done += 1;
         }
@@ -182,13 +193,23 @@ fn drop_replaced(host: &mut Host, worker: &HostWorker, now: Timestamp) {
 }
 
 /// Records `worker` as the host's most recent worker, and drops the oldest workers beyond the count and size limits.
-fn remember(host: &mut Host, worker: &HostWorker, now: Timestamp) -> Result<(), Fault> {
+/// Any token can use an invited host's name as a label, so the workers of its own queue are dropped last.
+fn remember(
+    state: &MemoryState,
+    host: &mut Host,
+    worker: &HostWorker,
+    now: Timestamp,
+) -> Result<(), Fault> {
+    let own = host_queue(&host.name);
+    let is_invited =
+        |it: &HostWorker| state.invited_for(&own).is_some() && it.queues.contains(own.as_str());
     host.workers.retain(|(other, _)| other != worker);
     host.workers.push((worker.clone(), now));
     while host.workers.len() > HOST_WORKERS.longest()
         || (host.workers.len() > 1 && value::encode(&*host)?.len() > HOST_BYTES.longest())
     {
-        host.workers.remove(0);
+        let other = host.workers.iter().position(|(it, _)| !is_invited(it));
+        host.workers.remove(other.unwrap_or(0));
     }
     Ok(())
 }

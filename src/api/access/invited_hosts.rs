@@ -50,14 +50,18 @@ fn may_use(token: &TokenSpec, queue: &str) -> bool {
 }
 
 impl HostGuard {
+    /// Whether there can be an invited host that the caller may not use.
+    pub(crate) fn applies_to(rights: &CallerPermissions) -> bool {
+        let token = rights.token.as_ref();
+        token.is_some_and(|it| !is_operator(&it.spec) || it.spec.queues.is_some())
+    }
+
     /// Returns `None` if there is nothing to check: no host is invited, or the caller may use all.
     #[must_use]
     pub fn of(api: &Api, rights: &CallerPermissions) -> Option<Self> {
         let token = rights.token.as_ref()?;
         let state = api.replica.published();
-        if state.invited_hosts.is_empty()
-            || (is_operator(&token.spec) && token.spec.queues.is_none())
-        {
+        if state.invited_hosts.is_empty() || !Self::applies_to(rights) {
             return None;
         }
         // A single sign-on session has its permissions from the configuration, not from its parent.

@@ -171,6 +171,20 @@ impl Api {
         call: &Call,
         commands: Vec<Envelope>,
     ) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
+        let (_paced, _before_invitations);
+        if call.dry_run.is_none() {
+            let items = commands.iter().map(|envelope| match &envelope.command {
+                Command::Schedule(ScheduleCommand::Create(many)) => many.items().count(),
+                _ => 1,
+            });
+            let items = items.sum();
+            self.admit_copy(call, &commands).await?;
+            _paced = self.shares.writes.pace(call, items).await?;
+            if HostGuard::applies_to(&call.rights) {
+                _before_invitations = self.guarded_writes.read().await;
+            }
+            self.admit_definitions(call, &commands)?;
+        }
         match HostGuard::of(self, &call.rights) {
             None => self.submit_allowed(call, commands).await,
             Some(guard) => Box::pin(self.submit_guarded(call, guard, commands)).await,
@@ -183,17 +197,7 @@ impl Api {
         commands: Vec<Envelope>,
     ) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
         let answers = match &call.dry_run {
-            None => {
-                let items = commands.iter().map(|envelope| match &envelope.command {
-                    Command::Schedule(ScheduleCommand::Create(many)) => many.items().count(),
-                    _ => 1,
-                });
-                let items = items.sum();
-                self.admit_copy(call, &commands).await?;
-                let _paced = self.shares.writes.pace(call, items).await?;
-                self.admit_definitions(call, &commands)?;
-                self.submit_in_epoch(call, commands).await?
-            }
+            None => self.submit_in_epoch(call, commands).await?,
             Some(copy) => Box::pin(self.apply_to_copy(call, copy, commands)).await?,
         };
         Ok(answers.into_iter().map(WriteResult::of).collect())

@@ -43,7 +43,7 @@ pub(super) fn of_host(
     if !are_used_by(context, run) {
         return Ok(None);
     }
-    // Other workers can push an invited host's worker out of its record, but must not get its job.
+    // Another worker with this name must not get an invited host's job, even if only it has the required labels.
     let own = host_queue(name);
     let invited_for = context.state.invited_for(&own);
     if invited_for.is_some_and(|tenant| context.tenant(tenant) == Ok(run.tenant)) {

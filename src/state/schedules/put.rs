@@ -317,8 +317,9 @@ fn move_open_executions(
     schedule: &Schedule,
     status: &ScheduleStatus,
 ) -> Result<(), Fault> {
-    let queue = context.state.queues.get(&schedule.queue);
-    let is_invited = queue.is_some_and(|row| row.invited_for.is_some());
+    let is_invited = context
+        .state
+        .reaches_invited_host(schedule.queue, schedule.tenant);
     // A command's queue is its host, and the earlier command was not meant for the new host.
     if (schedule.spec.has_command_field || is_invited)
         && schedule.spec.template.payload != former.spec.template.payload

@@ -5,11 +5,13 @@
 use std::collections::BTreeSet;
 
 use super::HostGuard;
+use super::waiting_work::followed_batches;
 use crate::Api;
 use crate::access::covers;
 use crate::request::Call;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, ScheduleId, TenantId, TenantNo};
+use punctual_base::vocabulary::OperationAction;
 use punctual_model::batch::BatchId;
 use punctual_model::command::Command;
 use punctual_model::command::control::ControlCommand;
@@ -291,6 +293,18 @@ impl Reach<'_> {
 
     /// The leader runs an operation's steps without a token, so its filter must rule out the hosts beforehand.
     fn operation(&self, tenant: &TenantId, spec: &OperationSpec) -> Checked {
+        let served = self
+            .guard
+            .hosts
+            .values()
+            .filter(|_| spec.selection.all_tenants);
+        let tenants: BTreeSet<&TenantId> = served.chain([tenant]).collect();
+        tenants
+            .into_iter()
+            .try_for_each(|tenant| self.operation_in(tenant, spec))
+    }
+
+    fn operation_in(&self, tenant: &TenantId, spec: &OperationSpec) -> Checked {
         let queue = spec
             .selection
             .queue
@@ -300,6 +314,14 @@ impl Reach<'_> {
             self.queue(tenant, Some(target))?;
         }
         self.queue(tenant, queue.as_ref())?;
+        if let Some(queue) = &queue
+            && matches!(
+                spec.action,
+                OperationAction::Cancel | OperationAction::Replay
+            )
+        {
+            self.batches_in(tenant, queue)?;
+        }
         let selected = match &spec.selection.schedule {
             Some(id) => vec![id.clone()],
             None => self.parents_in(tenant, queue.as_ref())?,
@@ -309,6 +331,20 @@ impl Reach<'_> {
             true => self.ancestors(tenant, chain),
             false => Ok(()),
         }
+    }
+
+    /// Checks the follow-ups of the batches that can have members in `queue`.
+    fn batches_in(&self, tenant: &TenantId, queue: &QueueId) -> Checked {
+        let Some(no) = self.read(tenant, |_, no| Ok(Some(no)))? else {
+            return Ok(());
+        };
+        let (batches, _) = followed_batches(self.api, no, |batch| {
+            let mut others = batch.other_queues.iter();
+            batch.queue == *queue || others.any(|it| covers(it, queue.as_str()))
+        })?;
+        batches
+            .iter()
+            .try_for_each(|id| self.follow_ups(tenant, id))
     }
 
     /// The schedules in `queue` that others run after.

@@ -5,7 +5,8 @@ use crate::reads::tenant_no;
 use punctual_base::command_job::ALL_HOSTS_QUEUE;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo};
-use punctual_state::reader::lists::{ListPage, ListReader, PageLimits};
+use punctual_model::batch::{BatchId, BatchState, JobBatch};
+use punctual_state::reader::lists::{EXAMINED_MAX, ListPage, ListReader, PageLimits};
 use punctual_validate::problem::Error;
 
 /// Maximum number of schedules, and of jobs, that are named. The others are counted.
@@ -25,11 +26,19 @@ pub fn waiting_work(api: &Api, tenant: &TenantId, queue: &QueueId) -> Result<Vec
     if memory.invited_for(queue.as_str()) == Some(tenant) {
         return Ok(Vec::new());
     }
-    let moves = memory.operations.values().filter(|row| {
+    let operations = memory.operations.values().filter(|row| {
         let target = row.spec.changes.as_ref().and_then(|set| set.queue.as_ref());
-        row.tenant == no && row.ended_at().is_none() && target.is_some_and(reaches)
+        let filter = &row.spec.selection;
+        let selects = filter
+            .queue
+            .as_deref()
+            .is_none_or(|it| it == queue.as_str() || it == ALL_HOSTS_QUEUE);
+        (row.tenant == no || filter.all_tenants)
+            && row.ended_at().is_none()
+            && (selects || target.is_some_and(reaches))
     });
-    let mut found: Vec<String> = moves
+    let mut found: Vec<String> = operations
+        .take(NAMED_MAX)
         .map(|row| format!("bulk operation {}", row.id))
         .collect();
     let used = memory.counts.iter().filter(|((queue, owner), _)| {
@@ -59,20 +68,34 @@ pub fn waiting_work(api: &Api, tenant: &TenantId, queue: &QueueId) -> Result<Vec
         .map(|it| it.count)
         .sum();
     found.extend((dead > 0).then(|| format!("dead letters, if they are replayed ({dead})")));
-    let size = PageLimits::of(punctual_state::reader::lists::EXAMINED_MAX);
-    let (batches, is_complete) = search(usize::MAX, |from| {
-        lists.batches(no, from, size, |it| {
-            it.ended_at.is_none() && !it.follow_ups.is_empty()
-        })
-    })?;
+    let (batches, is_complete) = followed_batches(api, no, |_| true)?;
     for batch in batches {
-        let jobs = api.replica.read().follow_ups(no, &batch.id)?;
+        let jobs = api.replica.read().follow_ups(no, &batch)?;
         if jobs.iter().any(|job| reaches(&job.queue)) && found.len() < 5 * NAMED_MAX {
-            found.push(format!("the follow-up of batch {}", batch.id));
+            found.push(format!("the follow-up of batch {batch}"));
         }
     }
     found.extend((!is_complete).then(|| "possibly the follow-ups of older batches".to_owned()));
     Ok(found)
+}
+
+/// The newest batches whose follow-ups can still start, if only after a retry. Also returns whether these are all.
+pub(super) fn followed_batches(
+    api: &Api,
+    tenant: TenantNo,
+    keep: impl Fn(&JobBatch) -> bool,
+) -> Result<(Vec<BatchId>, bool), Fault> {
+    let (lists, mut found) = (ListReader::of(&api.replica), Vec::new());
+    let (_, is_complete) = search(usize::MAX, |from| {
+        lists.batches(tenant, from, PageLimits::of(EXAMINED_MAX), |it| {
+            let is_done = it.ended_at.is_some() && it.outcome() == BatchState::Succeeded;
+            if !is_done && !it.follow_ups.is_empty() && keep(it) {
+                found.push(it.id.clone());
+            }
+            false
+        })
+    })?;
+    Ok((found, is_complete))
 }
 
 fn in_queue(
@@ -101,7 +124,7 @@ fn in_queue(
 /// Reads pages until it has `wanted` items. Also returns whether it reached the end of the list.
 fn search<T>(
     wanted: usize,
-    read: impl Fn(Option<&[u8]>) -> Result<ListPage<T>, Fault>,
+    mut read: impl FnMut(Option<&[u8]>) -> Result<ListPage<T>, Fault>,
 ) -> Result<(Vec<T>, bool), Fault> {
     let (mut found, mut from) = (Vec::new(), None::<Vec<u8>>);
     for _ in 0..PAGES_MAX {

@@ -78,6 +78,8 @@ const GUARDED: &str = r#"
     POST /v1/operations {"action": "replay", "filter": {"queue": "etl"}}
     POST /v1/operations {"action": "resume_schedules", "filter": {"queue": "all-hosts.cron"}}
     POST /v1/operations {"action": "update_schedules", "filter": {"queue": "app"}, "set": {"queue": "cron-db1"}}
+    POST /v1/operations {"action": "cancel", "filter": {"queue": "default"}}
+    POST /v1/operations {"action": "update_schedules", "tenant": "a-1", "all_tenants": true, "filter": {"queue": "app"}, "set": {"jitter": "1m", "queue": "all-hosts.cron"}}
     POST /v1/plans {"collection": "c", "manifests": [{"kind": "Schedule", "name": "default/new", "spec": {RULE, COMMAND}}]}
     POST /v1/plans {"collection": "c", "adopt": true, "manifests": [{"kind": "Schedule", "name": "default/backup", "spec": {RULE, COMMAND}}]}
     POST /v1/leases:claim {"worker_id": "w", "queues": ["app", "cron-db1"], "wait_ms": 0}
@@ -322,6 +324,18 @@ async fn a_plan_or_operation_from_before_the_invitation_cannot_be_continued() {
         "denied",
     )
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_arrives_during_the_invitation_is_checked_after_it() {
+    let admin = TestUser::upgraded().await;
+    let app = user(&admin, "app", "producer", Value::Null).await;
+    let listing = admin.0.api.guarded_writes.write().await;
+    tokio::join!(expect_all(&app, SUBMIT, "denied"), async {
+        admin.0.cluster.pass(50).await;
+        invite(&admin).await;
+        drop(listing);
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! Tests the rules for invited hosts that the API cannot enforce, because they depend on the order of log entries.
 
-use super::{note, on, running, start};
+use super::{note, on, running, start, succeed_on};
 use crate::testkit::{StateFixture, a_host, a_put, queue_id};
 use punctual_base::command_job::{ALL_HOSTS_QUEUE, KIND};
 use punctual_base::ids::{Kind, QueueNo, TenantId};
@@ -40,23 +40,33 @@ fn a_run_on_every_host_uses_only_the_invited_queues_of_its_tenant() {
     start(&mut world, 1);
     assert_eq!(running(&world), ["a", "c"]);
     assert_eq!(world.must_open(&on(&world, "a")).queue, queue);
+    succeed_on(&mut world, &["a", "c"]);
+
+    // More workers than a record holds must not push out the host's own.
+    for name in ["cron-a", "b", "c", "d", "e", "f", "g", "h", "i", "j"] {
+        let mut worker = a_host("a");
+        worker.queues.insert(queue_id(name));
+        note(&mut world, vec![worker]);
+    }
+    start(&mut world, 2);
+    assert_eq!(running(&world), ["a", "c"]);
 }
 
 #[test]
 fn a_schedule_takes_neither_an_older_payload_nor_a_concurrent_trigger_to_the_host() {
-    for is_changed in [false, true] {
-        let (mut world, queue) = invited();
+    for (target, is_changed) in [("cron-a", false), ("cron-a", true), (ALL_HOSTS_QUEUE, true)] {
+        let (mut world, _) = invited();
         world.put_seen(a_put("s"));
         let run = world.tick("s", 1);
         let mut put = a_put("s");
-        put.queue = queue_id("cron-a");
+        put.queue = queue_id(target);
         put.plan.cursor = world.status("s").cursor;
         put.plan.next = world.status("s").next;
         if is_changed {
             put.spec.template.payload = b"17".to_vec();
         }
         world.put_seen(put);
-        assert_eq!(world.must_open(&run).queue != queue, is_changed);
+        assert_eq!(world.must_open(&run).queue == QueueNo::DEFAULT, is_changed);
         let mut trigger = StateFixture::a_trigger("s");
         trigger.seen_queue = Some(QueueNo::DEFAULT);
         assert_eq!(
