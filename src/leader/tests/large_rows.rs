@@ -168,6 +168,7 @@ async fn small_schedules_that_cancel_large_runs_take_several_entries() {
             overlap: None,
             traceparent: None,
             requires: None,
+            seen_queue: None,
         };
         leader.submit(vec![envelope(trigger.into())]).await.unwrap();
     }
