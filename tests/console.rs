@@ -13,6 +13,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 mod batches;
+mod burst;
 mod outcomes;
 mod tenants;
 mod week;

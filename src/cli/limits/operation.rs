@@ -26,7 +26,8 @@ pub(crate) enum OperationCommand {
 Examples:
   punctual operation start replay --group 5c0d2a7be1f94366 --dry-run
   punctual operation start replay --group 5c0d2a7be1f94366 --canary 10 --reason 'the mail server is back'
-  punctual operation start cancel --queue reports --state waiting --state ready")]
+  punctual operation start cancel --queue reports --state waiting --state ready
+  punctual operation start update-schedules --all --set '{\"jitter\": \"1m\"}' --dry-run")]
     Start(Box<StartOperationArgs>),
     /// Show an operation and its progress.
     Get {
