@@ -4,8 +4,8 @@
 //!
 //! The model was written with knowledge of the real implementation and shares some of its code, such as notification
 //! payloads, error signatures and methods of the row types. So it finds coding mistakes, not wrong rules;
-//! `jepsen/promises` checks the rules. It models chains, batches and hosts up to feature level 3. If the
-//! implementations differ, the documentation in the `model` crate decides which is wrong.
+//! `jepsen/promises` checks the rules. If the implementations differ, the documentation in the `model` crate decides
+//! which is wrong.
 
 mod admin;
 mod attempts;
