@@ -82,6 +82,14 @@ def test_the_archive_and_the_debian_package_have_the_whole_manual(archive: Path,
         for page in [folder / "README.md", folder / "docs/README.md", *folder.glob("docs/*/*.md")]:
             links = re.findall(r"\]\(([\w./-]*[./][\w-]+)[#)]", page.read_text())
             assert [link for link in links if not (page.parent / link).exists()] == [], page
+    named = output("grep", "-rhoE", r"usr/share/doc/\S+\.md", "etc", "lib").split()
+    assert [page for page in named if not Path(page).exists()] == []
+
+
+def test_the_packaged_settings_are_the_same_in_every_release(archive: Path) -> None:
+    """`init` and `join` replace these files. After a change, dpkg would stop each upgrade, and offer to overwrite them."""
+    for name, digest in (("punctual.toml", "96e78b22b48c9376"), ("cron.env", "dfebb519b2b317e2")):
+        assert output("sha256sum", archive / "config/package" / name).startswith(digest), name
 
 
 def test_chaos_runs_wherever_the_server_does(archive: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -86,8 +85,7 @@ def test_installing_starts_nothing(guest: Guest) -> None:
     assert guest.run("ls /sys/class/net") == "lo"
     assert "punctual init" in guest.run("dpkg --install punctual.deb")
     assert states(guest, "punctual") == states(guest, "punctual-cron") == ["inactive", "disabled"]
-    pages = re.findall(r"/usr/share/doc/\S+\.md", guest.run("cat /lib/systemd/system/punctual* /etc/punctual/*.{toml,env}"))
-    guest.run(f"ls /usr/share/doc/punctual/docs/README.md {' '.join(pages)}")
+    guest.run("ls /usr/share/doc/punctual/docs/README.md")
 
 
 def test_init_starts_the_node_in_its_sandbox(guest: Guest) -> None:
