@@ -246,23 +246,31 @@ class Messages(unittest.TestCase):
 
     def test_the_guides_first_example_opens_an_incident_that_a_restored_cluster_resolves(self):
         guide = (Path(__file__).parents[2] / "docs/guides/notifications.md").read_text()
-        first = Node("original", "--dev")
-        first.run(f"channel put ops --type pagerduty --url {web.url}/pagerduty/guide --key {services.ROUTING_KEY}")
+        subscribe = re.findall(r"^punctual (tenant notify .*)", guide, re.MULTILINE)[0]
+        self.open_and_resolve("guide", subscribe, "dump failed: Oops: disk is full")
+
+    def test_an_incident_keeps_its_summary_without_the_recommended_rules(self) -> None:
+        subscribe = "tenant notify default --channel ops --problems --cluster"
+        self.open_and_resolve("released", subscribe, "dump needs attention: dump failed: Oops: disk is full")
+
+    def open_and_resolve(self, name: str, subscribe: str, summary: str) -> None:
+        first = Node(f"{name}-original", "--dev")
+        first.run(f"channel put ops --type pagerduty --url {web.url}/pagerduty/{name} --key {services.ROUTING_KEY}")
         self.assertIn("dead worker", first.run("tenant notify default --channel ops").stderr)
-        self.assertEqual(first.run(re.findall(r"^punctual (tenant notify .*)", guide, re.MULTILINE)[0]).stderr, "")
+        self.assertEqual(first.run(subscribe).stderr, "")
         first.run("schedule put dump --cron '0 0 1 1 *' --queue old --overlap skip")
         first.run("schedule trigger dump")
         first.finish(first.claim("old"), "disk is full")
 
         def events(action):
-            return [body for it in web.at("/pagerduty/guide") if (body := it.json())["event_action"] == action]
+            return [body for it in web.at(f"/pagerduty/{name}") if (body := it.json())["event_action"] == action]
 
         opened = until("the alert", lambda: [it for it in events("trigger") if "dump" in it["payload"]["summary"]])[0]
-        self.assertEqual(opened["payload"]["summary"], "dump failed: Oops: disk is full")
+        self.assertEqual(opened["payload"]["summary"], summary)
         first.run("schedule trigger dump")
-        first.run(f"backup create {root}/backups")
-        first.run(f"backup restore {next((root / 'backups').iterdir())} --dev --data-dir {root}/restored")
-        second = Node("restored", "--dev")
+        first.run(f"backup create {root}/{name}")
+        first.run(f"backup restore {next((root / name).iterdir())} --dev --data-dir {root}/{name}-restored")
+        second = Node(f"{name}-restored", "--dev")
         edit = second.run("schedule set dump --payload 2")
         self.assertIn("schedule stop dump --outdated", edit.stdout + edit.stderr)
         second.run("schedule trigger dump --cancel-outdated")
