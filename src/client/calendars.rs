@@ -11,6 +11,9 @@ use punctual_wire::{Calendar, Instant, Page, PutTzdata, Tzdata};
 
 /// Extra time for the server to compare every time zone with the current data.
 const TZDATA_WAIT: Duration = Duration::from_secs(20);
+/// Extra time for a forecast, which may use all of a request's computing time.
+const FORECAST_WAIT: Duration =
+    Duration::from_millis(punctual_wire::limits::REQUEST_COMPUTING_MS.max);
 
 impl Client {
     fn calendar_path(&self, name: &str, rest: &str) -> String {
@@ -116,6 +119,7 @@ impl V1<'_> {
         queue: Option<&str>,
     ) -> Result<Answer<Forecast>, Error> {
         let call = Call::new(Method::Get, "/v1/forecast")
+            .slow(FORECAST_WAIT)
             .query("start", start)
             .query("minutes", minutes);
         self.client

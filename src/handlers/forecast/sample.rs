@@ -44,6 +44,9 @@ pub(super) struct NextRuns {
 struct LowestHashes {
     heap: BinaryHeap<Sampled>,
     most: usize,
+    /// The fraction of the current tenant's names that is offered. Their hashes shrink by it, so that the tenant keeps
+    /// its share of the sample.
+    offered: (u64, u64),
 }
 
 impl LowestHashes {
@@ -51,11 +54,13 @@ impl LowestHashes {
         Self {
             heap: BinaryHeap::new(),
             most: width::to_usize(most),
+            offered: (1, 1),
         }
     }
 
     fn offer(&mut self, tenant: TenantNo, name: &[u8], timer: Option<Timestamp>) {
-        let hash = xxh3_64_with_seed(name, tenant.0.into());
+        let (part, whole) = self.offered;
+        let hash = xxh3_64_with_seed(name, tenant.0.into()) / whole * part;
         let is_full = self.heap.len() >= self.most;
         if (!is_full || self.heap.peek().is_some_and(|top| hash < top.hash))
             && let Ok(id) = ScheduleId::new(&String::from_utf8_lossy(name))
@@ -165,14 +170,42 @@ fn by_timer(
 
 fn by_name(query: &Query<'_>, tenants: &Tenants, total: u64) -> Result<Sample, Fault> {
     let listing = ListReader::of(&query.api.replica);
-    let drawn_from = total.min(limits::FORECAST_NAMES.max);
+    let clock = query.api.runtime.clock();
+    let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max / 2;
     let mut lowest = LowestHashes::new(query.sample_max);
     for (no, tenant) in tenants {
-        let share = (tenant.schedules * drawn_from).div_ceil(total);
+        // On a slow disk, the remaining tenants offer only the names that the sample needs.
+        let names = match clock.monotonic().0 > deadline {
+            true => query.sample_max,
+            false => limits::FORECAST_NAMES.max,
+        };
+        let share = (tenant.schedules * total.min(names)).div_ceil(total);
+        lowest.offered = (share, tenant.schedules);
         listing.schedule_names(*no, share, |name| lowest.offer(*no, name, None))?;
     }
     Ok(Sample {
         members: lowest.heap.into_sorted_vec(),
         population: total,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_that_offers_few_names_keeps_its_share_of_the_sample() {
+        let mut lowest = LowestHashes::new(1_000);
+        for (tenant, names) in [(1, 20_000), (2, 500)] {
+            lowest.offered = (names, 20_000);
+            for n in 0..names {
+                lowest.offer(TenantNo(tenant), format!("s{n}").as_bytes(), None);
+            }
+        }
+        let sample = lowest.heap.into_sorted_vec();
+        for part in [&sample[..500], &sample[..]] {
+            let second = part.iter().filter(|it| it.tenant == TenantNo(2)).count();
+            assert!((42..58).contains(&(100 * second / part.len())), "{second}");
+        }
+    }
 }
