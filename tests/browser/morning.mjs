@@ -41,7 +41,7 @@ async function isAccessible() {
 
 if (pictures) {
   const failed = (await api('GET', `${T}/dead-letters`)).items[0].execution_id;
-  await picture('overview', '/', { height: 1000 });
+  await picture('overview', '/', { width: 1120, height: 772 });
   await picture('phone', '/', { width: 390, height: 1000 });
   await picture('executions', '/executions', { colorScheme: 'dark' });
   await picture('execution', `/t/default/executions/${failed}`);
