@@ -14,11 +14,11 @@ COMMAND = re.compile(
 def of_page(page: str) -> list[str]:
     """The arguments of each command, without the pipes, redirections and comments around it."""
     lines = []
-    for language, code in BLOCK.findall(page):
+    for language, code in BLOCK.findall(page.replace("\\\n", " ")):
         if language not in ("sh", "bash", "shell", "console"):
             # The CLI reference has help texts, whose examples are indented.
             code = "\n".join(re.findall(r"^  \S.*", code, re.MULTILINE)) if language == "text" else ""
-        lines += [" ".join(re.findall(WORD, found)) for found in COMMAND.findall(code.replace("\\\n", " "))]
+        lines += [" ".join(re.findall(WORD, found)) for found in COMMAND.findall(code)]
     # The body of a shell function is not a whole command.
     return [line for line in lines if '"$@"' not in line]
 

@@ -18,7 +18,8 @@ def of_command(binary, command):
         return set()
     prefix = " ".join(["command", *command])
     names, flag = {prefix}, None
-    for line in done.stdout.splitlines():
+    # A continued line of an example looks like a flag.
+    for line in done.stdout.replace("\\\n", "").splitlines():
         if match := re.match(r" {2,6}(?:(-\w), )?(--[\w-]+)((?: <[^>]+>)*)", line):
             short, flag, values = match.groups()
             names |= {f"{prefix} {name}{' VALUE' * values.count('<')}" for name in (short, flag) if name}

@@ -35,6 +35,8 @@ def differences(old, new, at):
 
 
 def missing_names(released):
+    # Wrapped examples were once recorded as flags without a value. Their real forms are checked.
+    released = {n for n in released if f"{n} VALUE" not in released}
     present = names.of_configuration(BINARY) | names.of_metrics((HERE / "../../docs/reference/metrics.md").read_text())
     commands = {
         tuple(itertools.takewhile(lambda word: word[0] != "-", n.split()[1:])) for n in released if n.startswith("command")

@@ -119,6 +119,24 @@ fn top_template(top: &Command) -> StyledStr {
     format!("{text}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
+/// Continues a long example with backslashes. Clap would wrap it without them, so that a copy runs half a command.
+fn fitted(line: &str) -> String {
+    /// Leaves space for the backslash in 80 columns.
+    const WIDTH: usize = 78;
+    if !line.starts_with("  punctual ") {
+        return line.to_owned();
+    }
+    let mut parts = line.split(" --");
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let used = text.lines().next_back().map_or(0, str::len);
+        let fits = used + " --".len() + part.len() <= WIDTH;
+        text += if fits { " --" } else { " \\\n    --" };
+        text += part;
+    }
+    text
+}
+
 /// Each start of the program runs this for every command, so a command searches only its parent's `examples`.
 fn with_examples(command: Command, above: &str, examples: &[&str]) -> Command {
     /// Maximum number of examples. For a command group, the first few are enough.
@@ -135,6 +153,7 @@ fn with_examples(command: Command, above: &str, examples: &[&str]) -> Command {
         let shown = lines.get(..SHOWN).unwrap_or(&lines);
         text += &format!("Examples:\n  {}\n\n", shown.join("\n  "));
     }
+    let text: String = text.split_inclusive('\n').map(fitted).collect();
     job_flags::arranged(command, &words)
         .after_help(text + GLOBAL)
         .mut_subcommands(|verb| with_examples(verb, &words, &lines))
@@ -169,6 +188,16 @@ mod tests {
             let parsed = all.try_get_matches_from_mut(line.split(' '));
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
+    }
+
+    #[test]
+    fn a_long_example_can_be_copied_from_a_narrow_terminal() {
+        let parsed = command(false)
+            .term_width(80)
+            .try_get_matches_from(["punctual", "schedule", "put", "-h"]);
+        let help = parsed.unwrap_err().to_string();
+        let end = "--user postgres \\\n    --command 'pg_dump shop > shop.sql'\n";
+        assert!(help.contains(end), "{help}");
     }
 
     #[test]

@@ -33,7 +33,8 @@ Examples:
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual schedule put report --after-schedule extract --after-schedule clean
   punctual schedule put rotate-logs --cron '0 3 * * *' --each host --requires role=web --max-parallel 2
-  punctual schedule get nightly -o json > nightly.json; punctual schedule put nightly --file nightly.json")]
+  punctual schedule get nightly -o json > nightly.json
+  punctual schedule put nightly --file nightly.json")]
 pub(crate) struct PutScheduleArgs {
     /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
     schedule: String,
