@@ -28,7 +28,7 @@ export async function chainsAndBatches({ base, headers, punctual, visitor, says,
   await reloadUntil('/hosts', 'web-3');
   await follow('Retire');
   await press(page, 'Retire');
-  assert.deepEqual(await page.locator('tbody tr', { hasText: 'role=web' }).locator('td:first-child').allInnerTexts(), ['web-1', 'web-2']);
+  assert.deepEqual(await page.locator('tbody tr', { hasText: 'role=web' }).locator('td:first-child a').allInnerTexts(), ['web-1', 'web-2']);
 
   const job = { queue: 'fleet', retry: { max_attempts: 1 } }, chain = '/t/billing/schedules/rotate-logs';
   await billing('PUT', 'schedules/rotate-logs', { ...job, rule: { cron: '@yearly' }, each: 'host' });

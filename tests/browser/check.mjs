@@ -8,6 +8,7 @@ import { chromium } from 'playwright-core';
 import { chainsAndBatches } from './batches.mjs';
 import { commands } from './commands.mjs';
 import { dailyWork } from './daily.mjs';
+import { addHost } from './hosts.mjs';
 import { startIncident } from './incident.mjs';
 import { onCall } from './on-call.mjs';
 import { plansAndDrift } from './plans.mjs';
@@ -122,6 +123,11 @@ async function tabTo(page, target) {
 
 const says = (page, text) => page.locator('main').filter({ hasText: text }).waitFor();
 const press = (page, name) => Promise.all([page.waitForEvent('load'), page.getByRole('button', { name, exact: true }).click()]);
+
+await addHost({ base, browser, says, press, async inspect(page, title) {
+  await page.evaluate(axe);
+  for (const name of ['phone', 'light']) assert.deepEqual(await violationsIn(page, title, name, views[name]), []);
+} });
 
 for (const way of ['by mouse', 'without scripts', 'by keyboard']) {
   const how = { way, page: await visitor({ javaScriptEnabled: way !== 'without scripts' }) };

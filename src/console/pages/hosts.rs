@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_base::command_job::host_of;
+use punctual_base::command_job::{CRONTAB_LABEL, USER_LABEL, host_of};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_wire::v1::Token;
 use punctual_wire::{Batch, BatchMember, Host, HostActivity, Instant, Page, Worker};
@@ -41,6 +41,17 @@ struct HostRow {
 }
 
 impl HostRow {
+    /// The labels that an operator chose, by which schedules select hosts.
+    fn own_labels(&self) -> Vec<String> {
+        let is_internal = |name: &str| {
+            ["host", USER_LABEL, CRONTAB_LABEL].contains(&name)
+                || name.starts_with("command-")
+                || name.starts_with("punctual.")
+        };
+        let own = self.host.labels.iter().filter(|it| !is_internal(it.0));
+        own.map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
     /// `workers` is `None` if the visitor cannot see all workers that may be on the host.
     fn new(mut host: Host, workers: Option<&[Worker]>, now: Timestamp, retire: Button) -> Self {
         let mut work = host.activity.take().unwrap_or_default();
