@@ -65,7 +65,8 @@ fn the_command_that_the_forecast_prints_spreads_the_burst() {
         "{preview}"
     );
     assert_eq!(jitter(), "0s");
-    shell(&format!("{command} --wait"));
+    let progress = shell(&format!("{command} --wait"));
+    assert!(!progress.contains("at least"), "{progress}");
     assert_eq!(jitter(), "20s");
 
     let after = call(

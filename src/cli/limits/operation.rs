@@ -125,7 +125,7 @@ pub(crate) struct Filter {
     #[arg(long = "state", value_name = "STATE", value_parser = state)]
     pub(crate) states: Vec<ExecutionState>,
     /// Only executions due since this time: 12h (ago), 18:00 or a timestamp. When setting jitter: only schedules with a
-    /// run that is due between this time and --until.
+    /// run that is due between this time and --until. A future time must be a timestamp.
     #[arg(long = "since", alias = "due-from", value_name = "TIME", value_parser = past)]
     due_from: Option<Instant>,
     /// Only executions due before this time. Same format as --since.
@@ -271,10 +271,8 @@ async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> R
             show_started(&found, output);
             return Ok(());
         }
-        let answer = client.v1().create_operation(&body, false).await?;
-        if answer.value.at_least {
-            output.note(&format!("{} schedules match in total", found.value.matched));
-        }
+        let mut answer = client.v1().create_operation(&body, false).await?;
+        complete_count(&mut answer.value, &found.value);
         return follow(answer, care.wait, client, output).await;
     }
     let answer = client.v1().create_operation(&body, care.dry_run).await?;
@@ -358,13 +356,23 @@ async fn follow(
         let text = format!("{} done, {} left", o.done, count(o.left, o.at_least));
         progress.show((!o.at_least).then_some((o.done, o.done + o.left)), &text);
         tokio::time::sleep(STEP).await;
-        answer = client.v1().get_operation(&id).await?;
+        let mut latest = client.v1().get_operation(&id).await?;
+        complete_count(&mut latest.value, o);
+        answer = latest;
     }
     drop(progress);
     output.response(&answer, |o| show(o, output));
     match answer.value.state {
         OperationState::Done => Ok(()),
         state => Err(Failure::other(format!("{id} is {}", word(state)))),
+    }
+}
+
+/// Replaces the server's partial count of matches, if `counted` has a complete one.
+fn complete_count(o: &mut Operation, counted: &Operation) {
+    if o.at_least && !counted.at_least {
+        (o.matched, o.at_least) = (counted.matched, false);
+        o.left = o.matched.saturating_sub(o.done + o.refused);
     }
 }
 
