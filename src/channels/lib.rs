@@ -152,8 +152,12 @@ impl NotificationSender {
             stored.log,
             &stored.job_details.unwrap_or_default(),
         );
-        // Programs can match on the title of these two types, so it changes only on request.
-        if stored.is_recommended || !matches!(kind, ChannelType::Webhook | ChannelType::PagerDuty) {
+        // Programs can match on the title of these types, as mail filters do, so it changes only on request.
+        let is_matched = matches!(
+            kind,
+            ChannelType::Webhook | ChannelType::PagerDuty | ChannelType::Email
+        );
+        if stored.is_recommended || !is_matched {
             message.use_first_line();
         }
         let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;

@@ -188,7 +188,10 @@ impl NotificationMessage {
 
     /// Everything but the title and the link as plain text, with at most `log_max` bytes of the log.
     pub(super) fn plain(&self, log_max: usize) -> String {
-        let mut text = self.text.clone();
+        let mut text = match self.title == self.first_line {
+            true => self.text.clone(),
+            false => format!("{}\n\n{}", self.first_line, self.text),
+        };
         if !self.error.is_empty() {
             text += &format!("\n\nError: {}", self.error);
         }

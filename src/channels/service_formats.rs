@@ -53,12 +53,13 @@ fn for_slack(c: char) -> String {
 pub(super) fn slack(channel: &Channel, message: &NotificationMessage) -> HttpCall {
     let escaped = |text: &str, max| tail_escaped(text, max, for_slack);
     // Plain text has no code blocks, and people copy commands from it.
-    let plain = |text: String| json!({"type": "plain_text", "text": text.replace(&in_code('`'), "`"), "emoji": false});
+    let details = escaped(&message.text, 3_000).replace(&in_code('`'), "`");
+    let plain = |text: String| json!({"type": "plain_text", "text": text, "emoji": false});
     // `verbatim` turns off the automatic links for URLs, @names and #channels.
     let markup = |text: String| json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}});
     let mut blocks = vec![
         json!({"type": "header", "text": plain(head_escaped(&message.title, 150, for_slack))}),
-        json!({"type": "section", "text": plain(escaped(&message.text, 3_000))}),
+        json!({"type": "section", "text": plain(details)}),
     ];
     for (heading, text) in [("Error", &message.error), ("Last log lines", &message.log)] {
         if !text.is_empty() {
