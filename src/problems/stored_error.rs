@@ -32,7 +32,10 @@ pub fn essence(line: &str) -> &str {
     /// From this status on, the shell, `timeout` or a signal ended the command, so its last output may be unrelated.
     const SPECIAL_STATUS: u8 = 124;
     let message = match line.split_once(": ") {
-        Some(("Exit" | "Signal" | "Stopped" | "NotStarted" | "Connection", message)) => message,
+        Some((
+            "Exit" | "Signal" | "Stopped" | "NotStarted" | "Connection" | "Payload",
+            message,
+        )) => message,
         _ => line,
     };
     let exit = message

@@ -171,7 +171,14 @@ impl Diagnosis<'_> {
                 lack => Awaited::Worker(workers, lack),
             };
         }
+        let is_host_away = self.workers.is_some()
+            && matches!(&obstacle.awaited, Awaited::Worker(workers, _) if workers.host.is_some());
         let (cause, next_step) = match wait {
+            // The lease of a dead host makes its queue look busy.
+            Wait::NoWorker if blocker.was_busy && is_host_away => (
+                ProblemCause::Expired,
+                NextStep::Unblock(obstacle.awaited.clone(), None).then(again),
+            ),
             Wait::NoWorker if blocker.was_busy => (
                 ProblemCause::Expired,
                 NextStep::CheckQueueOrTimeout.then(again),

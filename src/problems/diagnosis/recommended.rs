@@ -54,6 +54,12 @@ impl Diagnosis<'_> {
             (ProblemCause::NoWorker, Symptom::Expired(_)) => {
                 (found.since, found.missed_at?, is_served())
             }
+            // A host that goes down during a job leaves a lease behind, so its queue looks busy.
+            (ProblemCause::Expired, Symptom::Expired(_))
+                if !self.was_served(row.tenant, row.queue, job, found.since) =>
+            {
+                (found.since, found.missed_at?, is_served())
+            }
             (_, Symptom::MissedHost(host)) => {
                 let miss = status.evidence.as_ref()?.miss.as_ref()?;
                 (

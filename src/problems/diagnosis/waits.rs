@@ -290,6 +290,23 @@ impl Diagnosis<'_> {
         }
     }
 
+    /// Whether a worker for `job` has been connected since before `at`.
+    pub(super) fn was_served(
+        &self,
+        tenant: TenantNo,
+        queue: QueueNo,
+        job: &JobTemplate,
+        at: Timestamp,
+    ) -> bool {
+        let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();
+        let mut serving = known.flat_map(|(workers, name)| workers.serving(tenant, name));
+        serving.any(|it| {
+            it.first_seen_at <= at
+                && is_live(it, self.now)
+                && it.filter.admits(&job.kind, &job.requires)
+        })
+    }
+
     /// Says why no worker takes `job`.
     pub(super) fn lack(&self, tenant: TenantNo, queue: QueueNo, job: &JobTemplate) -> Lack {
         let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();

@@ -6,6 +6,7 @@ use crate::log_excerpt::cause_in;
 use crate::stored_error::{essence, is_exit};
 use crate::symptom::{Awaited, Lack, SystemSymptom, Workers};
 use crate::{FoundProblem, Symptom};
+use punctual_base::time::duration::rough;
 use punctual_wire::ConcernObject;
 
 const NAMED_MAX: usize = 3;
@@ -41,6 +42,13 @@ pub fn first_line(problem: &FoundProblem, log: &str) -> String {
             awaited: Awaited::Slot(_),
             ..
         } => format!("fell behind, and {}", predicate(&it.symptom)),
+        Symptom::LostContact { workers, age } if workers.host.is_some() => {
+            format!(
+                "has not finished: {workers} stopped responding {} ago",
+                rough(*age)
+            )
+        }
+        Symptom::Unreachable => "failed".to_owned(),
         Symptom::HungJobs { symptom, .. } => format!("may be stuck: a job {}", predicate(symptom)),
         Symptom::Hung(_) => format!("may be stuck: it {}", predicate(&it.symptom)),
         Symptom::RetryingJobs { .. } => "failed repeatedly and will be retried".to_owned(),
@@ -67,7 +75,7 @@ pub fn first_line(problem: &FoundProblem, log: &str) -> String {
         .map_or(&it.error, |host| &host.error);
     let error = essence(stored);
     match cause_in(log, error).filter(|_| is_exit(stored)) {
-        Some(cause) => format!("{who}{place} {what}: {cause} … {error}"),
+        Some(cause) => format!("{who}{place} {what}: {cause} ... {error}"),
         None if error.is_empty() => format!("{who}{place} {what}"),
         None => format!("{who}{place} {what}: {error}"),
     }

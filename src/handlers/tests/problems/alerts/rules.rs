@@ -214,6 +214,29 @@ async fn a_reboot_is_quiet_only_if_it_is_short_and_the_next_run_is_near() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reboot_during_another_job_is_quiet_but_a_busy_worker_is_not() {
+    for (is_alive, messages) in [(false, 0), (true, 2)] {
+        let fields = json!({"rule": {"every": "10m"}, "timeouts": {"start": "1m"}});
+        let site = Site::with_rules(true, fields).await;
+        site.submit(1).await;
+        let lease = site.claim().await;
+        site.pass(10).await;
+        let renew = async || {
+            if is_alive {
+                site.report(&lease, "renew").await;
+            }
+        };
+        let mut sent = site.live(3, 1, renew).await;
+        let work = async || {
+            let leases = site.claim_as("q", "next", json!({})).await;
+            site.end("next", &leases, "complete", json!({})).await;
+        };
+        sent.extend(site.live(7, 1, work).await);
+        assert_eq!(sent.len(), messages, "{sent:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn paused_schedules_are_counted_and_a_forgotten_one_is_reported() {
     let site = Site::followed(json!({})).await;
     let count =
