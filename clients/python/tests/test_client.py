@@ -248,5 +248,7 @@ def test_deleting_a_declared_schedule_logs_its_owner(client, caplog):
     for is_by_owner in (True, False):
         body = {"rule": {"every": "1h"}, "labels": {"punctual.app": "shop"}}
         revision = client.put_schedule("default", "shop.deleted", body)["revision"]
-        client.delete_schedule("default", "shop.deleted", if_match=revision if is_by_owner else None)
+        client.delete_schedule(
+            "default", "shop.deleted", if_match=revision, reason="no longer declared" if is_by_owner else None
+        )
         assert ('the app "shop"' in caplog.text) != is_by_owner
