@@ -150,7 +150,7 @@ async fn warn_about_hosts(token: &Token, client: &Client, output: &Output) {
         },
     };
     output.note(&format!(
-        "warning: {} can submit to {access}, so it can run commands, possibly as root, on hosts whose worker serves its tenant; limit an application to its own queues with --for-queue",
+        "warning: {} can submit to {access}, so it can run commands, possibly as root, on hosts whose worker serves its tenant (an invited host accepts only operators, and tokens that name its queue); limit an application to its own queues with --for-queue",
         token.token
     ));
 }
