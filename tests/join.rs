@@ -104,7 +104,9 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
     first.interrupt(INIT, NODE_FILES);
     let proxy = "proxy = \"http://ann:secret@127.0.0.1:1/\"\n";
     first.write("punctual.toml", &(first.read("punctual.toml") + proxy));
+    first.write(".tmp-secret-of-a-killed-command", "");
     let node = first.start(INIT);
+    assert!(!first.has(".tmp-secret-of-a-killed-command"));
 
     let join_host = format!("join {}", first.run("invite host db1"));
     host.interrupt(&join_host, &["cron-token", "ca.pem"]);
@@ -171,6 +173,8 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
         second.home.path().display()
     );
     second.fails(&named, "401");
+    second.write("servers", &second.read("servers").replace(',', "\r\n"));
+    second.run("queue list");
 }
 
 #[test]

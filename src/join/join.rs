@@ -190,7 +190,7 @@ async fn set_up_node(
     )?;
     machine.write(CONFIG, &file, Access::Config)?;
     machine.remove(PENDING)?;
-    if settings.servers.len() == 1 {
+    if id == 2 {
         output.note("a cluster of two nodes stops if either fails, so add a third");
     }
     Ok(node)

@@ -20,6 +20,8 @@ pub(crate) const CERTIFICATE: &str = "ca.pem";
 pub(crate) const SERVERS: &str = "servers";
 /// Exists until `join` has finished.
 pub(crate) const PENDING: &str = "join-pending";
+/// Begins the name of a secret file while it is written. The next command removes any that an interruption has left.
+const UNFINISHED: &str = ".tmp-secret-";
 
 pub(crate) const SYSTEM_DIRECTORY: &str = "/etc/punctual";
 const UNITS: [&str; 2] = [
@@ -64,7 +66,8 @@ pub(crate) fn write_file(
     (user, group): (Option<u32>, Option<u32>),
 ) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    let prefix = if mode == 0o644 { ".tmp" } else { UNFINISHED };
+    let mut file = tempfile::NamedTempFile::with_prefix_in(prefix, directory)?;
     file.write_all(text.as_bytes())?;
     fchown(file.as_file(), user, group)?;
     file.as_file()
@@ -104,6 +107,11 @@ impl Machine {
             return Err(Failure::other(
                 "another `punctual init` or `punctual join` is running; wait until it has finished",
             ));
+        }
+        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
+                fs::remove_file(entry.path()).map_err(file_error(&entry.path()))?;
+            }
         }
         Ok(Self {
             directory,

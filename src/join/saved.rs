@@ -31,7 +31,9 @@ impl SavedSettings {
             ],
         };
         directories.into_iter().flatten().find_map(|directory| {
-            let servers = text::read_secret(directory.join(SERVERS)).ok()?;
+            let servers = text::read(directory.join(SERVERS)).ok()?.replace(',', " ");
+            // People who edit the file may write one URL on each line.
+            let servers = Vec::from_iter(servers.split_whitespace()).join(",");
             directory
                 .join(CERTIFICATE)
                 .exists()
