@@ -176,7 +176,7 @@ async fn play(machines: &[Machine<'_>]) -> ChaosResult {
 
     say("two nodes join, and each needs its own invitation");
     second.set_up(&["join", &invitation]).await?;
-    expect_rejection(third, &invitation, "used").await?;
+    expect_rejection(third, &invitation, "been used").await?;
     expect_voters(&[first, second]).await?;
     third
         .set_up(&["join", &invite(first, &["node"]).await?])
