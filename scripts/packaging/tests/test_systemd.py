@@ -199,9 +199,17 @@ def test_the_guide_removes_everything_but_the_backups(guest: Guest) -> None:
 def test_the_machine_joins_another_cluster_as_a_node(guest: Guest) -> None:
     guest.run("dpkg --install punctual.deb")
     as_ann = "sudo --user ann PUNCTUAL_HOME=/home/ann/first-node punctual"
-    guest.run(f"line=$({as_ann} init --address 127.0.0.1 --port 8070 --peer-port 8170); systemd-run --uid ann $line")
+    guest.run(f"line=$({as_ann} init --address 127.0.0.1 --port 8070 --peer-port 8170); systemd-run -u first --uid ann $line")
     guest.wait_until(f"{as_ann} invite node >invitation")
     guest.run("punctual join --address jobs-1.example <invitation")
     assert states(guest, "punctual") == ["active", "enabled"]
     members = json.loads(guest.run("punctual --output json cluster status"))["members"]
     assert [member["voter"] for member in members] == [True, True]
+
+
+def test_the_service_can_use_data_and_an_authority_that_root_restored(guest: Guest) -> None:
+    guest.run("cp /etc/punctual/authority.pem .")
+    guest.run("systemctl stop punctual first; mv /var/lib/punctual old-data; rm /etc/punctual/*")
+    guest.run(f"cp authority.pem /etc/punctual; {INIT} --restore old-data; cmp authority.pem /etc/punctual/authority.pem")
+    guest.run("punctual init --new-authority; systemctl restart punctual")
+    guest.wait_until("punctual token list | grep node-2")
