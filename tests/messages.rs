@@ -44,6 +44,8 @@ fn source_files(root: &Path, folder: &str) -> Vec<String> {
             (path.starts_with("src/") && is_test_file(&path)) || path.ends_with("_test.go");
         match path.rsplit('.').next() {
             _ if is_test || path.ends_with("node_modules") => {}
+            // This file generates a page of the manual.
+            _ if path == "src/config/reference.rs" => {}
             Some("rs" | "html" | "js" | "txt" | "py" | "ts" | "go") => files.push(path),
             _ if entry.path().is_dir() => files.extend(source_files(root, &path)),
             _ => {}
