@@ -62,6 +62,25 @@ fn managed(object: ConcernObject, id: &str, condition: &str) -> SystemFacts {
     }
 }
 
+#[test]
+fn a_managed_group_is_described_with_its_count_and_names() {
+    for (object, condition, detail) in [
+        (ConcernObject::Resources, "missing", "1 managed resource: a"),
+        (ConcernObject::Resources, "paused", "1 managed schedule: a"),
+        (ConcernObject::Plans, "awaiting_approval", "1 plan: a"),
+        (
+            ConcernObject::Provider,
+            "stale",
+            "Provider pg has no recent complete scan",
+        ),
+    ] {
+        let mut facts = managed(object, "pg", condition);
+        (facts.managed[0].count, facts.managed[0].names) = (1, vec!["a".to_owned()]);
+        let found = Finder::new(&empty_store(), &Admin, NOW, JobFacts::default()).all(&facts);
+        assert_eq!(merged(found.unwrap())[0].shown.detail, detail);
+    }
+}
+
 /// Returns the id, cause and incident of each problem.
 fn identifiers(facts: &SystemFacts) -> Vec<[String; 3]> {
     let found = Finder::new(&empty_store(), &Admin, NOW, JobFacts::default()).all(facts);

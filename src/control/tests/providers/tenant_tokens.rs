@@ -232,26 +232,30 @@ async fn a_plain_viewer_sees_exactly_the_problems_of_their_tenant() {
             .unwrap();
         let all = crate::concerns::concerns(api, &rights).unwrap();
         Vec::from_iter(all.into_iter().map(|it| {
+            let names = if it.names.is_empty() {
+                it.id
+            } else {
+                it.names.join(", ")
+            };
+            let tenant = it.tenant.unwrap_or_default();
             format!(
-                "{} {} {}",
-                it.tenant.unwrap_or_default(),
-                it.condition,
-                it.detail
+                "{tenant} {} {} {:?}: {names}",
+                it.condition, it.count, it.object
             )
         }))
     };
     site.wait(1);
     let mut expected = vec![
-        "team missing 1 managed resource: Schedule/team/b".to_owned(),
-        "team paused 1 managed schedule: Schedule/team/n".to_owned(),
+        "team missing 1 Resources: Schedule/team/b".to_owned(),
+        "team paused 1 Resources: Schedule/team/n".to_owned(),
         format!(
-            "team awaiting_approval 1 plan: {}",
+            "team awaiting_approval 1 Plans: {}",
             own["plan_id"].as_str().unwrap()
         ),
     ];
     assert_eq!(seen(), expected);
     site.wait(3_600);
-    expected.push(" stale Provider pg has no recent complete scan".to_owned());
+    expected.push(" stale 0 Provider: pg".to_owned());
     assert_eq!(seen(), expected);
 }
 
