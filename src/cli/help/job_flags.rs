@@ -80,7 +80,9 @@ mod tests {
         let lines = help
             .lines()
             .filter_map(|line| line.strip_prefix("      --"));
-        lines.filter_map(|line| line.split(' ').next()).collect()
+        lines
+            .filter_map(|line| line.split([' ', '[']).next())
+            .collect()
     }
 
     #[test]
