@@ -8,9 +8,9 @@ use super::tenant_of;
 use punctual_api::Api;
 use punctual_base::feature::ALERT_RETRIES;
 use punctual_base::ids::{ChannelId, ExecutionId};
-use punctual_client::worker::Outcome;
+use punctual_client::worker::{Outcome, Work};
 use punctual_model::notification::NoticeEvent;
-use punctual_wire::{Cause, Json, Lease};
+use punctual_wire::{Cause, Json};
 
 /// The field of an error's details that lists the recipients who have the email.
 const REACHED: &str = "reached";
@@ -25,7 +25,8 @@ pub(super) struct AlertAttempt {
 
 impl AlertAttempt {
     /// Returns `None` for a message about a single event, and for a replay.
-    pub(super) fn of(api: &Api, lease: &Lease, notification: &Notification) -> Option<Self> {
+    pub(super) fn of(api: &Api, work: &Work, notification: &Notification) -> Option<Self> {
+        let lease = work.lease();
         let problem = notification.problem_id()?;
         let tenant = tenant_of(api, lease)?;
         let id = ExecutionId::new(&lease.execution_id).ok()?;

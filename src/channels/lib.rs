@@ -104,7 +104,7 @@ impl NotificationSender {
             .ok_or_else(|| release_lease("the node is stopping"))?;
         Self::catch_up(&api, lease.fencing_token).await?;
         wait_for_previous(&api, lease, &notification).await;
-        let Some(mut alert) = AlertAttempt::of(&api, lease, &notification) else {
+        let Some(mut alert) = AlertAttempt::of(&api, work, &notification) else {
             let stored = Self::read(&api, lease, &notification)?;
             return self
                 .transmit(delivery, work, &notification, stored, None)
