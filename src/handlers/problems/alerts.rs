@@ -271,6 +271,7 @@ impl AlertReview<'_> {
         // A hung job that has become a dead letter has another problem now, but it has not recovered.
         let continues = |it: &&FoundProblem| {
             cause == Some(ProblemCause::Hung)
+                && follower.settings.wants(NoticeEvent::Recommended)
                 && it.shown.object == About::DeadLetters
                 && it
                     .shown

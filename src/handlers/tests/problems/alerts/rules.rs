@@ -279,6 +279,7 @@ async fn a_hung_job_does_not_recover_by_starting_again_or_failing() {
         let lease = site.claim().await;
         assert_eq!(site.idle(1, 30).await, NONE);
         assert_eq!(site.causes().await, ["hung"]);
+        site.follow(&["problems", "recommended"]).await;
         site.report(&lease, "fail").await;
         assert!(site.idle(1, 30).await.iter().all(|it| it != CLOSED));
     }
