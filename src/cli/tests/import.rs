@@ -160,7 +160,7 @@ fn removed_jobs_are_reported_and_pruned_on_request() {
     assert!(code == 0 && out.contains("\nremoved: old-1"), "{out}");
     assert_eq!(
         server.request(3).0,
-        "DELETE /v1/tenants/default/schedules/old-1"
+        "DELETE /v1/tenants/default/schedules/old-1?reason=no%20longer%20declared"
     );
 }
 
