@@ -248,7 +248,13 @@ fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
         ("su USER -c 'setsid -f WORK'", true),
         ("setsid sh -c 'WORK &'", true),
     ];
-    for how in [Signal::SIGTERM, Signal::SIGKILL] {
+    let by_default = [("setsid -w su USER -c 'WORK &'", true), ("WORK &", false)];
+    let of_any_job = steps[3].0;
+    for (how, option, steps) in [
+        (Signal::SIGTERM, Some("--stop-orphans"), &steps[..]),
+        (Signal::SIGKILL, Some("--stop-orphans"), &steps[..]),
+        (Signal::SIGTERM, None, &by_default[..]),
+    ] {
         let site = Site::start();
         std::fs::set_permissions(&site.dir, PermissionsExt::from_mode(0o777)).expect("a mode");
         let dir = site.dir.path().display();
@@ -270,28 +276,24 @@ fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
             "job",
             &json!({"shell": format!("sh steps; echo > ready; {WAIT}")}),
         );
-        let worker = spawn(site.command(WORKER).args([
+        let worker = spawn(site.command(WORKER).args(option).args([
             "--slots=2",
             "--drain-timeout=1ms",
             "--kill-after=100ms",
         ]));
         site.read("ready");
         let pids = Vec::from_iter((0..steps.len()).map(|at| site.read(&at.to_string())));
-        site.submit("other", &json!({"shell": line(steps[3].0, 99)}));
+        site.submit("other", &json!({"shell": line(of_any_job, 99)}));
         site.shows("execution get other", "succeeded");
         let of_other_job = site.read("99");
-        let detaching = line("setsid -w su USER -c 'WORK &'", 98);
-        site.submit(
-            "daemon",
-            &json!({"shell": detaching + "echo > detached; " + WAIT}),
-        );
-        site.read("detached");
-        let detached = site.read("98");
         signal(&worker.0.id().to_string(), how);
-        for ((step, escapes), pid) in steps.iter().zip(pids) {
-            until(step, || (is_running(&pid) == *escapes).then_some(()));
+        for ((step, escapes), pid) in steps.iter().zip(&pids) {
+            until(step, || (is_running(pid) == *escapes).then_some(()));
         }
-        assert!(is_running(&of_other_job) && is_running(&detached));
+        for ((step, escapes), pid) in steps.iter().zip(&pids) {
+            assert_eq!(is_running(pid), *escapes, "{step}");
+        }
+        assert!(is_running(&of_other_job));
     }
 }
 

@@ -103,6 +103,9 @@ pub struct CronArgs {
     /// At shutdown, stop jobs that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
+    /// When stopping a job, also stop the background processes that remain after its `su` has exited.
+    #[arg(long)]
+    stop_orphans: bool,
     /// Do not print a line when a job starts or ends. Its output, failures and skipped runs are still printed.
     #[arg(long)]
     quiet: bool,

@@ -66,10 +66,12 @@ impl Runner<'_> {
             () = self.drain.requested() => return Ok(()),
         }
         let loaded = schedules.loaded();
+        let mut processes = self.program.process_handler(args.quiet);
+        processes.stop_orphans = args.stop_orphans;
         let handler = LocalJobs {
             loaded: schedules.loaded(),
             client: client.clone(),
-            processes: self.program.process_handler(args.quiet),
+            processes,
             status: status.clone(),
             output: output.for_worker(),
         };

@@ -145,6 +145,9 @@ pub(crate) struct RunWorkerArgs {
     /// finish their work on SIGTERM.
     #[arg(long, conflicts_with = "http")]
     trust_exit_code: bool,
+    /// When stopping a command, also stop the background processes that remain after its `su` has exited.
+    #[arg(long, conflicts_with = "http")]
+    stop_orphans: bool,
     /// When draining, stop commands that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
@@ -330,6 +333,7 @@ impl RunWorkerArgs {
         handler.directory.clone_from(&self.directory);
         handler.secrets.clone_from(&self.command_secrets);
         handler.trust_exit_code = self.trust_exit_code;
+        handler.stop_orphans = self.stop_orphans;
         handler.observer = Arc::new(watch);
         handler
     }

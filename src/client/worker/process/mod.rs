@@ -116,6 +116,9 @@ pub struct ProcessHandler {
     pub secrets: Option<PathBuf>,
     /// Whether exit code 0 is a success even if the worker interrupted the command.
     pub trust_exit_code: bool,
+    /// Whether a stop also reaches the processes that `su USER -c 'work &'` has left behind. This is off by default, because
+    /// they cannot be distinguished from a daemon that `setsid su` started.
+    pub stop_orphans: bool,
     watchdog: Arc<watchdog::Watchdog>,
 }
 
@@ -133,6 +136,7 @@ impl ProcessHandler {
             directory: None,
             secrets: None,
             trust_exit_code: false,
+            stop_orphans: false,
             watchdog: Arc::default(),
         }
     }
@@ -232,8 +236,7 @@ impl ProcessHandler {
             .other_user
             .as_ref()
             .and_then(|_| run_as_user::failure_code(success_codes));
-        let user = run_as_user::id_under_root(&command)
-            .filter(|_| !orphans::may_be_detached(&command.argv));
+        let user = run_as_user::id_under_root(&command).filter(|_| self.stop_orphans);
         let mut command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
             _ => command,

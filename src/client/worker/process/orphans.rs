@@ -36,18 +36,6 @@ pub(super) fn next_slack() -> u32 {
     10_001 + first.wrapping_add(COUNT.fetch_add(1, Ordering::Relaxed)) % 39_999
 }
 
-/// Whether a step of the command combines `setsid` with a user switch, as in `setsid su USER -c ./start-daemon`. Its orphans
-/// must survive, and the kernel keeps nothing that distinguishes them from those of a plain `su`.
-pub(super) fn may_be_detached(argv: &[String]) -> bool {
-    argv.join(" ").split([';', '\n']).any(|step| {
-        let names = |program: &str| {
-            step.split(|it: char| !it.is_alphanumeric())
-                .any(|word| word == program)
-        };
-        names("setsid") && ["su", "runuser", "sudo"].into_iter().any(names)
-    })
-}
-
 impl Inheritance {
     /// Checks conditions 2 to 4.
     pub(super) fn is_orphan(&self, pid: Pid) -> bool {
