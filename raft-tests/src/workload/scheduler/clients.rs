@@ -4,6 +4,7 @@
 
 mod fair_keys;
 pub(super) mod groups;
+mod invited_hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -26,7 +27,6 @@ use punctual_model::command::schedules::{
     PauseSchedule, PutSchedule, ResumeSchedule, ScheduleCommand,
 };
 use punctual_model::command::{Actor, Command, Envelope, Expect};
-use punctual_model::host::RestrictQueue;
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
 use punctual_state::reader::StoredExecution;
@@ -319,30 +319,6 @@ impl Client {
         };
         self.schedule(&leader, ScheduleCommand::Resume(resume))
             .await
-    }
-
-    /// Restricts new queues until fault injection ends. The leader rejects this until every node is upgraded.
-    async fn invite_hosts(mut self) {
-        while !self.world.is_chaos_over() {
-            if let Some((leader, _)) = self.leader() {
-                let queue = name(QueueId::new(&format!("cron-{}", self.rng.random::<u8>())));
-                let command = RestrictQueue {
-                    queue: queue.clone(),
-                    tenant: TenantId::default_tenant(),
-                    if_unused: true,
-                };
-                let answers = answered(leader.submit(vec![envelope(command.into())])).await;
-                if answers
-                    .iter()
-                    .flatten()
-                    .any(|it| !matches!(it.outcome, Outcome::Refused(_)))
-                {
-                    self.workload.shared.promises.invited.lock().insert(queue);
-                    self.world.counters().add("invited_hosts", 1);
-                }
-            }
-            self.pause(500..2_000).await;
-        }
     }
 
     /// Edits, pauses and resumes random schedules until fault injection ends.

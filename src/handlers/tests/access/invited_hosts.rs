@@ -193,13 +193,13 @@ async fn an_invitation_closes_every_route_to_the_host_and_no_other() {
     for line in EXISTING.trim().lines() {
         assert_eq!(outcome(&send(&admin, line).await), "done", "{line}");
     }
-    admin.0.lease("dead").await;
-    send(
-        &admin,
-        r#"POST /v1/leases:revoke {"leases": [{"execution_id": "dead"}]}"#,
-    )
-    .await
-    .must(200);
+    let lease = claim(&admin, "cron-db1", 500).await;
+    let item = json!({"execution_id": "dead", "attempt": 1, "fencing_token": lease["fencing_token"], "error": {"message": "no"}});
+    let failure = json!({"worker_id": "cron-db1", "leases": [item]});
+    admin
+        .ask("POST", "/v1/leases:fail", failure)
+        .await
+        .must(200);
     let run = id_from(&admin, "POST ~/schedules/first:trigger {}", "execution_id").await;
     let followed = id_from(
         &admin,
