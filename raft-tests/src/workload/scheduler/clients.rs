@@ -78,11 +78,7 @@ impl ClientExpectations {
                 Err(fault) => wrong.push(format!("execution {id}: {fault}")),
             }
         }
-        for queue in self.invited.lock().iter() {
-            if !replica.published().invited_hosts.contains_key(queue) {
-                wrong.push(format!("the API would not guard the invited queue {queue}"));
-            }
-        }
+        wrong.extend(self.unguarded_queue(replica));
         wrong
     }
 }

@@ -3,9 +3,20 @@
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_model::command::outcome::Outcome;
 use punctual_model::host::RestrictQueue;
+use punctual_state::replica::Replica;
 use rand::RngExt;
 
-use super::{Client, answered, envelope, name};
+use super::{Client, ClientExpectations, answered, envelope, name};
+
+impl ClientExpectations {
+    pub(super) fn unguarded_queue(&self, replica: &Replica) -> Option<String> {
+        let (invited, state) = (self.invited.lock(), replica.published());
+        let lost = invited
+            .iter()
+            .find(|it| !state.invited_hosts.contains_key(*it))?;
+        Some(format!("the API would not guard the invited queue {lost}"))
+    }
+}
 
 impl Client {
     /// Restricts new queues until fault injection ends. The leader rejects this until every node is upgraded.
