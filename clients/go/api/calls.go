@@ -891,6 +891,15 @@ type Cluster struct {
 	Version string `json:"version"`
 }
 
+// ClusterConnection: The settings that a client needs to connect, besides a token.
+type ClusterConnection struct {
+	// The certificate of the cluster's certificate authority, in PEM.
+	Certificate string `json:"certificate"`
+
+	// The URLs of the nodes.
+	Servers []string `json:"servers"`
+}
+
 // ClusterLimits: Totals over all tenants and queues.
 type ClusterLimits struct {
 	// Number of executions that workers are running.
@@ -1084,10 +1093,28 @@ type CreateBatch struct {
 	Queue *string `json:"queue,omitempty"`
 }
 
+// CreateInvitation: Request body of `POST /v1/invitations`.
+type CreateInvitation struct {
+	// For a host: invites it even if existing jobs or schedules would run there.
+	AcceptExistingJobs *bool `json:"accept_existing_jobs,omitempty"`
+
+	// For a host: its name.
+	Host *string `json:"host,omitempty"`
+
+	// `node` or `host`. An invitation for a node grants full control of the cluster.
+	Purpose *string `json:"purpose,omitempty"`
+
+	// For a host: the tenant whose commands it runs. Default: `default`.
+	Tenant *string `json:"tenant,omitempty"`
+}
+
 // CreateOperation: Request body that starts a bulk operation. Only `action` is required.
 type CreateOperation struct {
 	// The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`.
 	Action OperationAction `json:"action"`
+
+	// With `set.jitter`: change the schedules of all tenants. The operation is listed under `tenant`.
+	AllTenants *bool `json:"all_tenants,omitempty"`
 
 	// Number of executions that `replay` creates first. It continues when each of them has been attempted.
 	Canary *int64 `json:"canary,omitempty"`
@@ -1101,6 +1128,9 @@ type CreateOperation struct {
 	// How `cancel` ends running executions.
 	Mode *CancelMode `json:"mode,omitempty"`
 
+	// With `set.jitter`: leave out the schedules that already have at least that much jitter.
+	OnlyWiden *bool `json:"only_widen,omitempty"`
+
 	// From 0s to 1d.
 	Ramp *Span `json:"ramp,omitempty"`
 
@@ -1109,6 +1139,9 @@ type CreateOperation struct {
 
 	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
+
+	// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
+	ScanCursor *string `json:"scan_cursor,omitempty"`
 
 	// What `update_schedules` changes.
 	Set *ScheduleChanges `json:"set,omitempty"`
@@ -1765,14 +1798,26 @@ type FixDrift struct {
 
 // Forecast: Response body of `/v1/forecast`: occurrences by minute.
 type Forecast struct {
+	// Number of peaks whose runs will start late.
+	Bursts *int64 `json:"bursts,omitempty"`
+
 	// The schedules with the most occurrences in these minutes; at most 100.
 	Busiest []ForecastSchedule `json:"busiest"`
+
+	// Set if there were too many runs to count. The forecast may miss a peak after this time.
+	CountedUntil *time.Time `json:"counted_until,omitempty"`
 
 	// Number of schedules that were examined for the forecast.
 	Examined int64 `json:"examined"`
 
+	// The largest of those peaks.
+	LargestBurst *ForecastBurst `json:"largest_burst,omitempty"`
+
 	// Occurrences that become due in each minute.
 	Minutes []int64 `json:"minutes"`
+
+	// For each minute, the occurrences that become due in its busiest second.
+	PeaksPerSecond []int64 `json:"peaks_per_second,omitempty"`
 
 	// Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete.
 	Sampled bool `json:"sampled"`
@@ -1782,6 +1827,24 @@ type Forecast struct {
 
 	// Beginning of the first minute.
 	Start time.Time `json:"start"`
+}
+
+// ForecastBurst: A peak whose runs will start late, and how to spread it.
+type ForecastBurst struct {
+	// The shell command that sets this jitter on the peak's schedules.
+	Command string `json:"command"`
+
+	// Start of the peak (inclusive).
+	DueFrom time.Time `json:"due_from"`
+
+	// End of the peak (exclusive).
+	DueTo time.Time `json:"due_to"`
+
+	// The suggested jitter.
+	Jitter Span `json:"jitter"`
+
+	// Occurrences that become due in the peak.
+	Occurrences int64 `json:"occurrences"`
 }
 
 // ForecastSchedule: The number of runs that one schedule contributes to a forecast.
@@ -1840,6 +1903,9 @@ type HealthCheck struct {
 
 // Host: A value of the worker label `host` that the cluster has seen.
 type Host struct {
+	// The tenant's work on the host. Returned only with `activity=true`.
+	Activity *HostActivity `json:"activity,omitempty"`
+
 	// When a worker on the host was first seen.
 	FirstSeenAt *time.Time `json:"first_seen_at"`
 
@@ -1861,6 +1927,33 @@ type Host struct {
 	// Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
 	// worker's labels and queues.
 	Shared bool `json:"shared"`
+
+	// The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one.
+	Version *string `json:"version,omitempty"`
+}
+
+// HostActivity: A tenant's work in a host's own queues, whose names start with `cron-`.
+type HostActivity struct {
+	// When a job last became a dead letter, or a schedule's run expired.
+	FailedAt *time.Time `json:"failed_at"`
+
+	// The id of that job, unless it was discarded.
+	FailedExecutionID *string `json:"failed_execution_id"`
+
+	// When the next run is due, including runs on every host.
+	NextAt *time.Time `json:"next_at"`
+
+	// The schedule of that run.
+	NextScheduleID *string `json:"next_schedule_id"`
+
+	// Number of running jobs.
+	Running int64 `json:"running"`
+
+	// Whether the tenant has too many schedules or dead letters to search them all.
+	Truncated bool `json:"truncated"`
+
+	// Ids of up to eight workers that run them.
+	Workers []string `json:"workers"`
 }
 
 // HourActivity: Counts of the executions that ended in one hour.
@@ -1937,6 +2030,30 @@ type IndexedLabels struct {
 	Labels []string `json:"labels,omitempty"`
 }
 
+// Invitation: An invitation, without its secret.
+type Invitation struct {
+	// The token that created the invitation.
+	CreatedBy string `json:"created_by"`
+
+	// When the invitation expires.
+	ExpiresAt *time.Time `json:"expires_at"`
+
+	// The name of the invited host.
+	Host *string `json:"host"`
+
+	// The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation.
+	ID string `json:"id"`
+
+	// `node` or `host`.
+	Purpose string `json:"purpose"`
+
+	// The tenant of the invited host.
+	Tenant *string `json:"tenant"`
+
+	// Whether a machine has used the invitation.
+	Used bool `json:"used"`
+}
+
 // ItemStatus: The result of one item in a batch.
 type ItemStatus struct {
 	// The error if the item was rejected, otherwise `null`.
@@ -1962,6 +2079,30 @@ type JobRuns struct {
 
 	// Whether the latest finished run succeeded. `null`: no run has finished.
 	Succeeded *bool `json:"succeeded,omitempty"`
+}
+
+// JoinSettings: The settings of a machine that joins.
+type JoinSettings struct {
+	// With `node`: the certificate authority's certificate and private key, in PEM.
+	Authority *string `json:"authority"`
+
+	// With `node`: the `cluster_name`.
+	ClusterName *string `json:"cluster_name"`
+
+	// With `node`: the keys of `[http_calls]`, in TOML.
+	HTTPCalls *string `json:"http_calls"`
+
+	// For a node, except in a check: its `node_id`.
+	Node *int64 `json:"node"`
+
+	// For a node: the peer addresses of the running members.
+	Peers []string `json:"peers"`
+
+	// The time of the leader's system clock.
+	ServerTime *time.Time `json:"server_time"`
+
+	// The URLs of the nodes.
+	Servers []string `json:"servers"`
 }
 
 // KeyLimits: Limits of a concurrency key, over all queues of a tenant.
@@ -2453,6 +2594,15 @@ type MuteStatus struct {
 	MutedUntil *time.Time `json:"muted_until"`
 }
 
+// NewInvitation: An invitation with its secret, which is shown only once.
+type NewInvitation struct {
+	// The invitation's name and purpose.
+	Invitation Invitation `json:"invitation"`
+
+	// The argument of `punctual join`.
+	Secret string `json:"secret"`
+}
+
 // NewToken: A token with its secret. The secret is shown only once.
 type NewToken struct {
 	// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
@@ -2490,6 +2640,24 @@ type NextOccurrences struct {
 	Warnings []Warning `json:"warnings"`
 }
 
+// NextStepPart: Some words of a next step, and the command that they introduce, if any.
+type NextStepPart struct {
+	// The operation's path parameters, and the command's flags with the value `true`.
+	Arguments map[string]string `json:"arguments"`
+
+	// A `punctual` command.
+	Command *string `json:"command"`
+
+	// The id of the API operation that the command calls, if it changes something.
+	Operation *string `json:"operation"`
+
+	// Whether the command only shows more about the problem.
+	ShowsDetails bool `json:"shows_details"`
+
+	// The words, including any spaces around them.
+	Text string `json:"text"`
+}
+
 // Notify: Which events send a notification, and where. Each notification is a separate execution with the event as
 // its payload.
 type Notify struct {
@@ -2518,7 +2686,8 @@ type Notify struct {
 	// default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
 	// default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
 	// message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
-	// token for all tenants) and `daily_reminder` to extend it.
+	// token for all tenants), `daily_reminder` or `recommended` (the recommended rules, which include reminders) to
+	// extend it.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2566,6 +2735,9 @@ type OccurrenceRecord struct {
 
 	// The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually.
 	NominalAt *time.Time `json:"nominal_at"`
+
+	// The program that ran, if the run was triggered with another command than the schedule's.
+	OtherProgram *string `json:"other_program,omitempty"`
 
 	// The parent schedule that caused the skip.
 	Parent *string `json:"parent,omitempty"`
@@ -2648,6 +2820,9 @@ type OpenProblem struct {
 	// What to do about it.
 	NextStep string `json:"next_step"`
 
+	// `next_step` in parts, so that a user interface can offer buttons instead of commands.
+	NextStepParts []NextStepPart `json:"next_step_parts,omitempty"`
+
 	// The kind of thing that `name` names.
 	Object ConcernObject `json:"object"`
 
@@ -2674,12 +2849,19 @@ type OpenProblems struct {
 
 	// The number of further problems that are not listed.
 	More int64 `json:"more"`
+
+	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
+	// 6.
+	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
 }
 
 // Operation: A bulk operation, with its progress.
 type Operation struct {
 	// The action that the operation performs.
 	Action OperationAction `json:"action"`
+
+	// Whether the operation changes the schedules of all tenants.
+	AllTenants *bool `json:"all_tenants,omitempty"`
 
 	// Whether `matched` and `left` are lower bounds, because not all items were examined.
 	AtLeast bool `json:"at_least"`
@@ -2710,6 +2892,9 @@ type Operation struct {
 
 	// When a tenant deletion starts removing data. An abort before then loses nothing.
 	HoldUntil *time.Time `json:"hold_until"`
+
+	// The jitter that `update_schedules` sets.
+	Jitter *Span `json:"jitter,omitempty"`
 
 	// Number of matched items that remain.
 	Left int64 `json:"left"`
@@ -2744,7 +2929,11 @@ type Operation struct {
 	// In a dry run, the first matching items.
 	Sample []string `json:"sample"`
 
-	// The settings that `update_schedules` changes.
+	// Set if a dry run that sets jitter has not examined all schedules. Repeat the request with it to examine the next
+	// ones.
+	ScanCursor *string `json:"scan_cursor,omitempty"`
+
+	// The settings that `update_schedules` changes, except `jitter`.
 	Set *ScheduleChanges `json:"set"`
 
 	// The operation's state.
@@ -2796,7 +2985,8 @@ type OperationExecutions struct {
 // OperationFilter: Selects the tenant's work, with the same filters as list requests. Omitted fields match
 // everything.
 type OperationFilter struct {
-	// Only executions that were due at or after this time.
+	// Only executions that were due at or after this time. With `set.jitter`: only schedules with a run that is due
+	// between this time and `due_to`.
 	DueFrom *time.Time `json:"due_from,omitempty"`
 
 	// Only executions that were due before this time.
@@ -2908,6 +3098,10 @@ type Overview struct {
 
 	// Number of further problems that are not listed.
 	More int64 `json:"more"`
+
+	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
+	// 6.
+	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
 }
 
 // ParentResult: The outcome of an execution that another one ran after.
@@ -3740,6 +3934,22 @@ type RedeemCode struct {
 	CodeVerifier *string `json:"code_verifier,omitempty"`
 }
 
+// RedeemInvitation: Request body of `POST /v1/invitations:redeem`.
+type RedeemInvitation struct {
+	// For a node's check: its API port and its peer port, as `host:port`. The leader connects to both.
+	Addresses []string `json:"addresses,omitempty"`
+
+	// Checks the invitation without using it.
+	CheckOnly *bool `json:"check_only,omitempty"`
+
+	// The argument of `punctual join`.
+	Invitation *string `json:"invitation,omitempty"`
+
+	// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
+	// existing token, the request uses the invitation up and grants nothing.
+	Token *string `json:"token,omitempty"`
+}
+
 // ReleaseItem: One lease to release. It does not count as an attempt.
 type ReleaseItem struct {
 	// The lease's attempt number.
@@ -4525,6 +4735,9 @@ type ScheduleBatchResult struct {
 
 // ScheduleChanges: Settings to apply to each schedule. Omitted fields stay unchanged.
 type ScheduleChanges struct {
+	// From 0s to 7d.
+	Jitter *Span `json:"jitter,omitempty"`
+
 	// Priority from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
@@ -5577,6 +5790,19 @@ func (c Calls) GetBackupStatus(ctx context.Context, options *GetBackupStatusOpti
 	return fetch[BackupStatus](ctx, c, "GET", "/v1/cluster/backup/status", nil, options)
 }
 
+// GetConnectionOptions has the optional parameters of [Calls.GetConnection].
+type GetConnectionOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetConnection sends GET /v1/cluster/connection. Shows the nodes' URLs and the certificate authority of a cluster
+// that `punctual init` created.
+func (c Calls) GetConnection(ctx context.Context, options *GetConnectionOptions) (*ClusterConnection, error) {
+	return fetch[ClusterConnection](ctx, c, "GET", "/v1/cluster/connection", nil, options)
+}
+
 // AddMemberOptions has the optional parameters of [Calls.AddMember].
 type AddMemberOptions struct {
 	DryRun bool `query:"dry_run"`
@@ -5812,10 +6038,46 @@ type GetForecastOptions struct {
 	Queue string `query:"queue"`
 }
 
-// GetForecast sends GET /v1/forecast. Forecasts occurrences per minute. With many schedules, the result is
-// estimated from a sample.
+// GetForecast sends GET /v1/forecast. Forecasts occurrences per minute, with the peak per second. With many
+// schedules, the result is estimated from a sample.
 func (c Calls) GetForecast(ctx context.Context, options *GetForecastOptions) (*Forecast, error) {
 	return fetch[Forecast](ctx, c, "GET", "/v1/forecast", nil, options)
+}
+
+// ListInvitationsOptions has the optional parameters of [Calls.ListInvitations].
+type ListInvitationsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+}
+
+// ListInvitations sends GET /v1/invitations. Lists the invitations that have not ended.
+func (c Calls) ListInvitations(ctx context.Context, options *ListInvitationsOptions) (*Page[Invitation], error) {
+	return fetch[Page[Invitation]](ctx, c, "GET", "/v1/invitations", nil, options)
+}
+
+// CreateInvitationOptions has the optional parameters of [Calls.CreateInvitation].
+type CreateInvitationOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// CreateInvitation sends POST /v1/invitations. Invites one node or host for an hour. An invitation for a node
+// grants full control of the cluster.
+func (c Calls) CreateInvitation(ctx context.Context, body CreateInvitation, options *CreateInvitationOptions) (*NewInvitation, error) {
+	return fetch[NewInvitation](ctx, c, "POST", "/v1/invitations", body, options)
+}
+
+// RedeemInvitationOptions has the optional parameters of [Calls.RedeemInvitation].
+type RedeemInvitationOptions struct{}
+
+// RedeemInvitation sends POST /v1/invitations:redeem. Uses an invitation, as `punctual join` does. The field
+// `check_only` replaces a dry run.
+func (c Calls) RedeemInvitation(ctx context.Context, body RedeemInvitation, options *RedeemInvitationOptions) (*JoinSettings, error) {
+	return fetch[JoinSettings](ctx, c, "POST", "/v1/invitations:redeem", body, options)
 }
 
 // ListPausedKindsOptions has the optional parameters of [Calls.ListPausedKinds].
@@ -7458,6 +7720,8 @@ type ListHostsOptions struct {
 	PageSize int64 `query:"page_size"`
 
 	Cursor string `query:"cursor"`
+
+	Activity bool `query:"activity"`
 }
 
 // ListHosts sends GET /v1/tenants/{tenant}/hosts. Lists the known values of the worker label `host`, by name.

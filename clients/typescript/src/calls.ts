@@ -712,6 +712,14 @@ export interface Cluster {
   version: string;
 }
 
+/** The settings that a client needs to connect, besides a token. */
+export interface ClusterConnection {
+  /** The certificate of the cluster's certificate authority, in PEM. */
+  certificate: string;
+  /** The URLs of the nodes. */
+  servers: string[];
+}
+
 /** Totals over all tenants and queues. */
 export interface ClusterLimits {
   /** Number of executions that workers are running. */
@@ -868,10 +876,24 @@ export interface CreateBatch {
   queue?: string | null;
 }
 
+/** Request body of `POST /v1/invitations`. */
+export interface CreateInvitation {
+  /** For a host: invites it even if existing jobs or schedules would run there. */
+  accept_existing_jobs?: boolean | null;
+  /** For a host: its name. */
+  host?: string | null;
+  /** `node` or `host`. An invitation for a node grants full control of the cluster. */
+  purpose?: string;
+  /** For a host: the tenant whose commands it runs. Default: `default`. */
+  tenant?: string | null;
+}
+
 /** Request body that starts a bulk operation. Only `action` is required. */
 export interface CreateOperation {
   /** The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`. */
   action: OperationAction;
+  /** With `set.jitter`: change the schedules of all tenants. The operation is listed under `tenant`. */
+  all_tenants?: boolean | null;
   /** Number of executions that `replay` creates first. It continues when each of them has been attempted. */
   canary?: number | null;
   /** Selects the objects to act on; `{}` selects all that the action applies to. */
@@ -880,12 +902,16 @@ export interface CreateOperation {
   max_failed?: number | null;
   /** How `cancel` ends running executions. */
   mode?: CancelMode | null;
+  /** With `set.jitter`: leave out the schedules that already have at least that much jitter. */
+  only_widen?: boolean | null;
   /** From 0s to 1d. */
   ramp?: Span | null;
   /** Maximum number of items processed per second. */
   rate?: number | null;
   /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
+  /** With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues. */
+  scan_cursor?: string | null;
   /** What `update_schedules` changes. */
   set?: ScheduleChanges | null;
   /** The tenant whose work is affected. */
@@ -1398,18 +1424,40 @@ export interface FixDrift {
 
 /** Response body of `/v1/forecast`: occurrences by minute. */
 export interface Forecast {
+  /** Number of peaks whose runs will start late. */
+  bursts?: number;
   /** The schedules with the most occurrences in these minutes; at most 100. */
   busiest: ForecastSchedule[];
+  /** Set if there were too many runs to count. The forecast may miss a peak after this time. */
+  counted_until?: Instant | null;
   /** Number of schedules that were examined for the forecast. */
   examined: number;
+  /** The largest of those peaks. */
+  largest_burst?: ForecastBurst | null;
   /** Occurrences that become due in each minute. */
   minutes: number[];
+  /** For each minute, the occurrences that become due in its busiest second. */
+  peaks_per_second?: number[];
   /** Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete. */
   sampled: boolean;
   /** Total number of schedules in the selected tenants. */
   schedules: number;
   /** Beginning of the first minute. */
   start: Instant;
+}
+
+/** A peak whose runs will start late, and how to spread it. */
+export interface ForecastBurst {
+  /** The shell command that sets this jitter on the peak's schedules. */
+  command: string;
+  /** Start of the peak (inclusive). */
+  due_from: Instant;
+  /** End of the peak (exclusive). */
+  due_to: Instant;
+  /** The suggested jitter. */
+  jitter: Span;
+  /** Occurrences that become due in the peak. */
+  occurrences: number;
 }
 
 /** The number of runs that one schedule contributes to a forecast. */
@@ -1458,6 +1506,8 @@ export interface HealthCheck {
 
 /** A value of the worker label `host` that the cluster has seen. */
 export interface Host {
+  /** The tenant's work on the host. Returned only with `activity=true`. */
+  activity?: HostActivity | null;
   /** When a worker on the host was first seen. */
   first_seen_at: Instant | null;
   /** When the host is forgotten unless it is seen again. */
@@ -1475,6 +1525,26 @@ export interface Host {
    * worker's labels and queues.
    */
   shared: boolean;
+  /** The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one. */
+  version?: string | null;
+}
+
+/** A tenant's work in a host's own queues, whose names start with `cron-`. */
+export interface HostActivity {
+  /** When a job last became a dead letter, or a schedule's run expired. */
+  failed_at: Instant | null;
+  /** The id of that job, unless it was discarded. */
+  failed_execution_id: string | null;
+  /** When the next run is due, including runs on every host. */
+  next_at: Instant | null;
+  /** The schedule of that run. */
+  next_schedule_id: string | null;
+  /** Number of running jobs. */
+  running: number;
+  /** Whether the tenant has too many schedules or dead letters to search them all. */
+  truncated: boolean;
+  /** Ids of up to eight workers that run them. */
+  workers: string[];
 }
 
 /** Counts of the executions that ended in one hour. */
@@ -1551,6 +1621,24 @@ export interface IndexedLabels {
 /** An RFC 3339 timestamp. Requests can use any offset; responses use UTC with milliseconds. */
 export type Instant = string;
 
+/** An invitation, without its secret. */
+export interface Invitation {
+  /** The token that created the invitation. */
+  created_by: string;
+  /** When the invitation expires. */
+  expires_at: Instant | null;
+  /** The name of the invited host. */
+  host: string | null;
+  /** The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation. */
+  id: string;
+  /** `node` or `host`. */
+  purpose: string;
+  /** The tenant of the invited host. */
+  tenant: string | null;
+  /** Whether a machine has used the invitation. */
+  used: boolean;
+}
+
 /** The result of one item in a batch. */
 export interface ItemStatus {
   /** The error if the item was rejected, otherwise `null`. */
@@ -1571,6 +1659,24 @@ export interface JobRuns {
   started_at?: Instant | null;
   /** Whether the latest finished run succeeded. `null`: no run has finished. */
   succeeded?: boolean | null;
+}
+
+/** The settings of a machine that joins. */
+export interface JoinSettings {
+  /** With `node`: the certificate authority's certificate and private key, in PEM. */
+  authority: string | null;
+  /** With `node`: the `cluster_name`. */
+  cluster_name: string | null;
+  /** With `node`: the keys of `[http_calls]`, in TOML. */
+  http_calls: string | null;
+  /** For a node, except in a check: its `node_id`. */
+  node: number | null;
+  /** For a node: the peer addresses of the running members. */
+  peers: string[];
+  /** The time of the leader's system clock. */
+  server_time: Instant | null;
+  /** The URLs of the nodes. */
+  servers: string[];
 }
 
 /** Any JSON value, kept as it was sent. */
@@ -1975,6 +2081,14 @@ export interface MuteStatus {
   muted_until: Instant | null;
 }
 
+/** An invitation with its secret, which is shown only once. */
+export interface NewInvitation {
+  /** The invitation's name and purpose. */
+  invitation: Invitation;
+  /** The argument of `punctual join`. */
+  secret: string;
+}
+
 /** A token with its secret. The secret is shown only once. */
 export interface NewToken {
   /** The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later. */
@@ -2008,6 +2122,20 @@ export interface NextOccurrences {
   warnings: Warning[];
 }
 
+/** Some words of a next step, and the command that they introduce, if any. */
+export interface NextStepPart {
+  /** The operation's path parameters, and the command's flags with the value `true`. */
+  arguments: Record<string, string>;
+  /** A `punctual` command. */
+  command: string | null;
+  /** The id of the API operation that the command calls, if it changes something. */
+  operation: string | null;
+  /** Whether the command only shows more about the problem. */
+  shows_details: boolean;
+  /** The words, including any spaces around them. */
+  text: string;
+}
+
 /** Which events send a notification, and where. Each notification is a separate execution with the event as its payload. */
 export interface Notify {
   /**
@@ -2032,7 +2160,8 @@ export interface Notify {
    * breakers have `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a
    * circuit breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a
    * circuit breaker. A tenant also has `problems`, which sends one message when a problem of `/v1/problems` opens and
-   * one when it closes. Add `cluster_problems` (which needs a token for all tenants) and `daily_reminder` to extend it.
+   * one when it closes. Add `cluster_problems` (which needs a token for all tenants), `daily_reminder` or `recommended`
+   * (the recommended rules, which include reminders) to extend it.
    */
   on?: string[] | null;
   /** The queue for the notifications. */
@@ -2067,6 +2196,8 @@ export interface OccurrenceRecord {
   local_last: string | null;
   /** The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually. */
   nominal_at: Instant | null;
+  /** The program that ran, if the run was triggered with another command than the schedule's. */
+  other_program?: string | null;
   /** The parent schedule that caused the skip. */
   parent?: string | null;
   /**
@@ -2127,6 +2258,8 @@ export interface OpenProblem {
   name: string;
   /** What to do about it. */
   next_step: string;
+  /** `next_step` in parts, so that a user interface can offer buttons instead of commands. */
+  next_step_parts?: NextStepPart[];
   /** The kind of thing that `name` names. */
   object: ConcernObject;
   /** Whether the problem is so new that it may end by itself. Channels are notified only if it lasts. */
@@ -2147,12 +2280,16 @@ export interface OpenProblems {
   items: OpenProblem[];
   /** The number of further problems that are not listed. */
   more: number;
+  /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
+  paused_schedules?: number | null;
 }
 
 /** A bulk operation, with its progress. */
 export interface Operation {
   /** The action that the operation performs. */
   action: OperationAction;
+  /** Whether the operation changes the schedules of all tenants. */
+  all_tenants?: boolean | null;
   /** Whether `matched` and `left` are lower bounds, because not all items were examined. */
   at_least: boolean;
   /** Number of canary executions that the operation creates first. */
@@ -2173,6 +2310,8 @@ export interface Operation {
   from: Instant | null;
   /** When a tenant deletion starts removing data. An abort before then loses nothing. */
   hold_until: Instant | null;
+  /** The jitter that `update_schedules` sets. */
+  jitter?: Span | null;
   /** Number of matched items that remain. */
   left: number;
   /** Number of items that matched at the start. */
@@ -2195,7 +2334,12 @@ export interface Operation {
   refused: number;
   /** In a dry run, the first matching items. */
   sample: string[];
-  /** The settings that `update_schedules` changes. */
+  /**
+   * Set if a dry run that sets jitter has not examined all schedules. Repeat the request with it to examine the next
+   * ones.
+   */
+  scan_cursor?: string | null;
+  /** The settings that `update_schedules` changes, except `jitter`. */
   set: ScheduleChanges | null;
   /** The operation's state. */
   state: OperationState;
@@ -2239,7 +2383,10 @@ export interface OperationExecutions {
 
 /** Selects the tenant's work, with the same filters as list requests. Omitted fields match everything. */
 export interface OperationFilter {
-  /** Only executions that were due at or after this time. */
+  /**
+   * Only executions that were due at or after this time. With `set.jitter`: only schedules with a run that is due
+   * between this time and `due_to`.
+   */
   due_from?: Instant | null;
   /** Only executions that were due before this time. */
   due_to?: Instant | null;
@@ -2323,6 +2470,8 @@ export interface Overview {
   minutes: Activity[];
   /** Number of further problems that are not listed. */
   more: number;
+  /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
+  paused_schedules?: number | null;
 }
 
 /** The outcome of an execution that another one ran after. */
@@ -2973,6 +3122,21 @@ export interface RedeemCode {
   code_verifier?: string;
 }
 
+/** Request body of `POST /v1/invitations:redeem`. */
+export interface RedeemInvitation {
+  /** For a node's check: its API port and its peer port, as `host:port`. The leader connects to both. */
+  addresses?: string[] | null;
+  /** Checks the invitation without using it. */
+  check_only?: boolean | null;
+  /** The argument of `punctual join`. */
+  invitation?: string;
+  /**
+   * A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
+   * existing token, the request uses the invitation up and grants nothing.
+   */
+  token?: string;
+}
+
 /** One lease to release. It does not count as an attempt. */
 export interface ReleaseItem {
   /** The lease's attempt number. */
@@ -3588,6 +3752,8 @@ export interface ScheduleBatchResult {
 
 /** Settings to apply to each schedule. Omitted fields stay unchanged. */
 export interface ScheduleChanges {
+  /** From 0s to 7d. */
+  jitter?: Span | null;
   /** Priority from 0 to 9. Higher priorities run first. */
   priority?: number | null;
   /** The new queue. Open executions that are not leased move to it too. */
@@ -4431,6 +4597,16 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster/backup/status", { query: options });
   }
 
+  /** Shows the nodes' URLs and the certificate authority of a cluster that `punctual init` created. */
+  getConnection(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<ClusterConnection> {
+    return this.call("GET", "/v1/cluster/connection", { query: options });
+  }
+
   /** Adds an empty node to the cluster, and responds when it has become a voter. */
   addMember(body: AddMember, options: { dry_run?: boolean | null } = {}): Promise<Member> {
     return this.call("POST", "/v1/cluster/members", { body, query: options });
@@ -4578,7 +4754,10 @@ export abstract class Calls {
     return this.call("PUT", "/v1/feed", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** Forecasts occurrences per minute. With many schedules, the result is estimated from a sample. */
+  /**
+   * Forecasts occurrences per minute, with the peak per second. With many schedules, the result is estimated from a
+   * sample.
+   */
   getForecast(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -4590,6 +4769,28 @@ export abstract class Calls {
     } = {},
   ): Promise<Forecast> {
     return this.call("GET", "/v1/forecast", { query: options });
+  }
+
+  /** Lists the invitations that have not ended. */
+  listInvitations(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Invitation>> {
+    return this.call("GET", "/v1/invitations", { query: options });
+  }
+
+  /** Invites one node or host for an hour. An invitation for a node grants full control of the cluster. */
+  createInvitation(body: CreateInvitation, options: { dry_run?: boolean | null } = {}): Promise<NewInvitation> {
+    return this.call("POST", "/v1/invitations", { body, query: options });
+  }
+
+  /** Uses an invitation, as `punctual join` does. The field `check_only` replaces a dry run. */
+  redeemInvitation(body: RedeemInvitation): Promise<JoinSettings> {
+    return this.call("POST", "/v1/invitations:redeem", { body });
   }
 
   /** Lists the kinds that are paused, by name. */
@@ -6105,6 +6306,7 @@ export abstract class Calls {
       min_index?: number | null;
       page_size?: number | null;
       cursor?: string | null;
+      activity?: boolean | null;
     } = {},
   ): Promise<Page<Host>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/hosts`, { query: options });

@@ -32,9 +32,11 @@ from .calls import (
     ClaimResult,
     ClockNow,
     Cluster,
+    ClusterConnection,
     CompleteLeases,
     ControlSummary,
     CreateBatch,
+    CreateInvitation,
     CreateOperation,
     CreatePlan,
     CreateRollback,
@@ -55,6 +57,8 @@ from .calls import (
     GenerationPage,
     HostPage,
     IndexedLabels,
+    InvitationPage,
+    JoinSettings,
     KeyLimits,
     KeyLimitsPage,
     KindPause,
@@ -66,6 +70,7 @@ from .calls import (
     Member,
     Mute,
     MuteStatus,
+    NewInvitation,
     NewToken,
     NextOccurrences,
     Notify,
@@ -92,6 +97,7 @@ from .calls import (
     QueueStats,
     RecentActivity,
     RedeemCode,
+    RedeemInvitation,
     ReleaseLeases,
     RenewLeases,
     Replay,
@@ -255,6 +261,19 @@ class AsyncCalls:
         return await self.call(
             "GET",
             "/v1/cluster/backup/status",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def get_connection(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ClusterConnection:
+        """Shows the nodes' URLs and the certificate authority of a cluster that `punctual init` created."""
+        return await self.call(
+            "GET",
+            "/v1/cluster/connection",
             query={"consistency": consistency, "min_index": min_index},
         )
 
@@ -460,7 +479,9 @@ class AsyncCalls:
         tenant: str | None = None,
         queue: str | None = None,
     ) -> Forecast:
-        """Forecasts occurrences per minute. With many schedules, the result is estimated from a sample."""
+        """Forecasts occurrences per minute, with the peak per second. With many schedules, the result is estimated from
+        a sample.
+        """
         return await self.call(
             "GET",
             "/v1/forecast",
@@ -473,6 +494,29 @@ class AsyncCalls:
                 "queue": queue,
             },
         )
+
+    async def list_invitations(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> InvitationPage:
+        """Lists the invitations that have not ended."""
+        return await self.call(
+            "GET",
+            "/v1/invitations",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def create_invitation(self, body: CreateInvitation, *, dry_run: bool | None = None) -> NewInvitation:
+        """Invites one node or host for an hour. An invitation for a node grants full control of the cluster."""
+        return await self.call("POST", "/v1/invitations", body, query={"dry_run": dry_run})
+
+    async def redeem_invitation(self, body: RedeemInvitation) -> JoinSettings:
+        """Uses an invitation, as `punctual join` does. The field `check_only` replaces a dry run."""
+        return await self.call("POST", "/v1/invitations:redeem", body)
 
     async def list_paused_kinds(
         self,
@@ -2184,12 +2228,19 @@ class AsyncCalls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        activity: bool | None = None,
     ) -> HostPage:
         """Lists the known values of the worker label `host`, by name."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/hosts",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "activity": activity,
+            },
         )
 
     async def retire_host(

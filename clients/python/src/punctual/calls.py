@@ -676,6 +676,15 @@ class Cluster(TypedDict):
     """The node's Punctual version."""
 
 
+class ClusterConnection(TypedDict):
+    """The settings that a client needs to connect, besides a token."""
+
+    certificate: str
+    """The certificate of the cluster's certificate authority, in PEM."""
+    servers: list[str]
+    """The URLs of the nodes."""
+
+
 class ClusterLimits(TypedDict):
     """Totals over all tenants and queues."""
 
@@ -833,11 +842,26 @@ class CreateBatch(TypedDict):
     """The default queue of the batch's members and follow-ups. A token needs access to this queue to see the batch."""
 
 
+class CreateInvitation(TypedDict):
+    """Request body of `POST /v1/invitations`."""
+
+    accept_existing_jobs: NotRequired[bool | None]
+    """For a host: invites it even if existing jobs or schedules would run there."""
+    host: NotRequired[str | None]
+    """For a host: its name."""
+    purpose: NotRequired[str]
+    """`node` or `host`. An invitation for a node grants full control of the cluster."""
+    tenant: NotRequired[str | None]
+    """For a host: the tenant whose commands it runs. Default: `default`."""
+
+
 class CreateOperation(TypedDict):
     """Request body that starts a bulk operation. Only `action` is required."""
 
     action: OperationAction
     """The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`."""
+    all_tenants: NotRequired[bool | None]
+    """With `set.jitter`: change the schedules of all tenants. The operation is listed under `tenant`."""
     canary: NotRequired[int | None]
     """Number of executions that `replay` creates first. It continues when each of them has been attempted."""
     filter: OperationFilter
@@ -846,12 +870,16 @@ class CreateOperation(TypedDict):
     """`replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never."""
     mode: NotRequired[CancelMode | None]
     """How `cancel` ends running executions."""
+    only_widen: NotRequired[bool | None]
+    """With `set.jitter`: leave out the schedules that already have at least that much jitter."""
     ramp: NotRequired[Span | None]
     """From 0s to 1d."""
     rate: NotRequired[int | None]
     """Maximum number of items processed per second."""
     reason: NotRequired[str | None]
     """An optional human-readable reason, at most 1 KiB."""
+    scan_cursor: NotRequired[str | None]
+    """With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues."""
     set: NotRequired[ScheduleChanges | None]
     """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
@@ -1377,18 +1405,41 @@ class FixDrift(TypedDict):
 class Forecast(TypedDict):
     """Response body of `/v1/forecast`: occurrences by minute."""
 
+    bursts: NotRequired[int]
+    """Number of peaks whose runs will start late."""
     busiest: list[ForecastSchedule]
     """The schedules with the most occurrences in these minutes; at most 100."""
+    counted_until: NotRequired[Instant | None]
+    """Set if there were too many runs to count. The forecast may miss a peak after this time."""
     examined: int
     """Number of schedules that were examined for the forecast."""
+    largest_burst: NotRequired[ForecastBurst | None]
+    """The largest of those peaks."""
     minutes: list[int]
     """Occurrences that become due in each minute."""
+    peaks_per_second: NotRequired[list[int]]
+    """For each minute, the occurrences that become due in its busiest second."""
     sampled: bool
     """Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete."""
     schedules: int
     """Total number of schedules in the selected tenants."""
     start: Instant
     """Beginning of the first minute."""
+
+
+class ForecastBurst(TypedDict):
+    """A peak whose runs will start late, and how to spread it."""
+
+    command: str
+    """The shell command that sets this jitter on the peak's schedules."""
+    due_from: Instant
+    """Start of the peak (inclusive)."""
+    due_to: Instant
+    """End of the peak (exclusive)."""
+    jitter: Span
+    """The suggested jitter."""
+    occurrences: int
+    """Occurrences that become due in the peak."""
 
 
 class ForecastSchedule(TypedDict):
@@ -1442,6 +1493,8 @@ class HealthCheck(TypedDict):
 class Host(TypedDict):
     """A value of the worker label `host` that the cluster has seen."""
 
+    activity: NotRequired[HostActivity | None]
+    """The tenant's work on the host. Returned only with `activity=true`."""
     first_seen_at: Instant | None
     """When a worker on the host was first seen."""
     forget_at: Instant | None
@@ -1458,6 +1511,27 @@ class Host(TypedDict):
     """Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
     worker's labels and queues.
     """
+    version: NotRequired[str | None]
+    """The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one."""
+
+
+class HostActivity(TypedDict):
+    """A tenant's work in a host's own queues, whose names start with `cron-`."""
+
+    failed_at: Instant | None
+    """When a job last became a dead letter, or a schedule's run expired."""
+    failed_execution_id: str | None
+    """The id of that job, unless it was discarded."""
+    next_at: Instant | None
+    """When the next run is due, including runs on every host."""
+    next_schedule_id: str | None
+    """The schedule of that run."""
+    running: int
+    """Number of running jobs."""
+    truncated: bool
+    """Whether the tenant has too many schedules or dead letters to search them all."""
+    workers: list[str]
+    """Ids of up to eight workers that run them."""
 
 
 # Counts of the executions that ended in one hour.
@@ -1524,6 +1598,25 @@ class IndexedLabels(TypedDict):
 Instant = str
 
 
+class Invitation(TypedDict):
+    """An invitation, without its secret."""
+
+    created_by: str
+    """The token that created the invitation."""
+    expires_at: Instant | None
+    """When the invitation expires."""
+    host: str | None
+    """The name of the invited host."""
+    id: str
+    """The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation."""
+    purpose: str
+    """`node` or `host`."""
+    tenant: str | None
+    """The tenant of the invited host."""
+    used: bool
+    """Whether a machine has used the invitation."""
+
+
 class ItemStatus(TypedDict):
     """The result of one item in a batch."""
 
@@ -1546,6 +1639,25 @@ class JobRuns(TypedDict):
     """When the latest run started."""
     succeeded: NotRequired[bool | None]
     """Whether the latest finished run succeeded. `null`: no run has finished."""
+
+
+class JoinSettings(TypedDict):
+    """The settings of a machine that joins."""
+
+    authority: str | None
+    """With `node`: the certificate authority's certificate and private key, in PEM."""
+    cluster_name: str | None
+    """With `node`: the `cluster_name`."""
+    http_calls: str | None
+    """With `node`: the keys of `[http_calls]`, in TOML."""
+    node: int | None
+    """For a node, except in a check: its `node_id`."""
+    peers: list[str]
+    """For a node: the peer addresses of the running members."""
+    server_time: Instant | None
+    """The time of the leader's system clock."""
+    servers: list[str]
+    """The URLs of the nodes."""
 
 
 # Any JSON value, kept as it was sent.
@@ -1947,6 +2059,15 @@ class MuteStatus(TypedDict):
     """When the mute ends. `null` if there is none."""
 
 
+class NewInvitation(TypedDict):
+    """An invitation with its secret, which is shown only once."""
+
+    invitation: Invitation
+    """The invitation's name and purpose."""
+    secret: str
+    """The argument of `punctual join`."""
+
+
 class NewToken(TypedDict):
     """A token with its secret. The secret is shown only once."""
 
@@ -1982,6 +2103,21 @@ class NextOccurrences(TypedDict):
     """
 
 
+class NextStepPart(TypedDict):
+    """Some words of a next step, and the command that they introduce, if any."""
+
+    arguments: dict[str, str]
+    """The operation's path parameters, and the command's flags with the value `true`."""
+    command: str | None
+    """A `punctual` command."""
+    operation: str | None
+    """The id of the API operation that the command calls, if it changes something."""
+    shows_details: bool
+    """Whether the command only shows more about the problem."""
+    text: str
+    """The words, including any spaces around them."""
+
+
 class Notify(TypedDict):
     """Which events send a notification, and where. Each notification is a separate execution with the event as its
     payload.
@@ -2009,7 +2145,8 @@ class Notify(TypedDict):
     default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
     default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
     message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
-    token for all tenants) and `daily_reminder` to extend it.
+    token for all tenants), `daily_reminder` or `recommended` (the recommended rules, which include reminders) to
+    extend it.
     """
     queue: NotRequired[str | None]
     """The queue for the notifications."""
@@ -2042,6 +2179,8 @@ class OccurrenceRecord(TypedDict):
     """The last local time that did not exist, if there were several."""
     nominal_at: Instant | None
     """The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually."""
+    other_program: NotRequired[str | None]
+    """The program that ran, if the run was triggered with another command than the schedule's."""
     parent: NotRequired[str | None]
     """The parent schedule that caused the skip."""
     parent_reason: NotRequired[str | None]
@@ -2105,6 +2244,8 @@ class OpenProblem(TypedDict):
     """The name of the schedule, queue or other object; empty for the cluster or a whole tenant."""
     next_step: str
     """What to do about it."""
+    next_step_parts: NotRequired[list[NextStepPart]]
+    """`next_step` in parts, so that a user interface can offer buttons instead of commands."""
     object: ConcernObject
     """The kind of thing that `name` names."""
     pending: NotRequired[bool]
@@ -2126,11 +2267,14 @@ class OpenProblems(TypedDict):
     """The problems, most severe first."""
     more: int
     """The number of further problems that are not listed."""
+    paused_schedules: NotRequired[int | None]
+    """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
 
 
 # A bulk operation, with its progress.
 Operation = TypedDict("Operation", {
     "action": "OperationAction",
+    "all_tenants": "NotRequired[bool | None]",
     "at_least": "bool",
     "canary": "int",
     "created_at": "Instant",
@@ -2141,6 +2285,7 @@ Operation = TypedDict("Operation", {
     "filter": "OperationFilter",
     "from": "Instant | None",
     "hold_until": "Instant | None",
+    "jitter": "NotRequired[Span | None]",
     "left": "int",
     "matched": "int",
     "max_failed": "int",
@@ -2152,6 +2297,7 @@ Operation = TypedDict("Operation", {
     "refusal": "OperationObstacle | None",
     "refused": "int",
     "sample": "list[str]",
+    "scan_cursor": "NotRequired[str | None]",
     "set": "ScheduleChanges | None",
     "state": "OperationState",
     "tenant": "str",
@@ -2192,7 +2338,9 @@ class OperationFilter(TypedDict):
     """Selects the tenant's work, with the same filters as list requests. Omitted fields match everything."""
 
     due_from: NotRequired[Instant | None]
-    """Only executions that were due at or after this time."""
+    """Only executions that were due at or after this time. With `set.jitter`: only schedules with a run that is due
+    between this time and `due_to`.
+    """
     due_to: NotRequired[Instant | None]
     """Only executions that were due before this time."""
     group: NotRequired[str | None]
@@ -2277,6 +2425,8 @@ class Overview(TypedDict):
     """Activity by minute, oldest first. The last minute is incomplete."""
     more: int
     """Number of further problems that are not listed."""
+    paused_schedules: NotRequired[int | None]
+    """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
 
 
 class ParentResult(TypedDict):
@@ -2956,6 +3106,21 @@ class RedeemCode(TypedDict):
     """The PKCE code verifier. The request's `nonce` must have been the base64url SHA-256 hash of `nonce:` and this value."""
 
 
+class RedeemInvitation(TypedDict):
+    """Request body of `POST /v1/invitations:redeem`."""
+
+    addresses: NotRequired[list[str] | None]
+    """For a node's check: its API port and its peer port, as `host:port`. The leader connects to both."""
+    check_only: NotRequired[bool | None]
+    """Checks the invitation without using it."""
+    invitation: NotRequired[str]
+    """The argument of `punctual join`."""
+    token: NotRequired[str]
+    """A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
+    existing token, the request uses the invitation up and grants nothing.
+    """
+
+
 class ReleaseItem(TypedDict):
     """One lease to release. It does not count as an attempt."""
 
@@ -3591,6 +3756,8 @@ class ScheduleBatchResult(TypedDict):
 class ScheduleChanges(TypedDict):
     """Settings to apply to each schedule. Omitted fields stay unchanged."""
 
+    jitter: NotRequired[Span | None]
+    """From 0s to 7d."""
     priority: NotRequired[int | None]
     """Priority from 0 to 9. Higher priorities run first."""
     queue: NotRequired[str | None]
@@ -4460,6 +4627,13 @@ class HostPage(TypedDict):
     next_cursor: str | None
 
 
+class InvitationPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Invitation]
+    next_cursor: str | None
+
+
 class KeyLimitsPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -4695,6 +4869,15 @@ class Calls:
         """Shows the last good scheduled backup, and why the latest attempt failed."""
         return self.call("GET", "/v1/cluster/backup/status", query={"consistency": consistency, "min_index": min_index})
 
+    def get_connection(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ClusterConnection:
+        """Shows the nodes' URLs and the certificate authority of a cluster that `punctual init` created."""
+        return self.call("GET", "/v1/cluster/connection", query={"consistency": consistency, "min_index": min_index})
+
     def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
         """Adds an empty node to the cluster, and responds when it has become a voter."""
         return self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
@@ -4893,7 +5076,9 @@ class Calls:
         tenant: str | None = None,
         queue: str | None = None,
     ) -> Forecast:
-        """Forecasts occurrences per minute. With many schedules, the result is estimated from a sample."""
+        """Forecasts occurrences per minute, with the peak per second. With many schedules, the result is estimated from
+        a sample.
+        """
         return self.call(
             "GET",
             "/v1/forecast",
@@ -4906,6 +5091,29 @@ class Calls:
                 "queue": queue,
             },
         )
+
+    def list_invitations(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> InvitationPage:
+        """Lists the invitations that have not ended."""
+        return self.call(
+            "GET",
+            "/v1/invitations",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def create_invitation(self, body: CreateInvitation, *, dry_run: bool | None = None) -> NewInvitation:
+        """Invites one node or host for an hour. An invitation for a node grants full control of the cluster."""
+        return self.call("POST", "/v1/invitations", body, query={"dry_run": dry_run})
+
+    def redeem_invitation(self, body: RedeemInvitation) -> JoinSettings:
+        """Uses an invitation, as `punctual join` does. The field `check_only` replaces a dry run."""
+        return self.call("POST", "/v1/invitations:redeem", body)
 
     def list_paused_kinds(
         self,
@@ -6582,12 +6790,19 @@ class Calls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        activity: bool | None = None,
     ) -> HostPage:
         """Lists the known values of the worker label `host`, by name."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/hosts",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "activity": activity,
+            },
         )
 
     def retire_host(
