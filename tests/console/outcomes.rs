@@ -56,7 +56,11 @@ fn a_problem_shows_the_text_of_users_as_written() {
     let job = json!({"kind": "k", "queue": "held", "concurrency_key": "a`b`c`"});
     api("POST", "tenants/default/executions", job);
     api("POST", "dev/clock:advance", json!({"by": "10m"}));
-    browser.shows("/problems", &[message, "a`b`c`; see <code>punctual "], &[]);
+    browser.shows(
+        "/problems",
+        &[message, "resume key a`b`c`; press “See why”"],
+        &[],
+    );
 }
 
 #[test]

@@ -49,8 +49,8 @@ fn recommended() -> Vec<(String, String)> {
     let all = files();
     let pages = all.iter().filter(|(path, _)| is_page(path));
     pages
-        .flat_map(|(_, text)| text.lines())
-        .filter_map(arguments)
+        .map(|(_, text)| text.replace("\\\n", " "))
+        .flat_map(|text| Vec::from_iter(text.lines().filter_map(arguments)))
         .collect()
 }
 
