@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::message::{Event, head};
+use super::message::{Notification, head};
 use punctual_api::Api;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::execution::ExecutionState;
@@ -19,6 +19,8 @@ pub(super) struct JobDetails {
     pub(super) host: Option<String>,
     /// The program that ran instead of the schedule's command.
     pub(super) other_program: Option<String>,
+    /// For a recovery that names no schedule, the first line of the alert that it closes.
+    pub(super) closed_alert: Option<String>,
 }
 
 impl JobDetails {
@@ -26,7 +28,7 @@ impl JobDetails {
         Self {
             sentence: format!("Command: {command}{remark}."),
             host: command.host,
-            other_program: None,
+            ..Self::default()
         }
     }
 
@@ -43,10 +45,26 @@ impl JobDetails {
 pub(super) fn describe(
     api: &Api,
     tenant: TenantNo,
-    event: &Event,
+    notification: &Notification,
     shows_response: bool,
 ) -> Option<JobDetails> {
     let reader = api.replica.read();
+    let event = &notification.event;
+    if notification.problem_id().is_some()
+        && event.event == "recovered"
+        && event.schedule_id.is_none()
+    {
+        let id = ExecutionId::new(notification.after.as_deref()?).ok()?;
+        let alert = reader.execution(tenant, &id).ok()??;
+        let payload = reader.payload(alert.execution()).ok()?;
+        return Some(JobDetails {
+            closed_alert: serde_json::from_slice::<Notification>(&payload)
+                .ok()?
+                .event
+                .title,
+            ..JobDetails::default()
+        });
+    }
     let id = event.execution_id.as_deref();
     let run = id.and_then(|id| reader.execution(tenant, &ExecutionId::new(id).ok()?).ok()?);
     let Some(run) = run else {

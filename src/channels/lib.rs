@@ -274,7 +274,7 @@ impl NotificationSender {
         let shows_response = lines > 0 && channel.response_body != Some(false);
         Ok(DeliveryContext {
             job_details: tenant
-                .and_then(|no| job_details::describe(api, no, &notification.event, shows_response)),
+                .and_then(|no| job_details::describe(api, no, notification, shows_response)),
             channel,
             // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),

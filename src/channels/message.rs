@@ -56,7 +56,7 @@ pub(super) struct Event {
     name: Option<String>,
     next_step: Option<String>,
     /// In an alert, the first line.
-    title: Option<String>,
+    pub(super) title: Option<String>,
     /// Whether the channel has been told of the problem before.
     repeated: bool,
 }
@@ -148,6 +148,9 @@ impl NotificationMessage {
         };
         if let Some(program) = &job.other_program {
             first_line += &format!(" (a manual run of {program}, not its own command)");
+        }
+        if let Some(alert) = &job.closed_alert {
+            first_line += &format!(" (was: {alert})");
         }
         if event.repeated && event.title.is_some() {
             first_line += " (still open)";

@@ -542,6 +542,14 @@ class Alerts(unittest.TestCase):
             self.advance(span)
             self.assertEqual(len(web.at("/webhook/corrected")), 1)
 
+    def test_a_recovery_without_a_schedule_quotes_its_alert(self) -> None:
+        self.follow("quoted", f"--type webhook --url {web.url}/webhook/quoted", flags="--recommended")
+        self.cli("execution submit --queue unserved --kind export")
+        self.advance("1s", "6m")
+        self.node.finish(self.node.claim("unserved"))
+        self.advance()
+        self.assertRegex(web.at("/webhook/quoted")[-1].json()["title"], r"recovered \(was: export cannot start")
+
     def test_only_the_latest_message_is_retried(self) -> None:
         self.follow("latest", flags="--remind")
         self.run_job()
