@@ -10,6 +10,7 @@ const LABELS: &[(&str, &str)] = &[
     ("triggerSchedule", "Run now"),
     ("resumeSchedule", "Resume"),
     ("replayExecution", "Replay"),
+    ("retryExecutionNow", "Start now"),
     ("cancelExecution", "Cancel the run"),
     ("resumeQueue", "Resume queue"),
     ("resumeTenant", "Resume tenant"),

@@ -198,7 +198,12 @@ impl<'a> Diagnosis<'a> {
                 |it: &Finding| it.cause == ProblemCause::Failed || it.shared == open.shared;
             let is_second =
                 open.is_minor(self.now) || (open.is_waiting && all.first().is_some_and(says_more));
-            all.retain(|it| is_second || it.cause != ProblemCause::Overlap);
+            // A run that was stuck before its worker went silent has not recovered.
+            let was_stuck = |it: &Finding| {
+                matches!(open.description.symptom, Symptom::LostContact { .. })
+                    && it.since.plus(LATE_IF_BUSY) <= open.since
+            };
+            all.retain(|it| is_second || it.cause != ProblemCause::Overlap || was_stuck(it));
             all.insert(if is_second { all.len() } else { 0 }, open.with_target(row));
         }
         if all.is_empty() {

@@ -22,6 +22,8 @@ pub enum NextStep {
     WaitOr(Box<Self>),
     FixJob,
     FixRetrying(ScheduleId),
+    /// End the backoff of a run, because a later one has succeeded.
+    RetryOvertaken(ExecutionId),
     ResumeAndRerun(ScheduleId),
     ReplaceOutdated(ScheduleId),
     WaitForRun(ScheduleId, ExecutionId),

@@ -33,7 +33,7 @@ pub fn essence(line: &str) -> &str {
     const SPECIAL_STATUS: u8 = 124;
     let message = match line.split_once(": ") {
         Some((
-            "Exit" | "Signal" | "Stopped" | "NotStarted" | "Connection" | "Payload",
+            "Exit" | "Signal" | "Stopped" | "NotStarted" | "Connection" | "Payload" | "Secret",
             message,
         )) => message,
         _ => line,

@@ -91,7 +91,10 @@ impl Diagnosis<'_> {
         lease: Option<&Lease>,
     ) -> Result<Option<Finding>, Fault> {
         let own = match self.attempts(run, lease, Some(status)).next() {
-            Some(lost) if lost.cause == ProblemCause::NoWorker => return Ok(Some(lost)),
+            Some(lost) if lost.cause == ProblemCause::NoWorker => match self.delayed(run) {
+                None => return Ok(Some(lost)),
+                delayed => delayed,
+            },
             None if lease.is_none() => self.waiting(run, Some(status))?,
             own => own,
         };
@@ -110,6 +113,8 @@ impl Diagnosis<'_> {
         let is_stopped = own.is_waiting && own.cause != ProblemCause::NoWorker;
         if !is_stopped && self.is_outdated(row, generation)? {
             own.next_step = NextStep::ReplaceOutdated(row.id.clone());
+        } else if own.cause == ProblemCause::Retrying && own.is_overtaken && lease.is_none() {
+            own.next_step = NextStep::RetryOvertaken(run.id.clone());
         } else if own.cause == ProblemCause::Retrying {
             own.next_step = NextStep::FixRetrying(row.id.clone());
         }
@@ -125,16 +130,16 @@ impl Diagnosis<'_> {
         status: Option<&ScheduleStatus>,
     ) -> impl Iterator<Item = Finding> + use<> {
         let limit = hung_after(self.reader, run, status);
-        // A job that hung before its worker went silent has not recovered.
-        let running = lease.and_then(|it| match self.lost_contact(run, it) {
-            Some(lost) if lost.since.since(it.granted_at) < limit => Some(lost),
-            _ => self.hung(run, it, limit),
+        let lost = lease.and_then(|it| {
+            self.lost_contact(run, it)
+                .filter(|lost| lost.since.since(it.granted_at) < limit)
         });
-        let is_hung = running
-            .as_ref()
-            .is_some_and(|it| it.cause == ProblemCause::Hung);
-        let earlier = hung_before(run, limit).filter(|_| !is_hung);
-        [running, retrying(run), earlier].into_iter().flatten()
+        let hung = lease
+            .filter(|_| lost.is_none())
+            .and_then(|it| self.hung(run, it, limit));
+        let earlier = hung_before(run, limit).filter(|_| hung.is_none());
+        // A silent worker comes last. If it replaced the job's own problem, the job would seem to have recovered.
+        [hung, retrying(run), earlier, lost].into_iter().flatten()
     }
 
     /// Reports a running job whose worker is missing, long before its lease expires.

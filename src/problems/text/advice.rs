@@ -164,6 +164,13 @@ impl Advice<'_> {
                 .step(&N::FixJob)
                 .say("; if that changes its definition, ")
                 .trigger(id, true),
+            N::RetryOvertaken(run) => self
+                .say("a later run has succeeded; wait for this one's next attempt, or ")
+                .act(
+                    "retryExecutionNow",
+                    ["execution", "retry", run.as_str()],
+                    None,
+                ),
             N::ResumeAndRerun(id) => self
                 .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
                 .say(" and ")
@@ -173,6 +180,10 @@ impl Advice<'_> {
                     "the run has an earlier definition of {id}; to replace it, "
                 ))
                 .trigger(id, true),
+            N::WaitForRun(_, run) if matches!(self.symptom, Symptom::Failed { count: 3.. }) => self
+                .say(&format!(
+                    "fix the job; if you have, wait for the run {run}, which is running now"
+                )),
             N::WaitForRun(id, run) => self.say(&format!(
                 "wait for {id} to finish the run {run}, which is running now"
             )),

@@ -296,6 +296,41 @@ async fn a_hung_job_does_not_recover_by_starting_again_or_failing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stuck_job_does_not_recover_when_its_host_goes_silent() {
+    let frequent = json!({"rule": {"every": "10m"}, "overlap": {"policy": "skip"}});
+    for (fields, minutes, message) in [(rarely(), 60, "hung: s"), (frequent, 10, "overlap: s")] {
+        let site = Site::with_rules(true, fields).await;
+        site.post("schedules/s:trigger").await;
+        let claim = async |id: &str| {
+            let body =
+                json!({"worker_id": "w", "request_id": id, "wait_ms": 0, "lease_ms": 86_400_000});
+            site.send("POST /v1/queues/q/leases:claim", body).await["leases"][0].clone()
+        };
+        let lease = claim("1").await;
+        assert_eq!(site.idle(8, minutes).await, [message]);
+        site.report(&lease, "release").await;
+        assert!(claim("heartbeat:2").await.is_object());
+        assert!(site.idle(7, 1).await.iter().all(|it| it != CLOSED));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_success_changes_the_advice_for_a_retrying_run() {
+    let fields =
+        json!({"rule": rarely()["rule"], "retry": {"max_attempts": 9, "initial_backoff": "5m"}});
+    let site = Site::followed(fields).await;
+    site.post("schedules/s:trigger").await;
+    for _ in 0..3 {
+        site.pass(15).await;
+        site.work("fail").await;
+    }
+    site.post("schedules/s:trigger").await;
+    site.work("complete").await;
+    let advice = site.problems().await[0]["next_step"].to_string();
+    assert!(advice.contains("execution retry"), "{advice}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_channel_is_a_problem_from_its_first_lost_message_until_it_is_fixed() {
     let hook = || json!({"type": "webhook", "url": "https://example.com/"});
     let site =
