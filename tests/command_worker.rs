@@ -169,7 +169,9 @@ fn the_packaged_worker_is_a_host_even_if_its_name_has_capitals() {
         let _worker = spawn(&mut site.command(&line.replace("$OPTIONS", options)));
         let listed = site.shows("host list", host);
         assert!(
-            listed.contains("cron-db1") && listed.trim_end().ends_with(env!("CARGO_PKG_VERSION")),
+            listed.contains("cron-db1")
+                && listed.contains("online")
+                && listed.trim_end().ends_with(env!("CARGO_PKG_VERSION")),
             "{listed}"
         );
     }

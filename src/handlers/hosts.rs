@@ -18,7 +18,7 @@ use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_base::command_job::VERSION_LABEL;
+use punctual_base::command_job::{VERSION_LABEL, host_of};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
 use punctual_validate::problem::{Code, Error};
@@ -104,10 +104,27 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
     .into()
 }
 
+/// The invited hosts that have their token, whether or not their worker has connected.
+fn joined_hosts(api: &Api, call: &Call, tenant: &TenantId) -> Vec<String> {
+    let (now, state) = (api.leader.now(), api.replica.published());
+    let joined = state.invited_hosts.iter().filter(|(queue, served)| {
+        let token = state.tokens.get(queue.as_str());
+        *served == tenant
+            && call.rights.allows_queue(queue.as_str())
+            && token.is_some_and(|it| it.is_valid_at(now))
+    });
+    joined
+        .filter_map(|(queue, _)| host_of(queue.as_str()).map(str::to_owned))
+        .collect()
+}
+
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
     let page = api.long_read(move |api| {
-        let hosts = known(api, &call, &tenant)?;
+        let mut hosts = known(api, &call, &tenant)?;
+        for name in joined_hosts(api, &call, &tenant) {
+            hosts.entry(name).or_default();
+        }
         let is_wanted = call.flag("activity")? || query.filter("activity") == Some("true");
         let work = is_wanted
             .then(|| activity::TenantWork::read(api, &call.rights, &tenant))

@@ -29,10 +29,15 @@ export async function addHost({ base, browser, says, press, inspect }) {
     await page.getByLabel('Accept existing jobs').check();
     await press(page, 'Create invitation');
     await inspect(page, 'invitation');
-    start('db1', (await page.locator('main pre').innerText()).replace('sudo ', ''));
+    const join = (await page.locator('main pre').innerText()).replace('sudo ', '');
+    run('db1', join);
+    assert.match(run('server', 'punctual host list'), /db1.*joined/);
+    await follow('Back to the hosts');
+    await says(page, 'joined; start its worker');
+    start('db1', join);
     assert.throws(() => run('server', 'punctual schedule trigger backup --follow'));
 
-    await follow('Back to the hosts');
+    await page.reload();
     await says(page, new RegExp(`db1.*online.*${run('db1', 'punctual --version').split(' ')[1]}.*backup`, 's'));
     await page.locator('[data-label="Last failure"] a').waitFor();
     await inspect(page, 'invited-host');

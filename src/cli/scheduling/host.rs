@@ -7,9 +7,14 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::{Clock, Millis};
 use punctual_client::Client;
 use punctual_client::worker::HOST_LABEL;
 use punctual_wire::Host;
+
+/// A live host's record is updated about once a minute.
+const OFFLINE_AFTER: Millis = Millis::minutes(3);
 
 /// The subcommands of `punctual host`.
 #[derive(Debug, Subcommand)]
@@ -42,6 +47,7 @@ pub(crate) async fn run(
                 "LABELS",
                 "LAST SEEN",
                 "FORGOTTEN AT",
+                "STATE",
                 "VERSION",
             ];
             paging::list(&page, output, &headings, fetch, row).await?;
@@ -57,12 +63,18 @@ pub(crate) async fn run(
 fn row(host: &Host) -> Vec<String> {
     let labels = host.labels.iter().filter(|(name, _)| *name != HOST_LABEL);
     let labels: Vec<_> = labels.map(|(k, v)| format!("{k}={v}")).collect();
+    let state = match host.last_seen_at {
+        None => "joined",
+        Some(at) if SystemClock.wall().since(at.0) < OFFLINE_AFTER => "online",
+        Some(_) => "offline",
+    };
     vec![
         host.host.clone(),
         host.queues.join(","),
         labels.join(" "),
         format_time(host.last_seen_at),
         format_time(host.forget_at),
+        state.to_owned(),
         host.version.clone().unwrap_or_else(|| "-".to_owned()),
     ]
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_base::command_job::{CRONTAB_LABEL, USER_LABEL, host_of};
+use punctual_base::command_job::{CRONTAB_LABEL, USER_LABEL, host_of, host_queue};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_wire::v1::Token;
 use punctual_wire::{Batch, BatchMember, Host, HostActivity, Instant, Page, Worker};
@@ -79,6 +79,7 @@ impl HostRow {
         let queue = own
             .or_else(|| host.queues.iter().find(|it| *it != "*"))
             .cloned()
+            .or_else(|| host.last_seen_at.is_none().then(|| host_queue(&host.host)))
             .unwrap_or_default();
         Self {
             host,
