@@ -163,6 +163,19 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
     let key = authority.lines().nth_back(2).expect("a line of the key");
     assert!(is_stored("joined by invitation") && !is_stored(key));
 
+    // The follower suggests a command that asks the leader.
+    for node in [&first, &second] {
+        let status = punctual(&["cluster", "status"])
+            .env("PUNCTUAL_HOME", node.home.path())
+            .output()
+            .expect("it starts");
+        if let Some((_, line)) =
+            String::from_utf8_lossy(&status.stderr).split_once("leader: punctual ")
+        {
+            node.run(line);
+        }
+    }
+
     second.run("cluster remove-member 1");
     drop(node);
     second.run("execution submit --host db1 --command true --wait");

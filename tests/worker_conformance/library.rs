@@ -48,7 +48,7 @@ pub(super) async fn main() {
         Some("enqueue") => {
             let options = Options {
                 deadline: timeout.unwrap_or_else(|| Options::default().deadline),
-                ..Options::default()
+                ..Options::from_env().expect("options")
             };
             let client = Client::connect(
                 &std::env::var("PUNCTUAL_SERVER").expect("a server"),

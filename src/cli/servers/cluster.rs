@@ -153,7 +153,7 @@ async fn status(connection: &Connection, client: &Client, output: &Output) -> Re
         ));
         answer = other;
     }
-    output.response(&answer, |cluster| show(cluster, output));
+    output.response(&answer, |cluster| show(cluster, connection, output));
     Ok(())
 }
 
@@ -261,7 +261,7 @@ async fn join_progress(node: u64, client: &Client) -> Option<(Option<(u64, u64)>
     ))
 }
 
-fn show(cluster: &Cluster, output: &Output) {
+fn show(cluster: &Cluster, connection: &Connection, output: &Output) {
     let number = |n: Option<u64>| n.map(|n| n.to_string()).unwrap_or_default();
     let leader = cluster
         .leader
@@ -312,8 +312,16 @@ fn show(cluster: &Cluster, output: &Output) {
     let leads = cluster.members.iter().find(|m| m.leader);
     if let Some(leader) = leads.filter(|m| m.node != cluster.node) {
         let api = &leader.api;
+        // Naming a server turns the saved settings off.
+        let files = connection.saved().map_or_else(String::new, |it| {
+            format!(
+                " --ca-file {} --token-file {}",
+                it.ca_file().display(),
+                it.token_file().display()
+            )
+        });
         output.note(&format!(
-            "for each node's connection to the leader and for replication progress, ask the leader: punctual --server {api} cluster status"
+            "for each node's connection to the leader and for replication progress, ask the leader: punctual --server {api}{files} cluster status"
         ));
     }
     if all > 0
