@@ -176,10 +176,15 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
         }
     }
 
+    assert!(first.read("servers").contains(','));
     second.run("cluster remove-member 1");
     drop(node);
     second.run("execution submit --host db1 --command true --wait");
     second.run("invite node");
+    host.run(&join_host);
+    host.fails("status", "on a node");
+    second.run("schedule put nightly --every 24h --host db1 --command true");
+    second.fails("invite host db1", "A machine already has this name");
     let named = format!(
         "queue list --server {} --ca-file {}/ca.pem",
         second.read("servers"),
@@ -204,10 +209,10 @@ fn a_restore_and_a_new_authority_end_open_invitations() {
         ..new
     };
     new.write("authority.pem", &old.read("authority.pem"));
-    let node = new.start(&format!(
-        "{INIT} --restore {}/data",
-        old.home.path().display()
-    ));
+    let restore = format!("{INIT} --restore {}/data", old.home.path().display());
+    let node = new.start(&restore);
+    new.run(&restore);
+    new.fails(&format!("{INIT} --restore another"), "already has data");
     new.run("schedule get precious");
     host.fails(&join, "the cluster was restored");
     let join = format!("join {}", new.run("invite host db1"));

@@ -100,7 +100,7 @@ fn run(words: &[OsString]) -> ExitCode {
         if !matches!(arguments.noun, CliCommand::Cron(_)) {
             arguments.connection.use_saved_settings(&matches);
         }
-        let saved_token = arguments.connection.saved().map(|it| it.token_file());
+        let uses_saved = arguments.connection.saved().is_some();
         if server_time::adopt(&arguments.connection) {
             return run(words);
         }
@@ -125,15 +125,15 @@ fn run(words: &[OsString]) -> ExitCode {
         if let Some(warning) = guesses::timeout_warning(&matches).filter(|_| done.is_ok()) {
             output.note(&warning);
         }
-        let lacks_token =
-            matches!(&done, Err(Failure::Request(error)) if error.status() == Some(401));
+        let tip = match &done {
+            Err(Failure::Request(error)) if !output.is_json() => {
+                punctual_join::SavedSettings::tip(error, uses_saved)
+            }
+            _ => None,
+        };
         let code = done.unwrap_or_else(|failure| report(failure, words, &output));
-        if let Some(path) = saved_token.filter(|_| lacks_token && !output.is_json())
-            && let Err(why) = punctual_client::ApiToken::from_file(path)
-        {
-            output.note(&format!(
-                "  tip: use sudo or a token of your own, because {why}"
-            ));
+        if let Some(tip) = tip {
+            output.note(&format!("  tip: {tip}"));
         }
         // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
         if !is_watched
@@ -269,9 +269,13 @@ async fn run_with_client(
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
         CliCommand::Bench(bench) => bench::run(&bench, &client, output).await,
-        CliCommand::Invite(verb) => punctual_join::invite(verb, &client, output)
-            .await
-            .map(|()| exit::Code::Ok),
+        CliCommand::Invite(verb) => {
+            punctual_join::invite(verb, &client, output).await?;
+            if let Some(saved) = connection.saved() {
+                saved.refresh(&client).await;
+            }
+            Ok(exit::Code::Ok)
+        }
         CliCommand::Token(verb) => token::run(verb, &client, output).await,
         CliCommand::Audit(verb) => audit::run(verb, connection, output).await,
         CliCommand::Feed(verb) => feed::run(verb, &client, output).await,

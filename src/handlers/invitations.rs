@@ -207,8 +207,12 @@ async fn restrict_queue(
             .long_read(move |api| waiting_work(api, &tenant, &queue))
             .await?;
         if !waiting.is_empty() {
+            let replaces = stored(api, call, host.queue.as_str()).map_or(
+                "",
+                |_| " A machine already has this name, and a new one would cut it off.",
+            );
             let detail = format!(
-                "existing work would run on this host, possibly as root: {}. Review it, then invite the host with --accept-existing-jobs",
+                "existing work would run on this host, possibly as root: {}.{replaces} Review the work, then invite the host with --accept-existing-jobs",
                 waiting.join(", ")
             );
             return Err(Error::new(Code::QueueInUse, detail));

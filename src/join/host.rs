@@ -71,6 +71,21 @@ async fn current_token(
     }
 }
 
+/// Falls back on the saved servers, because the nodes of a repeated invitation may be gone.
+async fn verify_cluster(
+    machine: &Machine,
+    text: &InvitationText,
+    output: &Output,
+) -> Result<VerifiedCluster, Failure> {
+    let invited = VerifiedCluster::of(&text.servers, &text.fingerprint, output).await;
+    let Some(saved) = machine.read(SERVERS)?.filter(|_| invited.is_err()) else {
+        return invited;
+    };
+    VerifiedCluster::of(&crate::saved::urls(&saved), &text.fingerprint, output)
+        .await
+        .or(invited)
+}
+
 pub(crate) async fn join(
     machine: &Machine,
     text: &InvitationText,
@@ -84,7 +99,7 @@ pub(crate) async fn join(
         true => new_environment(machine.read(ENVIRONMENT)?.as_deref(), host, queue.as_str())?,
         false => None,
     };
-    let cluster = VerifiedCluster::of(text, output).await?;
+    let cluster = verify_cluster(machine, text, output).await?;
     let current = match machine.is_in_other_cluster(&cluster.certificate)? {
         false => current_token(machine, &cluster).await?,
         true if machine.path(AUTHORITY).exists() => {
@@ -148,6 +163,9 @@ pub(crate) async fn join(
         },
     )?;
     machine.remove(PENDING)?;
+    if replaces && !has_started {
+        output.note("warning: a running worker keeps its old settings; stop it now");
+    }
 
     output.note(&format!(
         "this machine is {} the host {host}",

@@ -17,6 +17,9 @@ use punctual_node::FOUNDER_MARKER;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
+/// A file in the data directory with the path of its backup, by which a repeated restore is recognised.
+const RESTORED_FROM: &str = "restored-from";
+
 /// The arguments of `punctual init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
@@ -44,6 +47,12 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
     if let Some(node) = Node::existing(&machine, Some(address))? {
         let data = &node.config.data_dir;
         if let Some(backup) = &args.restore {
+            if std::fs::read_to_string(data.join(RESTORED_FROM))
+                .is_ok_and(|it| backup == Path::new(&it))
+            {
+                output.note(&format!("this node was already restored from that path, and keeps its data; to restore again, stop it and move {} away", data.display()));
+                return node.start(&machine, false, output).await;
+            }
             prepare_data_dir(&machine, data)?;
             restore(&machine, &node.config, backup, output)?;
         } else if !has_data(data)?
@@ -87,7 +96,12 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
     let node = Node { config, authority };
     node.write_secrets(&machine, &token)?;
     match &args.restore {
-        Some(backup) => restore(&machine, &node.config, backup, output)?,
+        Some(backup) => {
+            restore(&machine, &node.config, backup, output)?;
+            output.note(&format!(
+                "a backup has no node settings, such as [http_calls]; add yours to {CONFIG}"
+            ));
+        }
         None => machine.write(machine.data_dir.join(FOUNDER_MARKER), "", Access::Node)?,
     }
     machine.write(CONFIG, &text, Access::Config)?;
@@ -128,6 +142,11 @@ fn restore(
             lease.tenant, lease.execution
         ));
     }
+    machine.write(
+        config.data_dir.join(RESTORED_FROM),
+        &backup.to_string_lossy(),
+        Access::Node,
+    )?;
     machine.give_to_node(&config.data_dir)
 }
 

@@ -25,18 +25,15 @@ pub(crate) struct VerifiedCluster {
 }
 
 impl VerifiedCluster {
-    pub(crate) async fn of(text: &InvitationText, output: &Output) -> Result<Self, Failure> {
-        server_list(&text.servers)?;
-        let checks = text
-            .servers
-            .iter()
-            .map(|url| verify_server(url, &text.fingerprint));
+    pub(crate) async fn of(
+        servers: &[String],
+        fingerprint: &str,
+        output: &Output,
+    ) -> Result<Self, Failure> {
+        server_list(servers)?;
+        let checks = servers.iter().map(|url| verify_server(url, fingerprint));
         let (mut urls, mut errors, mut found) = (Vec::new(), Vec::new(), None);
-        for (url, result) in text
-            .servers
-            .iter()
-            .zip(futures::future::join_all(checks).await)
-        {
+        for (url, result) in servers.iter().zip(futures::future::join_all(checks).await) {
             match result {
                 Ok(verified) => {
                     urls.push(url.as_str());
@@ -129,12 +126,12 @@ pub(crate) async fn use_up(
     body.invitation = text.encode();
     body.token = punctual_base::text::read_secret(token_file).map_err(file_error(token_file))?;
     let call = Call::repeatable_post(REDEEM).json(&body)?;
-    if let Err(error) = client.call_once::<JoinSettings>(call).await
-        && error.status() != Some(401)
-    {
-        output.note(&format!(
+    match client.call_once::<JoinSettings>(call).await {
+        Ok(_) => output.note("the invitation is used up, so another machine needs a new one"),
+        Err(error) if error.status() == Some(401) => {}
+        Err(error) => output.note(&format!(
             "warning: the invitation may still be open; see `punctual invite list` ({error})"
-        ));
+        )),
     }
     Ok(())
 }

@@ -128,7 +128,7 @@ async fn set_up_node(
     output: &Output,
 ) -> Result<Node, Failure> {
     prepare_data_dir(machine, &machine.data_dir)?;
-    let cluster = VerifiedCluster::of(text, output).await?;
+    let cluster = VerifiedCluster::of(&text.servers, &text.fingerprint, output).await?;
     if machine.is_in_other_cluster(&cluster.certificate)? {
         return Err(Failure::usage(format!(
             "this machine belongs to another cluster; to leave that cluster, remove {}",

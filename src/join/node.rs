@@ -64,8 +64,8 @@ pub(crate) fn has_data(directory: &Path) -> Result<bool, Failure> {
 pub(crate) fn prepare_data_dir(machine: &Machine, directory: &Path) -> Result<(), Failure> {
     if has_data(directory)? {
         return Err(Failure::usage(format!(
-            "{} already has data, which is never overwritten; stop the node and move the directory away. To start a \
-             cluster with that data, pass its new path to `punctual init --restore`",
+            "{} already has data, which is never overwritten; stop the node, move the directory away, and repeat this \
+             command. If you still need that data, pass its new path to `punctual init --restore`",
             directory.display()
         )));
     }

@@ -8,9 +8,17 @@ use crate::address::server_list;
 use crate::invite::connection;
 use crate::machine::{self, ADMIN_TOKEN, AUTHORITY, CERTIFICATE, HOST_TOKEN, SERVERS};
 use punctual_base::text;
-use punctual_client::Client;
+use punctual_client::{ApiToken, Client, Error};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Splits the content of the file `servers`. People who edit it may write one URL on each line.
+pub(crate) fn urls(text: &str) -> Vec<String> {
+    text.replace(',', " ")
+        .split_whitespace()
+        .map(str::to_owned)
+        .collect()
+}
 
 #[derive(Clone, Debug)]
 pub struct SavedSettings {
@@ -31,9 +39,7 @@ impl SavedSettings {
             ],
         };
         directories.into_iter().flatten().find_map(|directory| {
-            let servers = text::read(directory.join(SERVERS)).ok()?.replace(',', " ");
-            // People who edit the file may write one URL on each line.
-            let servers = Vec::from_iter(servers.split_whitespace()).join(",");
+            let servers = urls(&text::read(directory.join(SERVERS)).ok()?).join(",");
             directory
                 .join(CERTIFICATE)
                 .exists()
@@ -74,24 +80,73 @@ impl SavedSettings {
                 && servers != known
                 && client.servers().replace(&servers).is_ok()
             {
-                self.save(&servers, &response.value.certificate);
-                known = servers;
+                known.clone_from(&servers);
+                let saved = self.clone();
+                // A slow disk must not delay the renewal of leases.
+                tokio::task::spawn_blocking(move || {
+                    if let Err(error) = saved.save(&servers, &response.value.certificate) {
+                        tracing::warn!(%error, "cannot save the cluster's current nodes in {}", saved.directory.display());
+                    }
+                });
             }
             tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }
 
-    fn save(&self, servers: &str, certificate: &str) {
+    /// Saves the current nodes, so that the CLI on a node still works while that node is down. The first server stays first.
+    pub async fn refresh(&self, client: &Client) {
+        if let Ok(mut it) = connection(client).await.map(|it| it.value) {
+            it.servers
+                .sort_by_key(|url| self.servers.split(',').next() != Some(url.as_str()));
+            let _few_users_may_write =
+                server_list(&it.servers).map(|list| self.save(&list, &it.certificate));
+        }
+    }
+
+    fn save(&self, servers: &str, certificate: &str) -> std::io::Result<()> {
         // The machine may have joined another cluster, while this worker finishes its jobs.
-        let is_same = text::read(self.ca_file())
-            .is_ok_and(|it| it.split_whitespace().eq(certificate.split_whitespace()));
-        let path = self.directory.join(SERVERS);
-        // A slow disk must not delay the renewal of leases.
-        let text = format!("{servers}\n");
-        tokio::task::spawn_blocking(move || {
-            if is_same && let Err(error) = machine::write_file(&path, &text, 0o644, (None, None)) {
-                tracing::warn!(%error, "cannot save the cluster's current nodes in {}", path.display());
+        if text::read(self.ca_file())?
+            .split_whitespace()
+            .ne(certificate.split_whitespace())
+        {
+            return Ok(());
+        }
+        machine::write_file(
+            &self.directory.join(SERVERS),
+            &format!("{servers}\n"),
+            0o644,
+            (None, None),
+        )
+    }
+
+    /// The flags that a command needs if it names a server, which turns the saved settings off.
+    #[must_use]
+    pub fn flags(&self) -> String {
+        format!(
+            " --ca-file {} --token-file {}",
+            self.ca_file().display(),
+            self.token_file().display()
+        )
+    }
+
+    /// Returns advice for a failed request, on a machine with saved settings.
+    #[must_use]
+    pub fn tip(error: &Error, were_used: bool) -> Option<String> {
+        let saved = Self::find()?;
+        let token = saved.token_file();
+        match error.status() {
+            Some(401) if were_used => Some(format!(
+                "use sudo or a token of your own, because {}",
+                ApiToken::from_file(token).err()?
+            )),
+            Some(403) if were_used && token.ends_with(HOST_TOKEN) => {
+                Some("a host's token can only run its jobs; run this command on a node".into())
             }
-        });
+            None if !were_used && error.to_string().contains("untrusted CA") => Some(format!(
+                "for a node of this machine's cluster, add{}",
+                saved.flags()
+            )),
+            _ => None,
+        }
     }
 }

@@ -106,7 +106,7 @@ def test_scheduled_backups_work_under_the_unit(install_on: Callable[[int], Machi
     shutil.copy(uploaded, machine.root / "BACKUP")
     assert "0 problems" in machine.run("punctual backup verify BACKUP")
     assert "leader" in machine.shell("trap 'kill $(jobs -p)' EXIT\n" + examples("backup", "Test a restore")[0])
-    by_hand = examples("backup", "Back up and restore")[0].replace("10.0.0.2", "10.0.0.1")
+    by_hand = examples("backup", "Back up and restore")[0]
     assert "0 problems" in machine.run(re.sub(r"local-[\d-]+", "*", by_hand))
 
 

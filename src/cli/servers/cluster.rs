@@ -312,14 +312,9 @@ fn show(cluster: &Cluster, connection: &Connection, output: &Output) {
     let leads = cluster.members.iter().find(|m| m.leader);
     if let Some(leader) = leads.filter(|m| m.node != cluster.node) {
         let api = &leader.api;
-        // Naming a server turns the saved settings off.
-        let files = connection.saved().map_or_else(String::new, |it| {
-            format!(
-                " --ca-file {} --token-file {}",
-                it.ca_file().display(),
-                it.token_file().display()
-            )
-        });
+        let files = connection
+            .saved()
+            .map_or_else(String::new, punctual_join::SavedSettings::flags);
         output.note(&format!(
             "for each node's connection to the leader and for replication progress, ask the leader: punctual --server {api}{files} cluster status"
         ));

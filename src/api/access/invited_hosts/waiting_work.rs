@@ -14,8 +14,7 @@ const NAMED_MAX: usize = 10;
 /// Maximum number of pages that are searched in each list.
 const PAGES_MAX: usize = 10;
 
-/// Describes each piece of work, such as `schedule backup`. Nothing is listed if the host is already invited for `tenant`.
-/// Blocks on the disk.
+/// Describes each piece of work, such as `schedule backup`. Blocks on the disk.
 ///
 /// # Errors
 /// `tenant_not_found`, and any storage fault.
@@ -23,9 +22,6 @@ pub fn waiting_work(api: &Api, tenant: &TenantId, queue: &QueueId) -> Result<Vec
     let reaches = |name: &QueueId| name == queue || name.as_str() == ALL_HOSTS_QUEUE;
     let memory = api.replica.memory();
     let no = tenant_no(&memory, tenant)?;
-    if memory.invited_for(queue.as_str()) == Some(tenant) {
-        return Ok(Vec::new());
-    }
     let operations = memory.operations.values().filter(|row| {
         let target = row.spec.changes.as_ref().and_then(|set| set.queue.as_ref());
         let filter = &row.spec.selection;
