@@ -213,3 +213,13 @@ def test_the_service_can_use_data_and_an_authority_that_root_restored(guest: Gue
     guest.run(f"cp authority.pem /etc/punctual; {INIT} --restore old-data; cmp authority.pem /etc/punctual/authority.pem")
     guest.run("punctual init --new-authority; systemctl restart punctual")
     guest.wait_until("punctual token list | grep node-2")
+
+
+def test_an_upgrade_keeps_a_worker_that_cannot_reload_and_says_what_to_do(guest: Guest) -> None:
+    # Like a worker before 0.5.0, `sleep` would die of the reload's signal.
+    old_unit = "s|^ExecStart=.*|ExecStart=/bin/sleep infinity|; /^ExecReload/d; /^NotifyAccess/d; /^RuntimeDirectory/d"
+    guest.run(f"sed -i '{old_unit}' /lib/systemd/system/punctual-cron.service; touch /etc/punctual/cron.env")
+    guest.run("systemctl daemon-reload; systemctl start punctual-cron")
+    worker = main_process(guest, "punctual-cron")
+    assert "run: systemctl restart punctual-cron" in guest.run("dpkg --install upgrade.deb")
+    assert main_process(guest, "punctual-cron") == worker
