@@ -366,15 +366,26 @@ fn the_test_flag_warns_about_rules_and_user_columns() {
 #[test]
 fn an_edited_command_runs_on_a_low_disk() {
     let mut machine = Machine::new();
-    machine.write("tab", "* * * * * * * true\n0 0 1 1 * false\n");
+    machine.write("tab", "* * * * * * * true\n0 0 1 1 * false\n0 0 2 1 * id\n");
     let mut first = machine.embedded("");
     terminate(&first);
     first.0.wait().expect("an exit");
     machine.disk_reserve = Some("1024GiB");
-    machine.write("tab", "* * * * * * * echo >> edited\n");
+    machine.write(
+        "tab",
+        "* * * * * * * echo >> edited\n0 0 3 1 * id\n0 0 4 1 * id\n",
+    );
     let _second = machine.embedded("");
     machine.until("run", || !machine.read("edited").is_empty());
-    assert_eq!(machine.names().len(), 1);
+    assert_eq!(machine.names().len(), 2);
+    let log = machine.read("log");
+    for text in [
+        "line 1 (runs at the times of true-",
+        "times of id-",
+        "(does not run)",
+    ] {
+        assert!(log.contains(text), "{log}");
+    }
 }
 
 #[test]

@@ -156,22 +156,62 @@ func (w *Worker) SyncSchedules(ctx context.Context, options SyncOptions) (map[st
 	err := w.writeDeclared(context.WithValue(ctx, failOnLowDisk{}, true), options, outcomes)
 	var failure *UnavailableError
 	if errors.As(err, &failure) && failure.isLowDisk {
-		w.config.Logger.Printf("%v; new and changed periodic tasks wait for disk space", err)
-		// Removed tasks must stop even if no space returns in time.
-		if options.Prune {
-			if err := w.handleAllUndeclared(ctx, options, outcomes); err != nil {
-				return outcomes, err
-			}
+		summary, pruneErr := w.pruneOnLowDisk(ctx, options, outcomes)
+		w.config.Logger.Printf("%v; new and changed periodic tasks wait for disk space%s", err, summary)
+		if pruneErr != nil {
+			return outcomes, pruneErr
 		}
-		for _, id := range filter(sortedKeys(outcomes), func(id string) bool { return outcomes[id] == "deleted" }) {
-			w.config.Logger.Printf("punctual: deleted the schedule %s, which is no longer declared", id)
+		if err = w.writeDeclared(ctx, options, outcomes); err != nil {
+			err = fmt.Errorf("%w%s", err, summary)
 		}
-		err = w.writeDeclared(ctx, options, outcomes)
 	}
 	if err != nil {
 		return outcomes, err
 	}
-	return outcomes, w.handleAllUndeclared(ctx, options, outcomes)
+	return outcomes, w.handleAllUndeclared(ctx, options, nil, outcomes)
+}
+
+// pruneOnLowDisk stops removed tasks even if no space returns in time. It returns the end of a message that names the schedules.
+func (w *Worker) pruneOnLowDisk(ctx context.Context, options SyncOptions, outcomes map[string]string) (summary string, err error) {
+	if !options.Prune {
+		return "", nil
+	}
+	var unsaved []api.Schedule
+	ids := map[string][]string{}
+	for _, d := range w.periodic {
+		if _, err := w.client.GetSchedule(ctx, d.tenant, d.id, nil); err == nil {
+			continue
+		} else if !hasStatus(err, http.StatusNotFound) {
+			return "", err
+		}
+		body := &d.body
+		// A dry run spells the times as the server does. It would reject a schedule whose parent is not saved.
+		if len(body.AfterSchedules) == 0 {
+			if body, err = w.client.PutSchedule(ctx, d.tenant, d.id, d.body, &api.PutScheduleOptions{DryRun: true}); err != nil {
+				return "", err
+			}
+		}
+		unsaved, ids["not saved"] = append(unsaved, *body), append(ids["not saved"], d.id)
+	}
+	err = w.handleAllUndeclared(ctx, options, unsaved, outcomes)
+	for _, id := range sortedKeys(outcomes) {
+		ids[outcomes[id]] = append(ids[outcomes[id]], id)
+	}
+	ids["kept"] = ids["undeclared"]
+	for _, what := range []string{"not saved", "kept", "deleted"} {
+		if ids[what] != nil {
+			summary += "; " + what + ": " + strings.Join(ids[what], ", ")
+		}
+	}
+	return summary, err
+}
+
+// mayReplace reports whether an unsaved schedule has the same task or times as the old one.
+func mayReplace(unsaved []api.Schedule, old api.Schedule) bool {
+	times := func(rule api.Rule) [3]any { return [3]any{deref(rule.Cron), deref(rule.Every), deref(rule.Rrule)} }
+	return filter(unsaved, func(one api.Schedule) bool {
+		return deref(one.Kind) == deref(old.Kind) || times(one.Rule) == times(old.Rule)
+	}) != nil
 }
 
 func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcomes map[string]string) error {
@@ -193,13 +233,13 @@ func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcome
 	return nil
 }
 
-func (w *Worker) handleAllUndeclared(ctx context.Context, options SyncOptions, outcomes map[string]string) error {
+func (w *Worker) handleAllUndeclared(ctx context.Context, options SyncOptions, unsaved []api.Schedule, outcomes map[string]string) error {
 	tenants := map[string]bool{w.client.tenant: len(w.periodic) == 0}
 	for _, d := range w.periodic {
 		tenants[d.tenant] = true
 	}
 	for _, tenant := range filter(sortedKeys(tenants), func(tenant string) bool { return tenants[tenant] }) {
-		if err := w.handleUndeclared(ctx, tenant, options, outcomes); err != nil {
+		if err := w.handleUndeclared(ctx, tenant, options, unsaved, outcomes); err != nil {
 			return err
 		}
 	}
@@ -268,7 +308,7 @@ func (w *Worker) logWarnings(d *declaration, written *api.Schedule) {
 }
 
 // handleUndeclared finds the app's schedules that have left the code. They go on creating jobs that no worker may claim.
-func (w *Worker) handleUndeclared(ctx context.Context, tenant string, options SyncOptions, outcomes map[string]string) error {
+func (w *Worker) handleUndeclared(ctx context.Context, tenant string, options SyncOptions, unsaved []api.Schedule, outcomes map[string]string) error {
 	for query := (&api.ListSchedulesOptions{Prefix: w.config.App + "."}); ; {
 		page, err := w.client.ListSchedules(ctx, tenant, query)
 		if err != nil {
@@ -282,6 +322,8 @@ func (w *Worker) handleUndeclared(ctx context.Context, tenant string, options Sy
 			if outcomes[id] = "undeclared"; !options.Prune {
 				w.config.Logger.Printf("punctual: the schedule %s is not declared here, but still creates %s jobs; if it was renamed "+
 					"or removed, call SyncSchedules with Prune and Cancel after the deploy", id, deref(schedule.Kind))
+			} else if mayReplace(unsaved, schedule) {
+				continue
 			} else if err := w.prune(ctx, tenant, id, options.Cancel); err != nil {
 				return err
 			} else {

@@ -248,7 +248,7 @@ def a_timer_keeps_its_hidden_variables(site: Site) -> None:
 
 
 def a_removed_job_stays_until_it_is_pruned(site: Site) -> None:
-    site.jobs = {"a": at(3), "b": at(3)}
+    site.jobs = {"a": at(3), "b": at(4)}
     site.deploy()
     assert site.stored("c")
 
@@ -267,19 +267,24 @@ def a_sync_on_a_low_disk_succeeds_and_prunes(site: Site) -> None:
     assert site.stored("b") and not site.stored("c") and "declares" not in site.log()
 
 
-def a_sync_that_a_low_disk_rejects_still_prunes_at_once(site: Site) -> None:
+def a_low_disk_keeps_only_what_an_unsaved_job_may_replace(site: Site) -> None:
     the_disk_runs_low(site)
-    site.jobs = {"new": at(1), "a": at(3)}
+    site.jobs = {"new": at(3)}
     site.deploy(prune=True, timeout=5, exit_code=5 if site.writer == "import" else 1)
     assert site.stored("a") and not site.stored("b") and not site.stored("new")
-    assert site.writes[1].startswith("DELETE") and "disk_reserve" in site.log() and "shop.b" in site.log()
+    assert site.writes[1].startswith("DELETE")
+    assert all(text in site.log() for text in ("disk_reserve", "not saved: shop.new", "kept: shop.a", "deleted: shop.b"))
+    site.stop_node()
+    site.start_node()
+    site.deploy(prune=True)
+    assert site.stored("new") and not site.stored("a")
 
 
 def on_a_low_disk_only_a_new_job_waits(site: Site) -> None:
     site.cli("schedule set shop.b --start-timeout 1h")
     site.cli("schedule trigger shop.b")
     the_disk_runs_low(site)
-    site.jobs = {"new": at(1), "a": at(3), "b": at(1)}
+    site.jobs = {"new": at(5), "a": at(3), "b": at(1)}
     with site.deployed():
         until(lambda: site.stored("b")["status"]["totals"]["succeeded"] and not site.stored("c"))
         assert site.stored("a")["rule"]["cron"] == at(3) and not site.stored("new") and "disk_reserve" in site.log()
@@ -302,7 +307,7 @@ SCENARIOS: list[tuple[Callable[[Site], None], set[str]]] = [
     (a_timer_keeps_its_hidden_variables, {"import"}),
     (a_removed_job_stays_until_it_is_pruned, ALL - RUNNING),
     (a_sync_on_a_low_disk_succeeds_and_prunes, ALL - RUNNING),
-    (a_sync_that_a_low_disk_rejects_still_prunes_at_once, ALL - RUNNING),
+    (a_low_disk_keeps_only_what_an_unsaved_job_may_replace, ALL - RUNNING),
     (on_a_low_disk_only_a_new_job_waits, RUNNING),
 ]
 

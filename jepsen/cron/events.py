@@ -47,7 +47,7 @@ EVENTS = [
     Event("upgrade", lambda it: it.upgrade()),
     Event("edit", lambda it: it.edit()),
     Event("low-disk", restart_on_low_disk),
-    Event("low-disk-edit", edit_on_low_disk, {Host: Difference("Low disk", "after-edit", "507")}),
+    Event("low-disk-edit", edit_on_low_disk, {Host: Difference("Low disk", "before-edit after-edit", "507")}),
     Event("full-disk", lambda it: it.fill_disk(40)),
     Event("suspension", lambda it: it.suspend(50)),
     Event("server-reboot", lambda it: it.reboot_server(50)),

@@ -1,6 +1,7 @@
 //! Keeps the server's schedules equal to the crontab, as `import crontab --prune --apply` would.
 
 use std::collections::btree_map::Entry::Vacant;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -185,13 +186,14 @@ impl<'a> Schedules<'a> {
                 .any(|it| new.jobs.contains_key(&it.schedule_id));
             self.status
                 .update(|it| it.has_no_saved_job = low_disk.is_some() && !is_any_stored);
+            let waiting = waiting_lines(&entries, &new, &known);
             let replaced = self.unsaved.take().unwrap_or(known);
             self.unsaved = low_disk.is_some().then_some(replaced);
             match low_disk {
                 None => self.output.note(&format!("loaded {} job(s) from {file}", entries.len())),
                 Some(_) if is_retry => {}
                 Some(error) => self.output.note(&format!(
-                    "warning: loaded {file}, but new jobs and new times wait until there is more disk space: {error}"
+                    "warning: loaded {file}, but cannot save {waiting} until there is more disk space: {error}"
                 )),
             }
         } else if occasion == Occasion::Start {
@@ -246,22 +248,47 @@ impl<'a> Schedules<'a> {
     }
 }
 
-/// Lets each unsaved, unnamed line run under the schedule of a removed line with the same times. Editing such a line's
-/// command changes its id, so a low disk would otherwise stop the job. Returns those schedules.
+/// Names the lines that have no schedule of their own, and says whether they run.
+fn waiting_lines(entries: &[Entry], new: &Loaded, known: &[Known]) -> String {
+    let stored: BTreeSet<&str> = known.iter().map(|it| it.schedule_id.as_str()).collect();
+    let kept = stored
+        .iter()
+        .filter_map(|id| Some((new.jobs.get(*id)?.schedule_id.as_str(), *id)));
+    let kept: BTreeMap<&str, &str> = kept.collect();
+    let describe = |entry: &Entry| match kept.get(entry.id()) {
+        Some(id) => format!("line {} (runs at the times of {id})", entry.line),
+        None => format!("line {} (does not run)", entry.line),
+    };
+    let unsaved = entries.iter().filter(|it| !stored.contains(it.id()));
+    let lines: Vec<String> = unsaved.map(describe).collect();
+    match lines.is_empty() {
+        true => "its changes".into(),
+        false => lines.join(", "),
+    }
+}
+
+/// Lets each unsaved line run under the schedule of a removed line with the same times, or else the same command. An edit
+/// can change a line's id, so a low disk would otherwise stop the job. Returns those schedules.
 fn keep_edited_lines<'a>(new: &mut Loaded, known: &'a [Known]) -> Vec<&'a Known> {
     let mut reused = Vec::new();
     let mut unsaved = new.jobs.clone();
-    unsaved.retain(|_, job| job.given_name.is_none() && !job.at_reboot);
+    unsaved.retain(|_, job| job.renamed_from.is_none() && !job.at_reboot);
     for stored in known {
         unsaved.remove(&stored.schedule_id);
     }
     let mut unsaved: Vec<_> = unsaved.into_values().collect();
-    for stored in known {
-        if let Vacant(removed) = new.jobs.entry(stored.schedule_id.clone())
-            && let Some(at) = unsaved.iter().position(|job| job.cron == stored.cron)
-        {
-            removed.insert(unsaved.swap_remove(at));
-            reused.push(stored);
+    for by_times in [true, false] {
+        for stored in known {
+            let may_replace = |job: &crontab::Job| match by_times {
+                true => job.cron == stored.cron,
+                false => stored.payload["shell"] == job.command,
+            };
+            if let Vacant(removed) = new.jobs.entry(stored.schedule_id.clone())
+                && let Some(at) = unsaved.iter().position(may_replace)
+            {
+                removed.insert(unsaved.swap_remove(at));
+                reused.push(stored);
+            }
         }
     }
     reused

@@ -61,13 +61,36 @@ export class Schedules {
     const mode = force ? "force" : "start";
     const outcomes = await this.sync(mode).catch(async (error: unknown) => {
       if (!(error instanceof LowDisk)) throw error;
-      const warn: Warn = (text) => console.warn(`punctual: ${text}`);
-      warn(`new and changed periodic tasks wait for disk space: ${error.message}`);
-      const deleted = prune ? await this.prune(cancel) : {};
-      for (const id of Object.keys(deleted)) warn(`deleted the schedule ${id}, which is no longer declared`);
-      return { ...(await this.sync(mode, warnOnce, true)), ...deleted };
+      const { unsaved, kept } = prune ? await this.#waitingForDisk() : { unsaved: [], kept: [] };
+      const deleted = prune ? await this.prune(cancel, kept) : {};
+      const summary = Object.entries({ "not saved": unsaved, kept, deleted: Object.keys(deleted) })
+        .map(([what, ids]) => (ids.length > 0 ? `; ${what}: ${ids.join(", ")}` : ""))
+        .join("");
+      console.warn(`punctual: new and changed periodic tasks wait for disk space: ${error.message}${summary}`);
+      try {
+        return { ...(await this.sync(mode, warnOnce, true)), ...deleted };
+      } catch (last) {
+        if (last instanceof Unavailable) last.message += summary;
+        throw last;
+      }
     });
     return { ...outcomes, ...(prune && (await this.prune(cancel))) };
+  }
+
+  /** The new schedules, and the undeclared ones that they may replace: those with the same task or times. */
+  async #waitingForDisk(): Promise<{ unsaved: string[]; kept: string[] }> {
+    const { client, tenant } = this.#host;
+    const times = ({ rule }: Schedule): string => [rule?.cron, rule?.every, rule?.rrule].join("|");
+    const unsaved = new Map<string, Schedule>();
+    for (const [id, one] of this.declared) {
+      if (await client.getSchedule(tenant, id).catch(ignoreMissing)) continue;
+      // A dry run spells the times as the server does. It would reject a schedule whose parent is not saved.
+      unsaved.set(id, one.after_schedules?.length ? one : await client.putSchedule(tenant, id, one, { dry_run: true }));
+    }
+    const kept: string[] = [];
+    for await (const old of this.#undeclared())
+      if ([...unsaved.values()].some((one) => one.kind === old.kind || times(one) === times(old))) kept.push(old.schedule_id!);
+    return { unsaved: [...unsaved.keys()], kept };
   }
 
   async sync(mode: Mode, warn: Warn = warnOnce, waitsForDisk = false): Promise<Record<string, SyncOutcome>> {
@@ -87,11 +110,12 @@ export class Schedules {
     return outcomes;
   }
 
-  async prune(cancel: boolean): Promise<Record<string, SyncOutcome>> {
+  async prune(cancel: boolean, kept: string[] = []): Promise<Record<string, SyncOutcome>> {
     const { client, tenant } = this.#host;
     const outcomes: Record<string, SyncOutcome> = {};
     for await (const { schedule_id, revision, status } of this.#undeclared()) {
       const id = schedule_id!;
+      if (kept.includes(id)) continue;
       await client
         .deleteSchedule(tenant, id, { if_match: revision!, cancel_open: cancel ? "request" : undefined, reason: PRUNED })
         .catch(ignoreMissing);

@@ -14,7 +14,7 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any, Callable, Literal, cast
 
 from . import _key_limits
@@ -68,14 +68,29 @@ class Schedules:
         except Unavailable as error:
             if not error._is_low_disk:
                 raise
-            log.warning("new and changed periodic tasks wait for disk space: %s", error)
-            deleted = self.prune(cancel) if prune else {}
-            for name in deleted:
-                log.warning("deleted the schedule %s, which is no longer declared", name)
-            outcomes = self.sync(force)
+            unsaved, kept = self._waiting_for_disk() if prune else ([], [])
+            deleted = self.prune(cancel, kept) if prune else {}
+            groups = {"not saved": unsaved, "kept": kept, "deleted": list(deleted)}
+            summary = "".join(f"; {what}: {', '.join(names)}" for what, names in groups.items() if names)
+            log.warning("new and changed periodic tasks wait for disk space: %s%s", error, summary)
+            try:
+                outcomes = self.sync(force)
+            except Unavailable as last:
+                last.args = (f"{last}{summary}",)
+                raise
         if not prune:
             self.warn_about_leftovers()
         return {**outcomes, **deleted, **(self.prune(cancel) if prune else {})}
+
+    def _waiting_for_disk(self) -> tuple[list[str], list[str]]:
+        """The new schedules, and the leftovers that they may replace: those with the same task or times."""
+        unsaved = {name: cast(Schedule, one) for name, one in self._declared.items() if self._read(name) is None}
+        for name, one in unsaved.items():
+            # A dry run spells the times as the server does. It would reject a schedule whose parent is not saved.
+            if not one.get("after_schedules"):
+                unsaved[name] = self._client.put_schedule(self._tenant, name, one, dry_run=True)
+        traits = {trait for one in unsaved.values() for trait in _task_and_times(one)}
+        return list(unsaved), [name for name, one in self.leftovers().items() if traits & _task_and_times(one)]
 
     def leftovers(self) -> dict[str, Schedule]:
         """This app's schedules that it no longer declares."""
@@ -96,11 +111,13 @@ class Schedules:
         for name, schedule in leftovers.items():
             log.warning(message, name, schedule.get("kind"))
 
-    def prune(self, cancel: bool = False) -> dict[str, str]:
+    def prune(self, cancel: bool = False, kept: Container[str] = ()) -> dict[str, str]:
         """Deletes the leftovers. `cancel` also cancels their open jobs."""
         deleted = {}
         mode: Literal["request"] | None = "request" if cancel else None
         for name, schedule in self.leftovers().items():
+            if name in kept:
+                continue
             try:
                 self._client.delete_schedule(
                     self._tenant, name, if_match=schedule["revision"], cancel_open=mode, reason=PRUNED
@@ -220,6 +237,11 @@ def log_warnings(name: str, written: Mapping[str, Any]) -> None:
     warnings = [*(written.get("status") or {}).get("warnings", ()), *written.get("warnings", ())]
     for detail in dict.fromkeys(one["detail"] for one in warnings):
         log.warning("schedule %s: %s", name, detail)
+
+
+def _task_and_times(schedule: Mapping[str, Any]) -> set[object]:
+    rule = schedule.get("rule") or {}
+    return {schedule.get("kind"), (rule.get("cron"), rule.get("every"), rule.get("rrule"))}
 
 
 def _open_count(schedule: Schedule) -> int:

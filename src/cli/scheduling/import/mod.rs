@@ -27,6 +27,7 @@ use punctual_import::{self as import, Context, Entry, Format, Reading};
 mod args;
 mod files;
 mod legacy_imports;
+mod low_disk;
 mod report;
 
 pub(crate) use args::ImportCommand;
@@ -109,8 +110,9 @@ pub(crate) async fn run(
             let look = async || (None, format!("sending {} schedules", entries.len()));
             match Progress::new(output).during(sending, look).await {
                 // Removed lines must still stop. The dry run finds rejected lines, which prevent pruning.
-                Err(Failure::Request(error)) if args.prune && error.status() == Some(507) => {
-                    low_disk = Some(error.clone());
+                Err(Failure::Request(error)) if error.status() == Some(507) => {
+                    let stored = known.iter().map(|it| it.schedule_id.clone()).collect();
+                    low_disk = Some((error.clone(), stored));
                     server::send(&changes, false, &client, output)
                         .await
                         .map_err(|_| error)?
@@ -124,6 +126,9 @@ pub(crate) async fn run(
         || files.iter().any(|f| !f.reading.refusals.is_empty())
         || found.skipped.iter().any(|s| s.in_doubt);
     let mut gone = find_orphans(earlier, &entries);
+    if let Some((_, stored)) = &low_disk {
+        low_disk::keep_replaced(&files, stored, &mut gone, output);
+    }
     // Do not prune if any line was rejected, because its schedule would wrongly look deleted.
     if args.prune && !refused {
         if entries.is_empty() && !gone.is_empty() {
@@ -131,13 +136,9 @@ pub(crate) async fn run(
         }
         prune(&mut gone, args.apply, &client).await?;
     }
-    if let Some(error) = low_disk {
-        for id in gone
-            .iter()
-            .filter(|_| !refused)
-            .map(|it| &it.known.schedule_id)
-        {
-            output.note(&format!("removed {id}; new and edited lines may not run until you import again with more disk space"));
+    if let Some((error, _)) = low_disk {
+        for OrphanedSchedule { known, .. } in gone.iter().filter(|_| args.prune && !refused) {
+            output.note(&format!("deleted: {} ({})", known.schedule_id, known.cron));
         }
         return Err(error.into());
     }
