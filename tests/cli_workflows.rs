@@ -418,3 +418,11 @@ fn a_name_may_follow_two_dashes() {
         done"#,
     );
 }
+
+#[test]
+fn a_schedule_shows_its_jitter() {
+    Node::start().shell(
+        "punctual schedule put spread --every 24h --jitter 50s
+        punctual schedule get spread | grep '^jitter  *50s$'",
+    );
+}

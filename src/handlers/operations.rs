@@ -140,16 +140,16 @@ pub(super) async fn begin(
     wanted.mode = body.mode.unwrap_or_default();
     wanted.changes = changes(&mut issues, body.action, body.set);
     let tenant = issues.finish_with(tenant)?;
-    if !call.rights.allows_tenant(tenant.as_str()) {
-        return Err(Refusal::TenantNotFound.into());
-    }
     if wanted.selection.all_tenants && !call.rights.allows_all_tenants() {
         let detail = "the token can access only some tenants; omit all_tenants, and start one operation for each tenant";
         return Err(Error::new(Code::Forbidden, detail));
     }
+    if !call.rights.allows_tenant(tenant.as_str()) {
+        return Err(Refusal::TenantNotFound.into());
+    }
     let queue = wanted.selection.queue.as_deref();
     if !can_access(&call.rights, queue) {
-        let detail = "the token can access only some queues; name one of them in /filter/queue";
+        let detail = "the token can access only some queues; name one of them in /filter/queue, or with --queue";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     if let Some(queue) = wanted.changes.as_ref().and_then(|set| set.queue.as_ref()) {

@@ -351,6 +351,7 @@ fn show(schedule: &Schedule, output: &Output) {
         .map(|p| serde_json::to_string(p).unwrap_or_default());
     let open = status.open;
     let program = status.command_summary.as_ref().map(ToString::to_string);
+    let jitter = schedule.rule.jitter.filter(|it| it.0.0 > 0);
     output.record(&[
         ("schedule", schedule.schedule_id.clone().unwrap_or_default()),
         (
@@ -361,6 +362,10 @@ fn show(schedule: &Schedule, output: &Output) {
         ("paused", paused.unwrap_or_default()),
         ("muted until", format_time(status.muted_until)),
         ("rule", chain::rule(schedule)),
+        (
+            "jitter",
+            jitter.map(|it| it.to_string()).unwrap_or_default(),
+        ),
         ("runs on", chain::hosts(schedule)),
         (
             "time zone",

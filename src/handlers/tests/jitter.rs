@@ -293,9 +293,12 @@ async fn an_operation_on_all_tenants_needs_jitter_and_access_to_all() {
         assert_eq!(answer.must(422).pointer(), pointer);
     }
     let body = update("1m").to_string();
-    ask(&node, &token, "POST", "/v1/operations", &body)
-        .await
-        .must(403);
+    let prefixed = r#"{"token": "p", "roles": ["operator"], "tenants": ["a-*"]}"#;
+    for token in [&token, &created(&node, &root, prefixed).await] {
+        ask(&node, token, "POST", "/v1/operations", &body)
+            .await
+            .must(403);
+    }
     ask(&node, &root, "POST", "/v1/operations", &body)
         .await
         .must(201);
