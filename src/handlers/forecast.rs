@@ -113,7 +113,9 @@ impl Query<'_> {
         out.schedules = tenants.values().map(|it| it.schedules).sum();
         let (next_runs, samples) = sample::draw(self, &tenants, out.schedules)?;
         let mut seconds: Vec<u64> = next_runs.seconds.iter().map(|n| n * UNIT).collect();
-        let time = limits::COMPUTING_MS.max / width::to_u64(samples.len().max(1));
+        let mut flattest = vec![0; seconds.len()];
+        let timed = samples.iter().filter(|it| it.population > SAMPLE_MIN);
+        let time = limits::COMPUTING_MS.max / width::to_u64(timed.count().max(1));
         let clock = self.api.runtime.clock();
         let mut weight = 1;
         for Sample {
@@ -132,7 +134,9 @@ impl Query<'_> {
                 out.busiest
                     .extend(self.read(&tenants, &next_runs, member, &mut load)?);
             }
-            load.add_scaled_to(&mut seconds, population.max(examined), examined);
+            for (part, sum) in [(load.due, &mut seconds), (load.flattest, &mut flattest)] {
+                part.add_scaled_to(sum, population.max(examined), examined);
+            }
             weight = weight.max(population / examined.max(1));
             out.examined += examined;
             out.sampled |= examined < population;
@@ -153,7 +157,7 @@ impl Query<'_> {
         let found = bursts::find(&seconds, &next_runs.seconds, weight, self.start_rate);
         out.bursts = width::to_u64(found.len());
         let largest = found.iter().min_by_key(|it| Reverse(it.runs));
-        out.largest_burst = largest.map(|it| it.advice(self, &tenants));
+        out.largest_burst = largest.map(|it| it.advice(self, &tenants, &out.busiest, &flattest));
         out.counted_until = next_runs.stopped_at.map(Into::into);
         out.busiest.sort_by_cached_key(|it| {
             (

@@ -100,13 +100,17 @@ fn show_burst(forecast: &Forecast, output: &Output) {
     output.line(&format!(
         "{runs} runs are due at {at}, so many will start late."
     ));
+    if burst.command.is_empty() {
+        output.line("Jitter cannot spread them, because it never delays a run past its schedule's next run. Make the rules fire less often, or at different times.");
+        return;
+    }
     if forecast.bursts > 1 {
         output.line(&format!(
             "This is the largest of {} such peaks. Run the forecast again after you spread it.",
             forecast.bursts
         ));
     }
-    output.line(&format!("This command spreads the runs over {}, though the last one then starts later. Add --dry-run to preview it.", burst.jitter));
+    output.line(&format!("This command spreads the runs over up to {}, though the last one then starts later. Add --dry-run to preview it.", burst.jitter));
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     output.line(&format!("  {}{}", burst.command, connection_options(words)));
 }

@@ -1,7 +1,9 @@
 //! Finds the peaks of a forecast whose runs will start late, and writes the command that spreads one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::load::UNIT;
 use super::{Query, Tenants};
 use punctual_base::time::{Millis, duration};
 use punctual_base::width;
@@ -13,7 +15,7 @@ pub(super) const START_RATE: u64 = 10_000;
 const LATE_SECONDS: u64 = 5;
 /// Runs per second after spreading. It is well below [`START_RATE`], because spread runs share fewer log entries.
 const SPREAD_RATE: u64 = 4_000;
-const WINDOW_MAX: Millis = Millis::hours(1);
+pub(super) const WINDOW_MAX: Millis = Millis::hours(1);
 /// Schedules that the command changes per second.
 const UPDATE_RATE: u32 = 5_000;
 /// A peak that rests on no more sampled schedules than this may be chance.
@@ -52,38 +54,77 @@ impl Burst {
         Millis::secs(self.runs.div_ceil(SPREAD_RATE).next_multiple_of(10)).min(WINDOW_MAX)
     }
 
-    pub(super) fn advice(&self, query: &Query<'_>, tenants: &Tenants) -> v1::ForecastBurst {
+    /// Suggests no jitter and no command if most runs would stay in the peak even with the `flattest` load.
+    pub(super) fn advice(
+        &self,
+        query: &Query<'_>,
+        tenants: &Tenants,
+        schedules: &[wire::ForecastSchedule],
+        flattest: &[u64],
+    ) -> v1::ForecastBurst {
         let [from, to] = [self.seconds.start, self.seconds.end]
             .map(|n| query.start.plus(Millis::secs(width::to_u64(n))));
-        // Names of tenants and queues need no quotes in a shell.
-        let names: Vec<&str> = tenants.values().map(|it| it.id.as_str()).collect();
-        let (each, scope) = match names.as_slice() {
-            [only] => (String::new(), format!("--tenant {only}")),
-            _ if query.rights.any(|it| it.allows_all_tenants()) => {
-                (String::new(), "--all-tenants".to_owned())
-            }
-            _ => (
-                format!("printf '%s\\n' {} | xargs -I{{}} ", names.join(" ")),
-                "--tenant {}".to_owned(),
+        let staying = flattest.get(self.seconds.clone()).unwrap_or_default();
+        let can_spread = staying.iter().map(|it| it / UNIT).sum::<u64>() * 3 <= self.runs * 2;
+        // Names of tenants and queues need no escaping in a shell.
+        let (each, scope) = match scopes(query, tenants, schedules).as_slice() {
+            [only] => (String::new(), format!(" {only}")),
+            all => (
+                format!("printf '%s\\n' '{}' | xargs -L1 ", all.join("' '")),
+                String::new(),
             ),
         };
-        let queue = query
-            .queue
-            .map(|name| format!(" --queue {name}"))
-            .unwrap_or_default();
         let jitter = duration::format(self.window());
+        let command = format!(
+            "{each}punctual operation start update-schedules{scope} --since {from} --until {to} \
+             --set '{{\"jitter\": \"{jitter}\"}}' --only-widen --rate {UPDATE_RATE}"
+        );
+        let (window, command) = match can_spread {
+            true => (self.window(), command),
+            false => (Millis::ZERO, String::new()),
+        };
         wire::Fields::<v1::ForecastBurst> {
             due_from: wire::Instant(from),
             due_to: wire::Instant(to),
             occurrences: self.runs,
-            jitter: self.window().into(),
-            command: format!(
-                "{each}punctual operation start update-schedules {scope}{queue} --since {from} --until {to} \
-                 --set '{{\"jitter\": \"{jitter}\"}}' --only-widen --rate {UPDATE_RATE}"
-            ),
+            jitter: window.into(),
+            command,
         }
         .into()
     }
+}
+
+/// The options of each operation that the caller must start. A limited token has to name one tenant, or one queue.
+fn scopes(
+    query: &Query<'_>,
+    tenants: &Tenants,
+    schedules: &[wire::ForecastSchedule],
+) -> Vec<String> {
+    let (rights, has_queue) = (query.rights, query.queue.is_some());
+    let queue = query
+        .queue
+        .map(|name| format!(" --queue {name}"))
+        .unwrap_or_default();
+    if tenants.len() > 1
+        && rights.any(|it| it.allows_all_tenants() && (has_queue || it.allows_all_queues()))
+    {
+        return vec![format!("--all-tenants{queue}")];
+    }
+    let is_whole = |tenant: &str| {
+        has_queue || rights.any(|it| it.allows_tenant(tenant) && it.allows_all_queues())
+    };
+    let whole = tenants.values().filter(|it| is_whole(it.id.as_str()));
+    let mut scopes: BTreeSet<String> = whole
+        .map(|it| format!("--tenant {}{queue}", it.id))
+        .collect();
+    for one in schedules.iter().filter(|it| !is_whole(&it.tenant)) {
+        let is_everywhere = rights.any(|it| it.allows_all_tenants() && it.allows_queue(&one.queue));
+        scopes.insert(match tenants.len() > 1 && is_everywhere {
+            true => format!("--all-tenants --queue {}", one.queue),
+            false => format!("--tenant {} --queue {}", one.tenant, one.queue),
+        });
+    }
+    scopes.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::iter::successors;
 use std::ops::Range;
 
+use super::bursts::WINDOW_MAX;
 use super::{MINUTE, minute_of};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
@@ -15,8 +16,9 @@ pub(super) const UNIT: u64 = 1 << 26;
 
 pub(super) struct Load {
     period: Range<Timestamp>,
-    /// Each second's load minus that of the second before, in wrapping arithmetic.
-    differences: Vec<u64>,
+    pub(super) due: PerSecond,
+    /// The load if every schedule had the widest jitter. Jitter never delays a run past the next one.
+    pub(super) flattest: PerSecond,
     /// Whether each schedule stands for several. Their jitter differs, so a run is then spread over its whole window.
     is_partial: bool,
 }
@@ -25,7 +27,8 @@ impl Load {
     pub(super) fn new(start: Timestamp, minutes: u64, is_partial: bool) -> Self {
         Self {
             period: start..start.plus(Millis::minutes(minutes)),
-            differences: vec![0; width::to_usize(minutes * 60)],
+            due: PerSecond::new(start, minutes),
+            flattest: PerSecond::new(start, minutes),
             is_partial,
         }
     }
@@ -51,10 +54,15 @@ impl Load {
                 None => rule.due_within(nominal, gap),
             };
             added += u64::from(period.contains(&due));
+            let widest = match gap {
+                Millis::ZERO => WINDOW_MAX,
+                _ => gap.min(WINDOW_MAX),
+            };
+            self.flattest.spread(nominal, widest);
             match stored {
                 Some(_) if is_next_counted => {}
-                _ if self.is_partial && window > Millis::ZERO => self.spread(nominal, window),
-                _ => self.spread(due, Millis(1)),
+                _ if self.is_partial && window > Millis::ZERO => self.due.spread(nominal, window),
+                _ => self.due.spread(due, Millis(1)),
             }
         };
         if rule.after_end().is_none() {
@@ -72,6 +80,21 @@ impl Load {
         }
         added
     }
+}
+
+pub(super) struct PerSecond {
+    start: Timestamp,
+    /// Each second's load minus that of the second before, in wrapping arithmetic.
+    differences: Vec<u64>,
+}
+
+impl PerSecond {
+    fn new(start: Timestamp, minutes: u64) -> Self {
+        Self {
+            start,
+            differences: vec![0; width::to_usize(minutes * 60)],
+        }
+    }
 
     /// Divides one run evenly among the seconds of a window.
     fn spread(&mut self, from: Timestamp, window: Millis) {
@@ -81,7 +104,7 @@ impl Load {
             (from, share),
             (from.plus(Millis::secs(seconds)), share.wrapping_neg()),
         ] {
-            let second = width::to_usize(at.since(self.period.start).0 / 1_000);
+            let second = width::to_usize(at.since(self.start).0 / 1_000);
             if let Some(difference) = self.differences.get_mut(second) {
                 *difference = difference.wrapping_add(change);
             }

@@ -92,7 +92,7 @@ pub(super) fn draw(
     };
     let mut samples = Vec::new();
     if total > query.sample_max {
-        samples.push(by_timer(query, tenants, &mut next_runs)?);
+        samples.extend(by_timer(query, tenants, &mut next_runs)?);
     }
     if next_runs.covered.start > Timestamp::MIN {
         samples.push(by_name(query, tenants, total)?);
@@ -101,11 +101,14 @@ pub(super) fn draw(
 }
 
 /// Reads the timers of the forecast period hour by hour, and then the earlier ones, whose schedules may fire again.
+///
+/// The schedules that are due soonest form a complete sample of their own. They include the most frequent ones, which
+/// a random sample would miss or multiply.
 fn by_timer(
     query: &Query<'_>,
     tenants: &Tenants,
     next_runs: &mut NextRuns,
-) -> Result<Sample, Fault> {
+) -> Result<[Sample; 2], Fault> {
     let watermarks = query.api.replica.memory().cluster.due_from;
     let (view, _, _) = query.api.replica.view();
     let clock = query.api.runtime.clock();
@@ -118,6 +121,8 @@ fn by_timer(
         .map(|n| (minute(n), minute(n + 60)));
     let only = tenants.keys().next().filter(|_| tenants.len() == 1);
     let mut lowest = LowestHashes::new(query.sample_max);
+    let soonest_max = width::to_usize(query.sample_max / 100);
+    let mut soonest: BinaryHeap<(Timestamp, TenantNo, Vec<u8>)> = BinaryHeap::new();
     let (mut read, mut found, mut population) = (0, 0, 0);
     'periods: for (from, to) in hours.chain([(Timestamp::MIN, start)]) {
         let is_inside = from >= start;
@@ -141,7 +146,18 @@ fn by_timer(
                         continue;
                     };
                     found += 1;
-                    lowest.offer(entry.tenant, entry.id.as_bytes(), Some(entry.key.at));
+                    let (at, name) = (entry.key.at, entry.id.as_bytes());
+                    if soonest.len() < soonest_max || soonest.peek().is_some_and(|last| at < last.0)
+                    {
+                        soonest.push((at, entry.tenant, name.to_vec()));
+                    } else {
+                        lowest.offer(entry.tenant, name, Some(at));
+                    }
+                    if soonest.len() > soonest_max
+                        && let Some((at, tenant, name)) = soonest.pop()
+                    {
+                        lowest.offer(tenant, &name, Some(at));
+                    }
                     if is_inside
                         && tenant.is_unfiltered
                         && entry.kind == DueKind::Occurrence
@@ -160,12 +176,26 @@ fn by_timer(
     for count in next_runs.seconds.iter_mut().skip(second_of(covered.end)) {
         *count = 0;
     }
-    let mut members = lowest.heap.into_sorted_vec();
-    members.retain(|it| it.timer.is_some_and(|at| covered.contains(&at)));
-    Ok(Sample {
-        members,
-        population,
-    })
+    let mut exact = LowestHashes::new(query.sample_max);
+    for (at, tenant, name) in soonest {
+        exact.offer(tenant, &name, Some(at));
+    }
+    let [members, exact] = [lowest, exact].map(|chosen| {
+        let mut members = chosen.heap.into_sorted_vec();
+        members.retain(|it| it.timer.is_some_and(|at| covered.contains(&at)));
+        members
+    });
+    let count = width::to_u64(exact.len());
+    Ok([
+        Sample {
+            members,
+            population: u64::saturating_sub(population, count),
+        },
+        Sample {
+            members: exact,
+            population: count,
+        },
+    ])
 }
 
 fn by_name(query: &Query<'_>, tenants: &Tenants, total: u64) -> Result<Sample, Fault> {

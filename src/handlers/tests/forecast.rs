@@ -174,17 +174,8 @@ async fn a_burst_among_many_schedules_is_counted_and_gets_a_command() {
         )
         .await;
     }
-    let all = Query {
-        api: &node.api,
-        rights: &CallerPermissions::everything(),
-        start: START.plus(Millis::hours(1)),
-        minutes: 61,
-        tenant: None,
-        queue: None,
-        sample_max: 5,
-        timers_max: 1_000,
-        start_rate: 3,
-    };
+    let rights = CallerPermissions::everything();
+    let all = small_query(&node, &rights);
     for (query, runs, scope) in [
         (
             all,
@@ -233,4 +224,99 @@ async fn a_burst_among_many_schedules_is_counted_and_gets_a_command() {
     assert!((29..=30).contains(&cut_short.minutes[0]));
     good(&node, "POST", "/v1/tenants/other:pause", "{}").await;
     assert_eq!(all.forecast().unwrap().peaks_per_second[0], 20);
+}
+
+fn small_query<'a>(node: &'a TestNode, rights: &'a CallerPermissions) -> Query<'a> {
+    Query {
+        api: &node.api,
+        rights,
+        start: START.plus(Millis::hours(1)),
+        minutes: 61,
+        tenant: None,
+        queue: None,
+        sample_max: 5,
+        timers_max: 1_000,
+        start_rate: 3,
+    }
+}
+
+fn batch(queue: &str, count: u32, cron: &str) -> String {
+    let item =
+        |n| json!({"schedule_id": format!("{queue}{n}"), "queue": queue, "rule": {"cron": cron}});
+    json!({"items": (0..count).map(item).collect::<Vec<_>>()}).to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_that_jitter_cannot_spread_gets_no_command() {
+    let (node, rights) = (TestNode::leading(), CallerPermissions::everything());
+    for (cron, can_spread) in [("0-7 0 9 * * *", false), ("0 * 9 * * *", true)] {
+        good(
+            &node,
+            "POST",
+            &format!("{SCHEDULES}:batch"),
+            &batch("q", 30, cron),
+        )
+        .await;
+        let burst = small_query(&node, &rights)
+            .forecast()
+            .unwrap()
+            .largest_burst;
+        assert_eq!(burst.unwrap().command.is_empty(), !can_spread, "{cron}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sampled_forecast_counts_a_frequent_schedule_exactly() {
+    let (node, rights) = (TestNode::leading(), CallerPermissions::everything());
+    good(
+        &node,
+        "POST",
+        &format!("{SCHEDULES}:batch"),
+        &batch("q", 500, "0 9 * * *"),
+    )
+    .await;
+    put(&node, "tick", json!({"cron": "*/5 * * * * *"})).await;
+    let query = Query {
+        sample_max: 100,
+        ..small_query(&node, &rights)
+    };
+    let seen = query.forecast().unwrap();
+    assert!(seen.sampled);
+    assert_eq!(seen.minutes, [&[512][..], &[12; 60]].concat());
+    assert_eq!(seen.busiest[0].schedule_id, "tick");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_command_for_a_limited_token_names_each_queue() {
+    let (node, root) = guarded().await;
+    let token = r#"{"token": "t", "roles": ["operator"], "tenants": ["a-1"], "queues": ["q*"]}"#;
+    created(&node, &root, token).await;
+    let mut rights = CallerPermissions::everything();
+    rights.token = node
+        .api
+        .replica
+        .memory()
+        .tokens
+        .values()
+        .find(|it| it.spec.queues.is_some())
+        .cloned();
+    let one = "update-schedules --tenant a-1 --queue qa --since";
+    let both = "'--tenant a-1 --queue qa' '--tenant a-1 --queue qb' | xargs -L1 punctual";
+    for (queue, expected) in [("qa", one), ("hidden", one), ("qb", both)] {
+        let body = batch(queue, 30, "0 9 * * *");
+        ask(
+            &node,
+            &root,
+            "POST",
+            "/v1/tenants/a-1/schedules:batch",
+            &body,
+        )
+        .await;
+        let query = Query {
+            sample_max: 100,
+            ..small_query(&node, &rights)
+        };
+        let command = query.forecast().unwrap().largest_burst.unwrap().command;
+        assert!(command.contains(expected), "{command}");
+    }
 }
