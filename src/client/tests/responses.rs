@@ -6,7 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn an_unavailable_error_gives_the_fields_of_its_response() {
-    let body = r#"{"status": 503, "code": "no_leader", "detail": "wait", "errors": [{"code": "disk_stalled"}]}"#;
+    let body = r#"{"status": 503, "code": "no_leader", "detail": "wait",
+        "errors": [{"pointer": "node", "code": "disk_stalled", "detail": ""}]}"#;
     let (client, _) = client("a:1", [answer(503, body)]);
     let ask = async || {
         client
@@ -25,7 +26,9 @@ async fn an_unavailable_error_gives_the_fields_of_its_response() {
 
 #[tokio::test(start_paused = true)]
 async fn an_exchange_keeps_its_key_until_it_succeeds() {
-    let token = || answer(201, &format!(r#"{{"secret": "punctual_{:064x}"}}"#, 1));
+    let mut created = punctual_wire::v1::NewToken::default();
+    created.secret = format!("punctual_{:064x}", 1);
+    let token = || answer(201, &serde_json::to_string(&created).unwrap());
     let revoked = problem(401, "unauthenticated", None);
     let (client, script) = client(
         "a:1",

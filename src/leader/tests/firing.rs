@@ -510,7 +510,8 @@ async fn schedules_share_a_compiled_rule_unless_their_names_affect_it() {
                 status.basis,
             );
             let rule = rule.unwrap();
-            assert_eq!(*rule, compiled(&spec.rule, name));
+            let compiled_for = if is_shared { "a" } else { name };
+            assert_eq!(*rule, compiled(&spec.rule, compiled_for));
             rules.push(rule);
         }
         assert_eq!(
