@@ -25,7 +25,8 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        // Check the ports that `scripts/dev-cluster` uses. They lie below the ephemeral range.
+        // Check the ports that `scripts/dev-cluster` uses. They lie above other tests' reserved ports, which are
+        // unbound while a node restarts, and below the ephemeral range.
         let is_free = |base: &u16| {
             let offsets = [1, 2, 3, 101, 102, 103];
             offsets
@@ -34,7 +35,7 @@ impl Cluster {
         };
         Self {
             directory: tempfile::tempdir().expect("a directory"),
-            base: (17_000..19_800)
+            base: (31_000..32_600)
                 .step_by(200)
                 .find(is_free)
                 .expect("free ports"),
