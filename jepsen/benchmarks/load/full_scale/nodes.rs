@@ -124,14 +124,14 @@ impl Nodes {
     }
 
     /// Waits for compaction and catching up to end: until, for three seconds, no compaction runs and each node uses
-    /// under 15% of a core.
+    /// under 40% of a core. The steady jobs alone can take half of that.
     pub(super) async fn settle(&self) -> Result<(), String> {
         let started = Instant::now();
         while started.elapsed() < SETTLE_MAX {
             let (before, compacted) = (self.cluster.usage().cpu_ms, compaction_ms(&self.cluster));
             sleep(Duration::from_secs(3)).await;
             let used = self.cluster.usage().cpu_ms.checked_sub(before);
-            if used.ok_or("a node has stopped")? < 450 * self.cluster.size() as u64
+            if used.ok_or("a node has stopped")? < 1_200 * self.cluster.size() as u64
                 && compaction_ms(&self.cluster) == compacted
             {
                 return Ok(());
