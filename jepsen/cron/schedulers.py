@@ -216,7 +216,9 @@ class Host(Scheduler):
         wait_until("the server", lambda: self.spawn("./punctual schedule list 2>&1").wait() == 0)
         if not self.worker:
             self.run(f"./punctual channel put ops --type webhook --url {self.webhook}")
-            self.run(f"./punctual tenant notify default {ALERT_OPTIONS}")
+            is_old = not (self.directory / "punctual").samefile(self.programs.punctual)
+            options = ALERT_OPTIONS.removesuffix(" --recommended") if is_old else ALERT_OPTIONS
+            self.run(f"./punctual tenant notify default {options}")
             (self.directory / "worker").hardlink_to(self.programs.punctual)
             self.env["STATE_DIRECTORY"] = str(self.disk)
             self.worker = self.spawn(self.WORKER).pid
