@@ -70,7 +70,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Schedules fire {{ $value | humanizeDuration }} late"
-          description: The usual cause is a full or slow disk on the leader.
+          description: The usual cause is a full or slow disk on the leader. Otherwise, add cores or spread the schedules with jitter.
       - alert: PunctualWorkWaits
         expr: max by (queue) (punctual_oldest_ready_age_seconds) > 300
         for: 1m
