@@ -12,7 +12,7 @@
 
 mod scan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -64,6 +64,9 @@ pub struct DueIndex {
     /// The backlog in `spills` that was checked last. Backlogs of timers that did not fit in memory are checked
     /// round-robin.
     spill_turn: (TenantNo, Level),
+    /// The backlogs of tenants that are running out of timers in memory, earliest first. Among many backlogs, their
+    /// turn would come seconds too late. This is only a hint, and is checked again before a read.
+    running_low: BTreeSet<(Timestamp, (TenantNo, Level))>,
     tenant_max: usize,
     total_max: usize,
 }
@@ -81,6 +84,7 @@ impl DueIndex {
             loaded_until: watermarks,
             spills: BTreeMap::new(),
             spill_turn: (TenantNo(0), Level::Minute),
+            running_low: BTreeSet::new(),
             tenant_max: TENANT_MAX,
             total_max: TOTAL_MAX,
         }
@@ -181,18 +185,34 @@ impl DueIndex {
                 .range(after)
                 .next()
                 .or_else(|| self.spills.first_key_value());
-            let (turn, from) = next.map(|(turn, first)| (*turn, first.key.at))?;
-            self.spill_turn = turn;
-            let (tenant, level) = turn;
-            let held = self.tenants.get(&tenant);
-            let is_low = held.map_or(0, BTreeMap::len) <= self.tenant_max() / 2;
-            let holds_later = held.and_then(last_waiting).is_some_and(|e| e.key.at > from);
-            if is_low || holds_later {
-                let first = self.spills.remove(&turn)?;
-                return Some(DueScan::starting_at(&first, self.loaded_until(level)));
+            self.spill_turn = *next?.0;
+            if let Some(scan) = self.refill(self.spill_turn) {
+                return Some(scan);
             }
         }
-        None
+        // These come second, so that a tenant that is always behind cannot take every read.
+        loop {
+            let (_, backlog) = self.running_low.pop_first()?;
+            if let Some(scan) = self.refill(backlog) {
+                return Some(scan);
+            }
+        }
+    }
+
+    /// Returns the scan of `backlog`, if its timers should be loaded now.
+    fn refill(&mut self, backlog: (TenantNo, Level)) -> Option<DueScan> {
+        let (from, (tenant, level)) = (self.spills.get(&backlog)?.key.at, backlog);
+        let last = self.tenants.get(&tenant).and_then(last_waiting);
+        if !self.is_half_empty(tenant) && last.is_none_or(|last| last.key.at <= from) {
+            return None;
+        }
+        self.running_low.remove(&(from, backlog));
+        let first = self.spills.remove(&backlog)?;
+        Some(DueScan::starting_at(&first, self.loaded_until(level)))
+    }
+
+    fn is_half_empty(&self, tenant: TenantNo) -> bool {
+        self.tenants.get(&tenant).map_or(0, BTreeMap::len) <= self.tenant_max() / 2
     }
 
     /// Whether a tenant's scan can stop at `last`, because no further entries of the tenant fit in memory.
@@ -320,6 +340,13 @@ impl DueIndex {
             }
             if held.is_empty() {
                 self.tenants.remove(&entry.tenant);
+            }
+        }
+        if self.is_half_empty(entry.tenant) {
+            for backlog in Level::ALL.map(|level| (entry.tenant, level)) {
+                if let Some(first) = self.spills.get(&backlog) {
+                    self.running_low.insert((first.key.at, backlog));
+                }
             }
         }
     }

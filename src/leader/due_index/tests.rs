@@ -323,6 +323,22 @@ fn many_quiet_tenants_do_not_keep_a_burst_out_of_memory() {
     assert_eq!(index.tenant_max(), TOTAL_MAX / 1_001);
 }
 
+#[test]
+fn a_busy_tenant_fires_on_time_among_many_backlogs() {
+    let mut bench = DueIndexFixture::new(4);
+    for tenant in 1..=1_000 {
+        (0..5).for_each(|_| _ = bench.write(60_000, tenant));
+    }
+    (1..=100).for_each(|number| _ = bench.write(number * 100 - 50, 1_001));
+    while bench.read() {}
+    assert_eq!(bench.index.spill_count(), 1_001);
+    for due in 1..=100 {
+        bench.pass(100);
+        assert_eq!(bench.handed.len(), due);
+        bench.read();
+    }
+}
+
 /// Keys sort by shard before time, so the earliest entry can be on a later page.
 #[test]
 fn an_incomplete_page_does_not_raise_the_watermark_past_an_unread_entry() {

@@ -72,8 +72,10 @@ impl Scheduler {
         }
         let due = self.due.advance(term.now);
         // A manual clock would never reach the end of a merged tick.
-        if !due.is_empty() && !term.shared.runtime.clock().is_manual() {
-            self.ticks.record(term.now, due.len() as u64);
+        if let Some(earliest) = due.iter().map(|entry| entry.key.at).min()
+            && !term.shared.runtime.clock().is_manual()
+        {
+            self.ticks.record(term.now, due.len() as u64, earliest);
         }
         due
     }
