@@ -113,7 +113,7 @@ impl DueIndex {
     pub fn tenant_max(&self) -> usize {
         let fair = self.total_max / self.tenants.len().max(1);
         // While memory is mostly free, a tenant may exceed its share. Loading many simultaneous timers in small parts
-        // is slow, because each read fetches a whole page.
+        // is slow, because each part needs its own read.
         let spare = (self.total_max / 4).saturating_sub(self.len);
         let guaranteed = TENANT_MIN * self.total_max / TOTAL_MAX;
         self.tenant_max.min(fair.max(spare).max(guaranteed))
@@ -208,7 +208,8 @@ impl DueIndex {
         }
         self.running_low.remove(&(from, backlog));
         let first = self.spills.remove(&backlog)?;
-        Some(DueScan::starting_at(&first, self.loaded_until(level)))
+        let until = self.loaded_until(level);
+        Some(DueScan::starting_at(&first, until, self.tenant_max()))
     }
 
     fn is_half_empty(&self, tenant: TenantNo) -> bool {

@@ -22,6 +22,7 @@ pub struct DueScan {
     pub tenant: Option<TenantNo>,
     /// The key ranges still to read, in reverse order.
     ranges: Vec<KeyRange>,
+    page_entries: usize,
 }
 
 /// The result of one step of a [`DueScan`].
@@ -76,6 +77,7 @@ impl DueScan {
             level,
             tenant: None,
             ranges,
+            page_entries: PAGE_ENTRIES,
         }
     }
 
@@ -96,12 +98,15 @@ impl DueScan {
             level,
             tenant: Some(tenant),
             ranges,
+            page_entries: PAGE_ENTRIES,
         }
     }
 
-    /// Like [`Self::of_tenant`], but begins at the key of `first`, which need not exist any more.
-    pub(super) fn starting_at(first: &DueEntry, to: Timestamp) -> Self {
+    /// Like [`Self::of_tenant`], but begins at the key of `first`, which need not exist any more. A page has at most one
+    /// entry more than `capacity`, which is enough to find the first that does not fit in memory.
+    pub(super) fn starting_at(first: &DueEntry, to: Timestamp, capacity: usize) -> Self {
         let mut scan = Self::of_tenant(first.key.level, first.tenant, first.key.at, to);
+        scan.page_entries = PAGE_ENTRIES.min(capacity.saturating_add(1));
         if let Some(range) = scan.ranges.last_mut() {
             range.from = due_keys::encode(first);
         }
@@ -120,7 +125,7 @@ impl DueScan {
         while let Some(range) = self.ranges.pop() {
             let mut stopped = None;
             view.scan(family, &range, Direction::Forward, &mut |key, _| {
-                if entries.len() >= PAGE_ENTRIES || rows >= PAGE_ROWS {
+                if entries.len() >= self.page_entries || rows >= PAGE_ROWS {
                     stopped = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }

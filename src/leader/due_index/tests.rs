@@ -339,6 +339,17 @@ fn a_busy_tenant_fires_on_time_among_many_backlogs() {
     }
 }
 
+#[test]
+fn a_refill_reads_little_more_than_fits_in_memory() {
+    let mut bench = DueIndexFixture::new(4);
+    (0..100).for_each(|_| _ = bench.write(10, 1));
+    while bench.read() {}
+    bench.pass(20);
+    let scan = bench.index.begin_refill().expect("a backlog");
+    let page = scan.read(bench.store.snapshot().as_ref());
+    assert_eq!(page.expect("readable").entries.len(), 5);
+}
+
 /// Keys sort by shard before time, so the earliest entry can be on a later page.
 #[test]
 fn an_incomplete_page_does_not_raise_the_watermark_past_an_unread_entry() {
