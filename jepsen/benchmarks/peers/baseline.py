@@ -1,7 +1,7 @@
 """Compares the server in PUNCTUAL_BIN with an earlier one. They take turns, and the table shows the median of the ratios.
 
-For `burst`, the earlier server ages and loads five million schedules once. Every round starts from a copy of that data, so
-that both servers find the same cold rows.
+For `jitter` and `burst`, the earlier server ages and loads five million schedules once. Every round starts from a copy of
+that data, so that both servers find the same cold rows.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ import os
 import shutil
 import statistics
 import sys
-import tempfile
 from pathlib import Path
 
+from kept_data import measure_copy, workload
 from processes import DISK, Result, bench, digest, exit_on_sigterm, log
 from tables import ratio, table
 
 ROWS = {
+    "jitter": "Server CPU for a run with jitter, among five million (µs)",
     "burst": "p95 lateness of {burst:,} schedules among five million (ms)",
     "load": "Server CPU to load a schedule (µs)",
     "batches": "Server CPU to claim and complete in batches (µs)",
@@ -28,38 +29,22 @@ ROWS = {
 }
 
 
-def copy_or_link(source: str, target: str) -> None:
-    # RocksDB never changes a table file.
-    if source.endswith(".sst"):
-        os.link(source, target)
-    else:
-        shutil.copy2(source, target)
-
-
-def burst(binary: str, options: argparse.Namespace) -> Result:
-    full = f"--resting 5000000 --burst {options.burst} --age-days {options.age_days}"
-    sizes = "--resting 50000 --quick" if options.smoke else full
-    arguments = f"--only mission --report-only {sizes}"
+def mission(row: str, binary: str, options: argparse.Namespace) -> Result:
+    arguments = workload(5_000_000, [options.burst], options.age_days, smoke=options.smoke)
     contents = "smoke" if options.smoke else f"{options.burst}-{options.age_days}"
-    loaded = options.keep / f"{digest(options.binary)}-{contents}"
-    if not (loaded / "complete").exists():
-        log(f"loading {loaded}, which later runs reuse")
-        log(str(bench(f"{arguments} --rounds 0", options.binary, loaded)))
-        (loaded / "complete").touch()
-    with tempfile.TemporaryDirectory(dir=options.keep) as copy:
-        shutil.copytree(loaded, copy, copy_function=copy_or_link, dirs_exist_ok=True)
-        return bench(arguments, binary, Path(copy))[-1]
+    loaded = options.keep / f"{digest(options.binary)}-{contents}-jitter"
+    return measure_copy(f"{arguments} --first {1 if row == 'jitter' else 2}", binary, loaded, options.binary)[-1]
 
 
 def measure(row: str, binary: str, options: argparse.Namespace) -> Result:
-    if row == "burst":
-        return burst(binary, options)
+    if row in ("jitter", "burst"):
+        return mission(row, binary, options)
     if row == "load":
         count = 20_000 if options.smoke else options.schedules
         # With --quick, the run ends without waiting for an idle node.
         return bench(f"--only mission --report-only --quick --resting {count} --burst 10 --age-days 0 --rounds 0", binary)[0]
-    workload = "idle --nodes 3" if row == "idle_cluster" else row
-    return bench(f"--only {workload} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
+    name = "idle --nodes 3" if row == "idle_cluster" else row
+    return bench(f"--only {name} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
 
 
 def compared_value(row: str, result: Result) -> float:
@@ -73,11 +58,13 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath, help="the earlier server")
     parser.add_argument("--only", nargs="+", choices=ROWS, default=list(ROWS), help="default: all rows")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=3, metavar="N", help="default: 3")
-    parser.add_argument("--seconds", type=int, default=5, help="length of all rows but burst and load (default: 5)")
+    parser.add_argument("--seconds", type=int, default=5, help="length of all rows but the first three (default: 5)")
     parser.add_argument("--burst", type=int, default=50_000, help="schedules that are due at once (default: 50000)")
     parser.add_argument("--age-days", type=int, default=30, help="days on which they have run before (default: 30)")
     parser.add_argument("--schedules", type=int, default=500_000, help="size of load (default: 500000)")
-    parser.add_argument("--keep", type=Path, default=f"{DISK}/punctual-baseline", help="burst's data (default: %(default)s)")
+    parser.add_argument(
+        "--keep", type=Path, default=f"{DISK}/punctual-baseline", help="the schedules (default: %(default)s)"
+    )
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, to test this program")
     options = parser.parse_args()
     if not shutil.which(options.binary):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import sys
 import textwrap
+from collections.abc import Callable
 from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
 import server_cost
 from processes import Result
@@ -15,6 +18,7 @@ from tables import chart, duration, ratio, table
 PAGE = "docs/reference/performance.md"
 CHART = "docs/pictures/bursts.svg"
 README = "README.md"
+CAPTION = "Measured with"
 LIBRARIES = [("TypeScript", "punctual-app", "BullMQ"), ("Python", "punctual-sync", "arq")]
 SYSTEMS = [system for _, ours, peer in LIBRARIES for system in (ours, peer.lower())]
 
@@ -22,9 +26,14 @@ SYSTEMS = [system for _, ours, peer in LIBRARIES for system in (ours, peer.lower
 Results = dict[str, list[Result]]
 
 
+def find_block(text: str, heading: str) -> re.Match[str] | None:
+    """Finds the first block below a heading, and the caption that follows it."""
+    return re.search(rf"^#+ {re.escape(heading)}\n\n(.+(\n.+|\n\n{CAPTION}.+)*)", text, re.MULTILINE)
+
+
 def replace_blocks(text: str, blocks: dict[str, str]) -> str:
     for heading, block in blocks.items():
-        found = re.search(rf"^#+ {re.escape(heading)}\n\n(.+(\n.+)*)", text, re.MULTILINE)
+        found = find_block(text, heading)
         if not found or found[1].startswith("|") != block.startswith("|"):
             sys.exit(f'error: the heading "{heading}" or its first block is missing; restore it, and run this again')
         text = text[: found.start(1)] + block + text[found.end(1) :]
@@ -51,18 +60,44 @@ def libraries(results: Results) -> str:
     return table(["Jobs per second", "Punctual", "Peer", "Ratio (range)"], rows)
 
 
+def lateness(burst: Result) -> list[str]:
+    return [duration(burst["burst_lateness_ms"][at]) for at in ("p50", "p95", "p99")]
+
+
+def hour(results: Results) -> str:
+    rows = []
+    for group, note in [("mission", ""), ("slow", ", 1 ms added to each read"), ("cluster", ", three nodes, leader killed")]:
+        load, runs, *_ = results[group]
+        disk, wrong = f"{runs['disk_reads']:,} ({runs['disk_read_mib'] / 1024:.1f} GiB)", runs["lost"] + runs["repeated"]
+        title = f"{runs['items']:,} of {schedules(load)}{note}"
+        rows.append([title, *lateness(runs), disk, f"{runs['peak_mib']} MiB", str(wrong)])
+    return table(["Runs with 60 s of jitter", "p50", "p95", "p99", "Disk reads", "Peak memory", "Lost or repeated"], rows)
+
+
 def bursts(results: Results) -> str:
     rows = []
-    for (load, *measured), note in [(results["mission"], ""), (results["cluster"], ", three nodes, leader killed")]:
+    for (load, _, *measured), note in [(results["mission"], ""), (results["cluster"], ", three nodes, leader killed")]:
         for burst in measured:
-            late = [*(burst["burst_lateness_ms"][at] for at in ("p50", "p95", "p99")), burst["steady_lateness_ms"]["p95"]]
-            title = f"{burst['items']:,} of {schedules(load)}{note}"
-            rows.append([title, *map(duration, late), str(burst["lost"] + burst["repeated"])])
+            title, others = f"{burst['items']:,} of {schedules(load)}{note}", duration(burst["steady_lateness_ms"]["p95"])
+            rows.append([title, *lateness(burst), others, str(burst["lost"] + burst["repeated"])])
     return table(["Schedules due at once", "p50", "p95", "p99", "Other tenants' p95", "Lost or repeated"], rows)
 
 
+def baseline(results: Results) -> str:
+    sides = [results["baseline.ours"], results["baseline.theirs"]]
+    cpu = [[runs["server_cpu_us_per_item"] for runs in side[1::3]] for side in sides]
+    late = [[burst["burst_lateness_ms"]["p95"] for burst in side[2::3]] for side in sides]
+    load, _, burst, *_ = sides[0]
+    rows = [
+        ["Server CPU for a run with jitter", *(f"{median(side):.0f} µs" for side in cpu), ratio(*cpu)],
+        [f"p95 of {burst['items']:,} due at once", *(duration(median(side)) for side in late), ratio(*late)],
+    ]
+    name = results["baseline.name"][0]["name"]
+    return table([f"Among {schedules(load)} schedules", "This build", name, "Ratio (range)"], rows)
+
+
 def resources(results: Results) -> str:
-    load, *measured = results["mission"]
+    load, measured = results["load"][0], results["mission"][1:]
     largest, peak = measured[-1], max(burst["peak_mib"] for burst in measured)
     middle, end = (duration(load["start_ms"][at]) for at in ("middle", "end"))
     cpu = f"{largest['server_cpu_us_per_item']:.0f} µs (Raft thread: {largest['raft_thread_us_per_item']:.0f} µs)"
@@ -86,6 +121,21 @@ def failover(results: Results) -> str:
     return table(["Leader's failure", "Median", "Longest"], rows)
 
 
+def rows_of(text: str) -> list[list[str]]:
+    """The header and the body of the Markdown table in `text`."""
+    return [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")]
+
+
+def faults(results: Results) -> str:
+    """Merges the rows of the chaos matrix that differ only in the number of nodes."""
+    header, *body = rows_of(results["faults"][0]["output"])
+    times, rows = range(header.index("Nodes") + 1, header.index("Verdict")), []
+    for case, group in itertools.groupby(body, lambda row: row[:2]):
+        sizes = list(group)
+        rows.append(case + [" / ".join(row[at].removesuffix(" s") for row in sizes) for at in times])
+    return table(header[:2] + [header[at] for at in times], rows)
+
+
 def steady(results: Results) -> str:
     rows = [
         [f"{int(result['workload'].split()[1]):,}", *(duration(result["lateness_ms"][at]) for at in ("p50", "p99"))]
@@ -94,34 +144,66 @@ def steady(results: Results) -> str:
     return table(["Schedules firing every second", "p50 lateness", "p99"], rows)
 
 
-def headline(results: Results, machine: str) -> str:
-    load, _, usual, *_, largest = results["mission"]
-    peak = max(result["peak_mib"] for result in results["mission"])
-    process, host = (duration(result["first_grant_ms"]["p50"]) for result in results["failover"])
+def cost(results: Results) -> str:
+    return server_cost.summary({name: results[f"cost.{name}"] for name in server_cost.WORKLOADS})
+
+
+class Table(NamedTuple):
+    heading: str
+    #: The measurements that it needs.
+    groups: list[str]
+    render: Callable[[Results], str]
+
+
+TABLES = {
+    "hour": Table("The top of the hour", ["mission", "slow", "cluster"], hour),
+    "bursts": Table("Bursts", ["mission", "cluster"], bursts),
+    "baseline": Table("Against a baseline", ["baseline"], baseline),
+    "memory": Table("Memory, disk and restarts", ["load", "mission", "cluster"], resources),
+    "steady": Table("Steady load", ["steady"], steady),
+    "failover": Table("Leader election", ["failover"], failover),
+    "faults": Table("Failover as clients measure it", ["faults"], faults),
+    "clients": Table("Client libraries", ["clients"], libraries),
+    "cost": Table("CPU time per job", ["cost"], cost),
+}
+
+
+def cells(page: str, heading: str) -> list[list[str]]:
+    """The body of the table below a heading."""
+    found = find_block(page, heading) or sys.exit(f'error: the heading "{heading}" is missing from {PAGE}; restore it')
+    return rows_of(found[1])[1:]
+
+
+def headline(page: str) -> str:
+    """The README's figures. They come from the page, whose tables may be from different runs."""
+    jittered, at_once = cells(page, TABLES["hour"].heading)[0], cells(page, TABLES["bursts"].heading)[-2]
+    cases = cells(page, TABLES["faults"].heading)
+    waits = [wait for row in cases if row[0] in ("`silent`", "`frozen`") for wait in row[2].split(" / ")]
     return (
-        f"On {machine.split()[0]} cores, a release binary holds {schedules(load)} schedules in {load['rest_mib']} MiB at"
-        f" rest and {peak} MiB at peak, excluding the file cache. With {usual['items']:,} due at once, 95% start within"
-        f" {duration(usual['burst_lateness_ms']['p95'])}; with {largest['items']:,}, within"
-        f" {duration(largest['burst_lateness_ms']['p95'])}. Median failover takes {process} for a dead process, and {host}"
-        f" for a dead machine. [Performance]({PAGE}) has comparisons with other queues."
+        f"On two cores, with {jittered[0]} schedules due on the hour and 60 seconds of jitter, 95% of the runs start within"
+        f" {jittered[2]} of their jittered times. The node reads them from a cold disk, and peaks at {jittered[5]} of"
+        f" memory, excluding the file cache. With {at_once[0]} due at one instant, 95% start within {at_once[2]} of that"
+        " instant. When a machine of a cluster dies, clients with a list of servers wait"
+        f" {min(waits, key=float)} to {max(waits, key=float)} s."
+        f" [Performance]({PAGE}) has the method, and comparisons with other queues."
     )
 
 
-def write(root: Path, results: Results, commit: str, machine: str) -> None:
-    blocks = {
-        "Performance": textwrap.fill(f"Measured with commit `{commit}`, on {machine}.", 120),
-        "Bursts": bursts(results),
-        "Memory, disk and restarts": resources(results),
-        "Steady load": steady(results),
-        "Failover": failover(results),
-        "Client libraries": libraries(results),
-        "CPU time per job": server_cost.summary({name: results[f"cost.{name}"] for name in server_cost.WORKLOADS}),
-    }
+def write(root: Path, results: Results, names: list[str], build: str) -> None:
+    """Replaces the named tables, and leaves the others as they are."""
+    blocks = {}
+    for heading, groups, render in (TABLES[name] for name in names):
+        caption = f"{CAPTION} {build}."
+        if "mission" in groups:
+            caption += f" The due schedules had {results['mission'][0]['aged_days']}-day histories."
+        blocks[heading] = f"{render(results)}\n\n{textwrap.fill(caption, 120)}"
+    page = replace_blocks((root / PAGE).read_text(), blocks)
     files = {
-        PAGE: replace_blocks((root / PAGE).read_text(), blocks),
-        README: replace_blocks((root / README).read_text(), {"Performance": textwrap.fill(headline(results, machine), 120)}),
-        CHART: chart(results["mission"][1:]),
+        PAGE: page,
+        README: replace_blocks((root / README).read_text(), {"Performance": textwrap.fill(headline(page), 120)}),
     }
+    if "bursts" in names:
+        files[CHART] = chart(results["mission"][2:])
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)

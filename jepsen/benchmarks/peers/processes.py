@@ -61,15 +61,19 @@ def started(
             process.wait()
 
 
+def output_of(command: list[str], environment: dict[str, str]) -> str:
+    with started(command, environment, ".", stdout=subprocess.PIPE) as process:
+        output = process.communicate()[0].decode()
+        if process.returncode != 0:
+            raise RuntimeError(f"{' '.join(command)} failed\n{output}")
+    return output
+
+
 def bench(arguments: str, binary: str, keep: Path | None = None) -> list[Result]:
     """Runs the load generator of scripts/bench against the server `binary`, and returns its results."""
     command = [os.environ["BENCH_BIN"], *arguments.split(), *([f"--keep={keep.resolve()}"] if keep else [])]
     with tempfile.TemporaryDirectory(dir=DISK) as directory:
-        environment = {**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": directory}
-        with started(command, environment, ".", stdout=subprocess.PIPE) as process:
-            output = process.communicate()[0].decode()
-            if process.returncode != 0:
-                raise RuntimeError(f"bench {arguments} failed\n{output}")
+        output = output_of(command, {**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": directory})
     results = [json.loads(line) for line in output.splitlines()]
     return [{key: result[key] for key in result if key not in ("settings", "machine")} for result in results]
 

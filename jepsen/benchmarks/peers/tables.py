@@ -16,6 +16,8 @@ def table(header: list[str], rows: list[list[str]]) -> str:
 def ratio(ours: list[float], theirs: list[float]) -> str:
     """The median and the range of the rounds' ratios."""
     ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
+    if len(ratios) == 1:
+        return f"{ratios[0]:.2f} (one round)"
     return f"{statistics.median(ratios):.2f} ({min(ratios):.2f}\N{EN DASH}{max(ratios):.2f})"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -36,12 +37,52 @@ class PageTest(unittest.TestCase):
         for message in ("commit a, not b", "not a commit"):
             self.assertRaisesRegex(SystemExit, message, page.check_commit, self.directory, "b")
 
+    def test_baselines_are_not_mixed(self) -> None:
+        for _ in range(2):
+            page.check_baseline(self.directory, page.__file__)
+        self.assertRaisesRegex(SystemExit, "another baseline", page.check_baseline, self.directory, __file__)
+
+    def test_a_build_keeps_its_description_until_another_is_given(self) -> None:
+        described = [page.describe_build(self.directory, given) for given in (None, "a", None, "b")]
+        self.assertEqual(described, [page.DIST_BUILD, "a", "a", "b"])
+
+    def test_wrong_paths_are_rejected_before_anything_is_loaded(self) -> None:
+        (self.directory / "mission").mkdir()
+        required, inner = ["results", "--commit=HEAD"], str(self.directory / "mission")
+        self.enterContext(mock.patch("argparse.ArgumentParser.error", side_effect=sys.exit))
+        self.assertEqual(page.parse([*required, f"--data={self.directory}"]).data, self.directory)
+        self.assertRaisesRegex(SystemExit, "has no schedules", page.parse, [*required, "--data", inner])
+        self.assertRaisesRegex(SystemExit, "is not a file", page.parse, [*required, "--baseline", "old", inner])
+
     def test_a_table_replaces_only_the_table_below_its_heading(self) -> None:
         text = "# A\n\nProse.\n\n## B\n\n{}\n\nMore.\n\n| other |\n"
         old = text.format("| old |\n|---|")
         self.assertEqual(page_text.replace_blocks(old, {"B": "| new |"}), text.format("| new |"))
         for heading in "AC":
             self.assertRaises(SystemExit, page_text.replace_blocks, old, {heading: "| new |"})
+
+    def test_one_table_is_refreshed_alone_and_records_its_build(self) -> None:
+        before = {name: (page.REPOSITORY / name).read_text() for name in (page_text.PAGE, page_text.README)}
+        for name, text in before.items():
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).write_text(text)
+        for build in ("one build", "another build"):
+            page_text.write(
+                self.directory, {"failover": [{"first_grant_ms": {"p50": 1, "max": 2}}] * 2}, ["failover"], build
+            )
+        added = set((self.directory / page_text.PAGE).read_text().splitlines()) - set(before[page_text.PAGE].splitlines())
+        rows = {f"| Dead {part} | 1 ms | 2 ms |" for part in ("process", "machine")}
+        self.assertEqual(added, {*rows, "Measured with another build."})
+        self.assertEqual((self.directory / page_text.README).read_text(), before[page_text.README])
+
+    def test_both_cluster_sizes_of_a_fault_share_a_row(self) -> None:
+        cases = [("leader", 3, 1.5), ("leader", 5, 1.7), ("follower", 3, 0.2), ("follower", 5, 0.3)]
+        rows = [["`frozen`", role, str(nodes), f"{wait} s", "valid"] for role, nodes, wait in cases]
+        output = tables.table(["Fault", "On", "Nodes", "Server list", "Verdict"], rows) + "\n\n4 runs"
+        self.assertEqual(
+            page_text.rows_of(page_text.faults({"faults": [{"output": output}]})),
+            [["Fault", "On", "Server list"], ["`frozen`", "leader", "1.5 / 1.7"], ["`frozen`", "follower", "0.2 / 0.3"]],
+        )
 
     def test_costs_are_medians_and_ratios_pair_the_rounds(self) -> None:
         rest = {"client_cpu_us_per_item": 5, "raft_thread_us_per_item": 3}
