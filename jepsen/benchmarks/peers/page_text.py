@@ -177,12 +177,14 @@ def cells(page: str, heading: str) -> list[list[str]]:
 def headline(page: str) -> str:
     """The README's figures. They come from the page, whose tables may be from different runs."""
     jittered, at_once = cells(page, TABLES["hour"].heading)[0], cells(page, TABLES["bursts"].heading)[-2]
+    cores = re.findall(r"(\d+)\scores", page.partition(f"# {TABLES['hour'].heading}\n")[2])[0]
     cases = cells(page, TABLES["faults"].heading)
     waits = [wait for row in cases if row[0] in ("`silent`", "`frozen`") for wait in row[2].split(" / ")]
     return (
-        f"On two cores, with {jittered[0]} schedules due on the hour and 60 seconds of jitter, 95% of the runs start within"
-        f" {jittered[2]} of their jittered times. The node reads them from a cold disk, and peaks at {jittered[5]} of"
-        f" memory, excluding the file cache. With {at_once[0]} due at one instant, 95% start within {at_once[2]} of that"
+        f"On {cores} cores, with {jittered[0]} schedules due on the hour and 60 seconds of jitter, 95% of the runs start"
+        f" within {jittered[2]} of their jittered times. The node reads them from a cold disk, and peaks at"
+        f" {jittered[5]} of memory, excluding the file cache."
+        f" With {at_once[0]} due at one instant, 95% start within {at_once[2]} of that"
         " instant. When a machine of a cluster dies, clients with a list of servers wait"
         f" {min(waits, key=float)} to {max(waits, key=float)} s."
         f" [Performance]({PAGE}) has the method, and comparisons with other queues."

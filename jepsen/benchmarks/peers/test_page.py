@@ -75,6 +75,11 @@ class PageTest(unittest.TestCase):
         self.assertEqual(added, {*rows, "Measured with another build."})
         self.assertEqual((self.directory / page_text.README).read_text(), before[page_text.README])
 
+    def test_the_readme_names_the_cores_that_were_measured(self) -> None:
+        text = (page.REPOSITORY / page_text.PAGE).read_text()
+        block = tables.table(list("abcdef"), [list("123456")]) + "\n\nMeasured with a build, on 64 cores."
+        self.assertIn("On 64 cores", page_text.headline(page_text.replace_blocks(text, {"The top of the hour": block})))
+
     def test_both_cluster_sizes_of_a_fault_share_a_row(self) -> None:
         cases = [("leader", 3, 1.5), ("leader", 5, 1.7), ("follower", 3, 0.2), ("follower", 5, 0.3)]
         rows = [["`frozen`", role, str(nodes), f"{wait} s", "valid"] for role, nodes, wait in cases]
