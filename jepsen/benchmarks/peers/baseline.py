@@ -13,7 +13,7 @@ import statistics
 import sys
 from pathlib import Path
 
-from kept_data import measure_copy, workload
+from kept_data import JITTERED, measure_copy, workload
 from processes import DISK, Result, bench, digest, exit_on_sigterm, log
 from tables import ratio, table
 
@@ -30,7 +30,10 @@ ROWS = {
 
 
 def mission(row: str, binary: str, options: argparse.Namespace) -> Result:
-    arguments = workload(5_000_000, [options.burst], options.age_days, smoke=options.smoke)
+    burst = 10_000 if options.smoke else options.burst
+    # A burst may take the hot tenant's whole tenth of five million. The runs with jitter then need further schedules.
+    schedules = 5_000_000 + (JITTERED if 10 * burst + JITTERED > 5_000_000 else 0)
+    arguments = workload(schedules, [burst], options.age_days, smoke=options.smoke)
     contents = "smoke" if options.smoke else f"{options.burst}-{options.age_days}"
     loaded = options.keep / f"{digest(options.binary)}-{contents}-jitter"
     return measure_copy(f"{arguments} --first {1 if row == 'jitter' else 2}", binary, loaded, options.binary)[-1]

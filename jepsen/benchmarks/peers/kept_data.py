@@ -9,10 +9,12 @@ from pathlib import Path
 
 from processes import Result, bench, log
 
+JITTERED = 210_000
+
 
 def workload(schedules: int, bursts: list[int], age_days: int, *, smoke: bool) -> str:
     """The load generator's arguments. Its results are the load, the runs with jitter, and then each burst."""
-    sizes = f"{schedules} --jittered 210000"
+    sizes = f"{schedules} --jittered {JITTERED}"
     if smoke:
         sizes, bursts = "50000 --jittered 2000 --quick", [size // 10 for size in bursts]
     return f"--only mission --report-only --resting {sizes} --burst {','.join(map(str, bursts))} --age-days {age_days}"

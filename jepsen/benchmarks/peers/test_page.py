@@ -8,6 +8,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import baseline
 import page
 import page_text
 import server_cost
@@ -94,6 +95,13 @@ class PageTest(unittest.TestCase):
         ours, theirs = ([{"server_cpu_us_per_item": us, **rest} for us in side] for side in ([10, 90, 20], [40, 45, 20]))
         summary = server_cost.summary(dict(zip(server_cost.WORKLOADS, [ours, theirs] * 3, strict=True)))
         self.assertIn("| 3 | 20 | 25 | BullMQ | 40 | 45 | 1.00 (0.25\N{EN DASH}2.00) |", summary)
+
+    def test_the_largest_baseline_burst_leaves_room_for_the_runs_with_jitter(self) -> None:
+        for burst, smoke, schedules in [(479_000, False, 5_000_000), (500_000, False, 5_210_000), (500_000, True, 50_000)]:
+            options = mock.Mock(burst=burst, smoke=smoke, binary=__file__, keep=self.directory)
+            with mock.patch("baseline.measure_copy") as measure:
+                baseline.mission("burst", "punctual", options)
+            self.assertRegex(measure.call_args.args[0], f"--resting {schedules} .* --burst {1_000 if smoke else burst} ")
 
     def test_an_axis_covers_its_largest_value(self) -> None:
         self.assertEqual(tables.axis(250_000), list(range(0, 250_001, 50_000)))
