@@ -35,6 +35,8 @@ pub const MEMORY_LIMIT_MIB: u64 = 1_024;
 const KILL_AFTER_MS: u64 = 300;
 /// With jitter, the leader dies after the rows that were read before the hour have been used up.
 const JITTERED_KILL_AFTER_MS: u64 = 30_000;
+/// By this time, the previous burst no longer pauses compaction, and the leader has not read the next one's timers yet.
+const SETTLE_BEFORE_MS: u64 = 6 * 60_000;
 const PATIENCE: Duration = Duration::from_secs(480);
 /// The load records its progress after this many batches.
 const SAVE_EVERY: usize = 500;
@@ -106,7 +108,7 @@ impl Mission {
         }
         let reused = 100 * self.progress.batches / self.plan.set.batches().max(1);
         self.load().await?;
-        self.settle().await?;
+        self.settle(self.today() + 18 * HOUR_MS).await?;
         print((
             format!("Mission load: {}", self.plan.set),
             self.load_metrics(reused),
@@ -221,11 +223,10 @@ impl Mission {
         Ok(())
     }
 
-    /// Skips to the evening, and lets the nodes finish the work that they would have done during the day.
-    async fn settle(&mut self) -> Result<(), String> {
-        let evening = self.today() + 18 * HOUR_MS;
-        if self.nodes.now_ms() < evening {
-            self.nodes.skip_to(evening)?;
+    /// Skips to `at`, and lets the nodes finish the work that they would have done until then.
+    async fn settle(&mut self, at: u64) -> Result<(), String> {
+        if self.nodes.now_ms() < at {
+            self.nodes.skip_to(at)?;
         }
         if !self.plan.is_quick {
             let peak = self.serving(self.nodes.settle()).await?;
@@ -267,7 +268,7 @@ impl Mission {
         };
         let due = self.today() + burst.time_of_day;
         self.nodes.start_stopped().await?;
-        self.settle().await?;
+        self.settle(due - SETTLE_BEFORE_MS).await?;
         self.nodes.evict()?;
         let delay_us = self.plan.read_delay_us;
         self.nodes.disk.reset(delay_us).map_err(|e| e.to_string())?;
