@@ -67,6 +67,8 @@ pub struct DueIndex {
     /// The backlogs of tenants that are running out of timers in memory, earliest first. Among many backlogs, their
     /// turn would come seconds too late. This is only a hint, and is checked again before a read.
     running_low: BTreeSet<(Timestamp, (TenantNo, Level))>,
+    /// Whether `running_low` gets the next read.
+    is_earliest_next: bool,
     tenant_max: usize,
     total_max: usize,
 }
@@ -85,6 +87,7 @@ impl DueIndex {
             spills: BTreeMap::new(),
             spill_turn: (TenantNo(0), Level::Minute),
             running_low: BTreeSet::new(),
+            is_earliest_next: false,
             tenant_max: TENANT_MAX,
             total_max: TOTAL_MAX,
         }
@@ -178,37 +181,48 @@ impl DueIndex {
     /// Finds a tenant whose timers did not all fit in memory and should be loaded now, because there is space again or
     /// they are earlier than timers in memory. Returns the scan to run. Take the store snapshot only after this call.
     pub fn begin_refill(&mut self) -> Option<DueScan> {
-        for _ in 0..SPILLS_STEP.min(self.spills.len()) {
-            let after = (Bound::Excluded(self.spill_turn), Bound::Unbounded);
-            let next = self
-                .spills
-                .range(after)
-                .next()
-                .or_else(|| self.spills.first_key_value());
-            self.spill_turn = *next?.0;
-            if let Some(scan) = self.refill(self.spill_turn) {
-                return Some(scan);
+        // The two orders take turns. A busy tenant must not wait for a round of all others, and one that is always
+        // behind must not take every read.
+        let scan = if self.is_earliest_next {
+            self.refill_earliest().or_else(|| self.refill_in_turn())
+        } else {
+            self.refill_in_turn().or_else(|| self.refill_earliest())
+        };
+        self.is_earliest_next ^= scan.is_some();
+        scan
+    }
+
+    fn refill_in_turn(&mut self) -> Option<DueScan> {
+        let after = (Bound::Excluded(self.spill_turn), Bound::Unbounded);
+        let round = self.spills.range(after).chain(&self.spills);
+        for (&backlog, first) in round.take(SPILLS_STEP.min(self.spills.len())) {
+            self.spill_turn = backlog;
+            if self.needs_refill(first) {
+                return self.refill(backlog);
             }
         }
-        // These come second, so that a tenant that is always behind cannot take every read.
+        None
+    }
+
+    fn refill_earliest(&mut self) -> Option<DueScan> {
         loop {
             let (_, backlog) = self.running_low.pop_first()?;
-            if let Some(scan) = self.refill(backlog) {
-                return Some(scan);
+            if (self.spills.get(&backlog)).is_some_and(|first| self.needs_refill(first)) {
+                return self.refill(backlog);
             }
         }
     }
 
-    /// Returns the scan of `backlog`, if its timers should be loaded now.
+    /// Whether the backlog that starts with `first` should be loaded now.
+    fn needs_refill(&self, first: &DueEntry) -> bool {
+        let last = || self.tenants.get(&first.tenant).and_then(last_waiting);
+        self.is_half_empty(first.tenant) || last().is_some_and(|last| last.key.at > first.key.at)
+    }
+
     fn refill(&mut self, backlog: (TenantNo, Level)) -> Option<DueScan> {
-        let (from, (tenant, level)) = (self.spills.get(&backlog)?.key.at, backlog);
-        let last = self.tenants.get(&tenant).and_then(last_waiting);
-        if !self.is_half_empty(tenant) && last.is_none_or(|last| last.key.at <= from) {
-            return None;
-        }
-        self.running_low.remove(&(from, backlog));
         let first = self.spills.remove(&backlog)?;
-        let until = self.loaded_until(level);
+        self.running_low.remove(&(first.key.at, backlog));
+        let until = self.loaded_until(first.key.level);
         Some(DueScan::starting_at(&first, until, self.tenant_max()))
     }
 
@@ -397,22 +411,17 @@ fn bound_of(level: Level, at: Timestamp) -> DueEntry {
 
 /// Returns the tenant's latest timer that has not fired yet.
 fn last_waiting(held: &TenantEntries) -> Option<Arc<DueEntry>> {
-    let mut last: Option<&Arc<DueEntry>> = None;
-    for level in Level::ALL {
-        let (from, to) = (
-            bound_of(level, Timestamp::MIN),
-            bound_of(level, Timestamp::MAX),
-        );
-        let range = (Bound::Included(&from), Bound::Included(&to));
-        // Timers that have fired sort before waiting ones, so only the last timer in the range needs checking.
-        let of_level = held.range::<DueEntry, _>(range).next_back();
-        if let Some((entry, DueEntryState::Waiting(_))) = of_level
-            && last.is_none_or(|l| entry.key.at > l.key.at)
-        {
-            last = Some(entry);
-        }
-    }
-    last.cloned()
+    let lowest = held.first_key_value()?.0.key.level;
+    // Timers that have fired sort before waiting ones, so only the last timer of each level needs checking.
+    let last_of_levels = std::iter::successors(held.last_key_value(), |(entry, _)| {
+        let level = Some(entry.key.level).filter(|level| *level > lowest)?;
+        held.range::<DueEntry, _>(..bound_of(level, Timestamp::MIN))
+            .next_back()
+    });
+    last_of_levels
+        .filter(|(_, state)| matches!(state, DueEntryState::Waiting(_)))
+        .max_by_key(|(entry, _)| entry.key.at)
+        .map(|(entry, _)| Arc::clone(entry))
 }
 
 #[cfg(test)]

@@ -340,6 +340,23 @@ fn a_busy_tenant_fires_on_time_among_many_backlogs() {
 }
 
 #[test]
+fn a_busy_tenant_fires_on_time_while_all_others_need_a_refill() {
+    let mut bench = DueIndexFixture::new(4);
+    for tenant in 1..=200 {
+        for ms in [10, 10, 60_000, 60_000, 60_000] {
+            _ = bench.write(ms, tenant);
+        }
+    }
+    (1..=20).for_each(|number| _ = bench.write(number * 100 - 50, 201));
+    while bench.read() {}
+    for due in 1..=20 {
+        bench.pass(100);
+        assert_eq!(bench.handed.len(), 400 + due);
+        (0..2).for_each(|_| _ = bench.read());
+    }
+}
+
+#[test]
 fn a_refill_reads_little_more_than_fits_in_memory() {
     let mut bench = DueIndexFixture::new(4);
     (0..100).for_each(|_| _ = bench.write(10, 1));
