@@ -40,8 +40,8 @@ pub const ITEMS_IN_FLIGHT: usize = 500;
 const BATCHES_IN_FLIGHT: usize = 2;
 /// Maximum number of schedules being planned or fired at once.
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
-/// Maximum number of schedules that one background task plans.
-const JOB_MAX: usize = 64;
+/// Number of schedules that one background task usually plans.
+pub(crate) const JOB_SIZE: usize = 64;
 /// Number of schedules that such a task reads at once on a node with a memory limit.
 const LIMITED_READ: usize = 8;
 /// Such a task stops reading, and plans what it has, once its rows have this size.
@@ -180,22 +180,23 @@ impl FiringQueue {
         self.settling.push_back(task);
     }
 
-    /// Returns the schedules to plan next, and marks them as busy. `paced` counts the paced firings, and `is_paced`
+    /// Returns up to `max` schedules to plan next, and marks them as busy. `paced` counts the paced firings, and `is_paced`
     /// says whether a tenant has any.
     pub fn next_tasks(
         &mut self,
+        max: usize,
         paced: usize,
         is_paced: impl Fn(TenantNo) -> bool,
     ) -> Vec<FiringCheck> {
         let mut tasks: Vec<FiringCheck> = Vec::new();
-        while tasks.len() < JOB_MAX {
+        while tasks.len() < max {
             let Some(task) = self.settling.pop_front() else {
                 break;
             };
             tasks.push(task);
         }
         let free_slots = (SCHEDULES_IN_FLIGHT + paced).saturating_sub(self.busy.len());
-        let more = JOB_MAX.saturating_sub(tasks.len()).min(free_slots);
+        let more = max.saturating_sub(tasks.len()).min(free_slots);
         let must_wait = |tenant| paced >= SCHEDULES_IN_FLIGHT && is_paced(tenant);
         for task in self.schedules.take_except(more, must_wait) {
             if let Some(busy) = self.busy.get_mut(&task.owner) {
@@ -255,7 +256,7 @@ pub fn plan_tasks(
     is_limited: bool,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
-    let at_once = if is_limited { LIMITED_READ } else { usize::MAX };
+    let at_once = if is_limited { LIMITED_READ } else { JOB_SIZE };
     let (mut planned, mut rest) = (Vec::with_capacity(tasks.len()), tasks.as_slice());
     while !rest.is_empty() {
         let rows = read_rows(replica, rest, at_once)?;

@@ -173,12 +173,14 @@ impl<'a> GrantMemory<'a> {
             // Applying the grant reads the row again, and reports any fault.
             _ => self
                 .store
-                .get(Family::Live, &keys::execution(tenant, id))
+                .row(Family::Live, &keys::execution(tenant, id))
                 .ok()
                 .flatten(),
         };
+        // A row's memory is at least its encoded length, so most rows need not be encoded.
         let large_row = row
-            .map(|row| row.len())
+            .filter(|row| row.memory() > SMALL_ROW)
+            .and_then(|row| Some(row.encoded().ok()?.len()))
             .filter(|bytes| *bytes > SMALL_ROW)
             .unwrap_or(0);
         let bytes = large_row + width::to_usize(job.payload_len.into());

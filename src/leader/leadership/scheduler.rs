@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::Unavailable;
 use crate::burst_prefetch::extend_burst;
-use crate::command_queues::QueuedCommand;
+use crate::command_queues::{COMMANDS_MAX, QueuedCommand};
 use crate::due_index::{DueIndex, DuePage, DueScan};
-use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
+use crate::firing::{self, FiringCheck, FiringQueue, JOB_SIZE, PlannedFiring, SCHEDULES_IN_FLIGHT};
 use crate::inbox::{Message, Reply};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
@@ -125,8 +125,14 @@ impl Scheduler {
         let paced = term.commands.paced();
         let count = paced.count(|key| matches!(key, PacingKey::Firings(_)));
         let is_paced = |tenant| paced.contains(PacingKey::Firings(tenant));
+        // A merged tick is planned in one piece, because each piece gets its own log entries to fire, lease and complete.
+        // If planning is behind, small pieces get the first jobs out sooner.
+        let is_merged = term.now < self.ticks.until()
+            && self.plan_jobs == 0
+            && self.backlog() <= SCHEDULES_IN_FLIGHT;
+        let size = if is_merged { COMMANDS_MAX } else { JOB_SIZE };
         while self.plan_jobs < PLAN_JOBS {
-            let tasks = self.firing.next_tasks(count, is_paced);
+            let tasks = self.firing.next_tasks(size, count, is_paced);
             if tasks.is_empty() {
                 return;
             }
