@@ -4,6 +4,11 @@
 //! and together they exceed the block cache. Every node prefetches, because a follower applies the same commands and
 //! may have to take over. A burst with jitter is read in windows of a few seconds, for as long as it lasts. If a window's
 //! rows do not all fit in memory, planning reads the rest when they are due.
+//!
+//! With jitter, the rows of one disk block are due in different windows, and each window would decompress it again. So
+//! while time and memory are to spare, a tenant's rows for the next minute are read together with those of the window.
+
+mod early_timers;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,14 +19,16 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
+use self::early_timers::{EarlyTimers, shard_of};
 use crate::Leader;
-use crate::due_index::{DueScan, count_timers};
+use crate::due_index::{DuePage, DueScan, count_timers};
 use crate::handle::{LeaderSettings, SharedLeaderState};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::rt::blocking;
 use punctual_base::ticks::next_tick;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width::to_usize;
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_store::{Family, StateStore, keys};
 
@@ -37,6 +44,13 @@ const READ_KEYS: usize = 64;
 /// one occupies a single thread and leaves the other cores to the jobs.
 const READ_INTERVAL: Duration = Duration::from_millis(6);
 const READS_IN_FLIGHT_MAX: usize = 32;
+/// The timers whose rows a slow disk delivers in a millisecond.
+const SLOW_TIMERS_PER_MS: usize = 4;
+/// A schedule has a definition and a status.
+const ROWS_PER_TIMER: usize = 2;
+const WINDOWS_PER_LEAD: u64 = 4;
+/// How many lead times after a window's end the rows may be due that are read with it.
+const EARLY_LEADS: u64 = 3;
 
 impl Leader {
     /// Whether many jobs become due soon, or have just become due.
@@ -55,11 +69,18 @@ pub(crate) fn extend_burst(shared: &SharedLeaderState, at: Timestamp) {
 
 /// Prefetches for the life of the node.
 pub(crate) async fn run(shared: Arc<SharedLeaderState>) {
-    let mut read_until = Timestamp::MIN;
+    let (mut read_until, mut early) = (Timestamp::MIN, EarlyTimers::default());
     while shared.consensus.status().running {
         if let Some(window) = next_window(read_until, shared.now(), &shared.settings) {
+            if window.start != read_until {
+                early = EarlyTimers::default();
+            }
             read_until = window.end;
-            read_window(&shared, window).await;
+            if read_window(&shared, window, &mut early).await.is_none() {
+                // Some rows were not read, or the burst has ended and the store may drop them.
+                early = EarlyTimers::default();
+            }
+            early.forget_before(read_until);
         } else {
             next_tick(LOOK_EVERY).await;
         }
@@ -74,7 +95,7 @@ fn next_window(
 ) -> Option<Range<Timestamp>> {
     let (horizon, width) = (
         now.plus(settings.burst_lead),
-        Millis(settings.burst_lead.0 / 4),
+        Millis(settings.burst_lead.0 / WINDOWS_PER_LEAD),
     );
     // Start again after a step of the clock in either direction. Firing reads the rows that are already due.
     let is_continued = now < read_until && read_until <= horizon.plus(settings.burst_lead);
@@ -87,21 +108,48 @@ fn next_window(
 }
 
 /// Returns `None` if it stopped early.
-async fn read_window(shared: &SharedLeaderState, due: Range<Timestamp>) -> Option<()> {
-    let count = |span, max| {
+async fn read_window(
+    shared: &SharedLeaderState,
+    due: Range<Timestamp>,
+    early: &mut EarlyTimers,
+) -> Option<()> {
+    let count = |span| {
         read(shared, move |store| {
-            count_timers(store.snapshot().as_ref(), span, max)
+            count_timers(store.snapshot().as_ref(), span, COUNTED_MAX)
         })
     };
     let settings = &shared.settings;
-    if count(due.clone(), settings.burst_timers_min).await? < settings.burst_timers_min {
+    let all = count(due.clone()).await?;
+    if all < settings.burst_timers_min {
         return None;
     }
     extend_burst(shared, due.end);
-    // The windows of one lead time share the memory. A follower's rows stay encoded, because the store learns that a
+    let store = shared.replica.store();
+    if store.read_ahead_usage().rows < early.count_before(Timestamp::MAX) {
+        // The store has dropped them, because memory was short.
+        *early = EarlyTimers::default();
+    }
+    let in_window = all.saturating_sub(early.count_before(due.end));
+    if in_window < settings.burst_timers_min {
+        return Some(());
+    }
+    let (width, mut lead_end) = (due.end.since(due.start), due.end);
+    let mut following = [0; WINDOWS_PER_LEAD as usize];
+    for timers in &mut following {
+        *timers = count(lead_end..lead_end.plus(width)).await?;
+        lead_end = lead_end.plus(width);
+    }
+    let is_stream = following[0] >= settings.burst_timers_min;
+    let in_lead = all + following.iter().sum::<usize>();
+    let mut unread = UnreadTimers {
+        urgent: in_window + needing_a_head_start(&following, width),
+        in_lead: in_lead.saturating_sub(early.count_before(lead_end)),
+    };
+    let later = due.end..due.end.plus(Millis(settings.burst_lead.0 * EARLY_LEADS));
+    // The neighbouring windows share the memory. A follower's rows stay encoded, because the store learns that a
     // follower has used a row only when the state machine decodes it.
     let rows = if shared.is_leading.load(Ordering::Relaxed) {
-        2 * count(shared.now()..due.end.plus(settings.burst_lead), COUNTED_MAX).await?
+        ROWS_PER_TIMER * (count(shared.now()..due.start).await? + in_lead)
     } else {
         usize::MAX
     };
@@ -109,20 +157,61 @@ async fn read_window(shared: &SharedLeaderState, due: Range<Timestamp>) -> Optio
     for level in Level::ALL {
         let mut rest = Some(DueScan::new(level, due.start, due.end));
         while let Some(scan) = rest.take().filter(|_| shared.now() < due.end) {
-            let keys;
-            (keys, rest) = read(shared, move |store| {
-                let page = scan.read(store.snapshot().as_ref())?;
-                Ok((keys_of(&page.entries), page.rest))
-            })
-            .await?;
-            for keys in keys.chunks(READ_KEYS).map(<[_]>::to_vec) {
-                reads
-                    .start(keep_rows(shared, keys, rows, due.start))
-                    .await?;
+            let mut page = read_page(shared, scan).await?;
+            rest = page.rest;
+            page.entries.retain(|timer| !early.contains(timer));
+            for timers in page.entries.chunk_by(|a, b| shard_of(a) == shard_of(b)) {
+                let (shard, mut timers) = (shard_of(timers.first()?), timers.to_vec());
+                let space = store.read_ahead_usage().free_rows;
+                let spare = unread.spare(due.start.since(shared.now()), space);
+                unread.urgent = unread.urgent.saturating_sub(timers.len());
+                let mut rows = rows;
+                if is_stream && spare > timers.len() && !early.has_scanned(shard, due.end) {
+                    let scan = DueScan::of_shard(level, shard.1, later.clone(), spare);
+                    timers.extend(early.add(shard, read_page(shared, scan).await?, later.end));
+                    // Decoded, a whole minute of rows would not fit.
+                    rows = usize::MAX;
+                }
+                let in_lead = timers.partition_point(|timer| timer.key.at < lead_end);
+                unread.in_lead = unread.in_lead.saturating_sub(in_lead);
+                let keys = read(shared, move |_| Ok(keys_of(&timers))).await?;
+                for keys in keys.chunks(READ_KEYS).map(<[_]>::to_vec) {
+                    reads
+                        .start(keep_rows(shared, keys, rows, due.start))
+                        .await?;
+                }
             }
         }
     }
     reads.wait_until_at_most(0).await
+}
+
+/// The timers that later ones must not displace.
+struct UnreadTimers {
+    /// These must be read before the window starts.
+    urgent: usize,
+    /// These need memory. They are due in the window, or within a lead time after it.
+    in_lead: usize,
+}
+
+impl UnreadTimers {
+    /// How many later timers may be read, if the store has `space` for that many rows.
+    fn spare(&self, time_left: Millis, space: usize) -> usize {
+        // Half the time is a margin for a busy node.
+        let in_time = to_usize(time_left.0 / 2).saturating_mul(SLOW_TIMERS_PER_MS);
+        let in_memory = (space / ROWS_PER_TIMER).saturating_sub(self.in_lead);
+        in_time.saturating_sub(self.urgent).min(in_memory)
+    }
+}
+
+/// How many timers of the `following` windows are left over, if a slow disk has one `width` of time for each window.
+fn needing_a_head_start(following: &[usize], width: Millis) -> usize {
+    let per_window = to_usize(width.0) * SLOW_TIMERS_PER_MS;
+    (following.iter().rev()).fold(0, |left, timers| (left + timers).saturating_sub(per_window))
+}
+
+async fn read_page(shared: &SharedLeaderState, scan: DueScan) -> Option<DuePage> {
+    read(shared, move |store| scan.read(store.snapshot().as_ref())).await
 }
 
 /// Reads rows into the store's memory. If that is full, waits until `due` for earlier jobs to free some.
@@ -211,6 +300,26 @@ mod tests {
         assert_eq!(next(60_000, 59_000), Some(at(60_000)..at(65_000)));
         assert_eq!(next(60_000, 90_000), Some(at(90_001)..at(95_001)));
         assert_eq!(next(60_000, 0), Some(at(1)..at(5_001)));
+    }
+
+    #[test]
+    fn later_timers_get_only_the_time_and_memory_that_a_window_leaves() {
+        let unread = UnreadTimers {
+            urgent: 15_000,
+            in_lead: 75_000,
+        };
+        assert_eq!(unread.spare(Millis::secs(20), usize::MAX), 25_000);
+        assert_eq!(unread.spare(Millis::secs(7), usize::MAX), 0);
+        assert_eq!(unread.spare(Millis::secs(20), 160_000), 5_000);
+        assert_eq!(unread.spare(Millis::secs(20), 100_000), 0);
+    }
+
+    #[test]
+    fn a_large_burst_in_a_later_window_keeps_its_lead_time() {
+        let urgent = |following: [usize; 4]| needing_a_head_start(&following, Millis::secs(5));
+        assert_eq!(urgent([17_500; 4]), 0);
+        assert_eq!(urgent([60_000, 0, 0, 0]), 40_000);
+        assert_eq!(urgent([15_000, 60_000, 0, 0]), 35_000);
     }
 
     #[tokio::test(start_paused = true)]

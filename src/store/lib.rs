@@ -263,6 +263,14 @@ pub trait StagingArea: Send + Sync {
 /// See [`StateStore::write_then`].
 pub type OnVisible<'a> = Box<dyn FnOnce() + 'a>;
 
+/// How full the memory of [`StateStore::read_ahead`] is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadAheadUsage {
+    pub rows: usize,
+    /// An estimate of how many more rows fit.
+    pub free_rows: usize,
+}
+
 /// Stores one node's copy of the replicated state. It holds no node-specific data.
 pub trait StateStore: View + 'static {
     /// Applies `batch` atomically. Visible at once to every reader; durable after the next flush.
@@ -286,7 +294,7 @@ pub trait StateStore: View + 'static {
     /// [`Fault::Storage`].
     fn flush(&self) -> Result<(), Fault>;
 
-    /// A hint that `keys` (in any order) will be read within a minute, as part of `total` rows. Blocks while it reads
+    /// A hint that `keys` (in any order) will be read within two minutes, as part of `total` rows. Blocks while it reads
     /// them. Returns whether there is memory for more.
     ///
     /// # Errors
@@ -298,6 +306,10 @@ pub trait StateStore: View + 'static {
         _total: usize,
     ) -> Result<bool, Fault> {
         Ok(false)
+    }
+
+    fn read_ahead_usage(&self) -> ReadAheadUsage {
+        ReadAheadUsage::default()
     }
 
     /// [`View::rows`] at one moment, with a hint that one of the next log entries reads them too. A store may keep them

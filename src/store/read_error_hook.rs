@@ -8,8 +8,8 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::{
-    Checkpoint, Direction, Family, KeyRange, OnVisible, Row, ScanVisitor, StagingArea, StateStore,
-    View, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, OnVisible, ReadAheadUsage, Row, ScanVisitor,
+    StagingArea, StateStore, View, WriteBatch,
 };
 use punctual_base::fault::Fault;
 
@@ -84,6 +84,10 @@ impl<S: StateStore + ?Sized> StateStore for ErrorReportingStore<S> {
 
     fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>, total: usize) -> Result<bool, Fault> {
         self.report_error(self.inner.read_ahead(family, keys, total))
+    }
+
+    fn read_ahead_usage(&self) -> ReadAheadUsage {
+        self.inner.read_ahead_usage()
     }
 
     fn rows_to_apply(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {

@@ -23,8 +23,8 @@ use parking_lot::{
 };
 
 use crate::{
-    Checkpoint, Direction, Family, InlineKey, KeyRange, OnVisible, Row, ScanVisitor, StagingArea,
-    StateStore, View, WriteBatch, keys, overlay,
+    Checkpoint, Direction, Family, InlineKey, KeyRange, OnVisible, ReadAheadUsage, Row,
+    ScanVisitor, StagingArea, StateStore, View, WriteBatch, keys, overlay,
 };
 use buffer::RowBuffer;
 use punctual_base::canary::planted;
@@ -356,6 +356,10 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
 
     fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>, total: usize) -> Result<bool, Fault> {
         self.fill_ahead(family, keys, total)
+    }
+
+    fn read_ahead_usage(&self) -> ReadAheadUsage {
+        self.memory.read().ahead.usage(self.read_ahead_limit())
     }
 
     fn rows_to_apply(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {

@@ -84,9 +84,21 @@ impl DueScan {
     /// Creates a scan of one tenant's timers in `level` that are due in `from..to`.
     #[must_use]
     pub fn of_tenant(level: Level, tenant: TenantNo, from: Timestamp, to: Timestamp) -> Self {
+        Self {
+            tenant: Some(tenant),
+            ..Self::of_shard(level, due_keys::shard(tenant), from..to, PAGE_ENTRIES)
+        }
+    }
+
+    /// Creates a scan of one shard's timers in `level`, in the order of their due times.
+    pub(crate) fn of_shard(
+        level: Level,
+        shard: u8,
+        due: Range<Timestamp>,
+        page_entries: usize,
+    ) -> Self {
         let mut ranges = Vec::new();
-        let shard = due_keys::shard(tenant);
-        let mut from = from;
+        let (mut from, to) = (due.start, due.end);
         while from < to {
             let next = u64::from(level.bucket(from)) + 1;
             let end = Timestamp::MIN.plus(Millis(next * level.width().0));
@@ -96,9 +108,9 @@ impl DueScan {
         ranges.reverse();
         Self {
             level,
-            tenant: Some(tenant),
+            tenant: None,
             ranges,
-            page_entries: PAGE_ENTRIES,
+            page_entries,
         }
     }
 

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{CachedRows, WriteBackStore};
-use crate::{Family, InlineKey, PerColumnFamily, Row, StateStore, WriteBatch};
+use crate::{Family, InlineKey, PerColumnFamily, ReadAheadUsage, Row, StateStore, WriteBatch};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 
@@ -37,6 +37,14 @@ fn memory(key: &InlineKey, row: &Row) -> usize {
 impl ReadAheadCache {
     pub(super) fn get(&self, family: Family, key: &InlineKey) -> Option<&Row> {
         self.rows.get(family).get(key).map(|ahead| &ahead.row)
+    }
+
+    /// Assumes that further rows are no smaller than these.
+    pub(super) fn usage(&self, limit: usize) -> ReadAheadUsage {
+        let rows: usize = self.rows.iter().map(|(_, rows)| rows.len()).sum();
+        let row_bytes = (self.bytes / rows.max(1)).max(DECODED_ROW_BYTES / 3);
+        let free_rows = limit.saturating_sub(self.bytes) / row_bytes;
+        ReadAheadUsage { rows, free_rows }
     }
 
     pub(super) fn insert(&mut self, family: Family, key: InlineKey, row: Row) {

@@ -320,7 +320,9 @@ fn a_loan_holds_more_rows_until_it_ends() {
     store.set_loan(20_000);
     assert!(!read_all());
     assert!((10_000..20_000).contains(&store.memory_bytes()));
+    assert_eq!(store.read_ahead_usage().free_rows, 0);
     store.set_loan(1 << 20);
+    assert!(store.read_ahead_usage().free_rows > 256);
     assert!(read_all());
 
     for key in [b"a", b"b", b"c"] {
