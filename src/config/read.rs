@@ -265,6 +265,20 @@ fn unknown(path: &str) -> String {
         .min();
     match nearest {
         Some((d, key)) if d <= 3 => format!("unknown key; did you mean `{key}`?"),
-        _ => "unknown key; config/reference.toml lists all of them".into(),
+        _ => format!("unknown key; remove it, or use one of: {}", siblings(path)),
     }
+}
+
+/// The keys and sections that may stand in the place of `path`.
+fn siblings(path: &str) -> String {
+    let ends = path.rmatch_indices('.').map(|(at, _)| at);
+    let mut sections = ends.filter_map(|at| path.get(..at));
+    let section = sections.find(|section| is_section(section));
+    let prefix = section.map_or_else(String::new, |section| format!("{section}."));
+    let mut names: Vec<_> = keys()
+        .filter_map(|key| key.path.strip_prefix(&prefix)?.split('.').next())
+        .collect();
+    names.sort_unstable();
+    names.dedup();
+    names.join(", ")
 }

@@ -121,6 +121,15 @@ fn mistakes_name_line_column_key_and_fix() {
 }
 
 #[test]
+fn a_key_that_resembles_no_other_lists_those_of_its_section() {
+    let found = problems("nothing_like_it = 1\n[raft]\nnothing_like_it = 1\n");
+    let lists = |name| found.iter().map(|it| it.contains(name)).collect::<Vec<_>>();
+    assert_eq!(lists("remove it, or use one of: "), [true, true]);
+    assert_eq!(lists(" node_id,"), [true, false]);
+    assert_eq!(lists(" heartbeat"), [false, true]);
+}
+
+#[test]
 fn a_duration_without_a_unit_is_rejected_with_a_hint() {
     let found = problems("[raft]\nheartbeat = \"5\"\n");
     assert!(
