@@ -35,8 +35,8 @@ pub const MEMORY_LIMIT_MIB: u64 = 1_024;
 const KILL_AFTER_MS: u64 = 300;
 /// With jitter, the leader dies after the rows that were read before the hour have been used up.
 const JITTERED_KILL_AFTER_MS: u64 = 30_000;
-/// By this time, the previous burst no longer pauses compaction, and the leader has not read the next one's timers yet.
-const SETTLE_BEFORE_MS: u64 = 6 * 60_000;
+/// How long after a burst a node keeps compaction paused.
+const COMPACTION_PAUSE: Duration = Duration::from_secs(25);
 const PATIENCE: Duration = Duration::from_secs(480);
 /// The load records its progress after this many batches.
 const SAVE_EVERY: usize = 500;
@@ -108,7 +108,7 @@ impl Mission {
         }
         let reused = 100 * self.progress.batches / self.plan.set.batches().max(1);
         self.load().await?;
-        self.settle(self.today() + 18 * HOUR_MS).await?;
+        self.settle().await?;
         print((
             format!("Mission load: {}", self.plan.set),
             self.load_metrics(reused),
@@ -223,14 +223,28 @@ impl Mission {
         Ok(())
     }
 
-    /// Skips to `at`, and lets the nodes finish the work that they would have done until then.
-    async fn settle(&mut self, at: u64) -> Result<(), String> {
-        if self.nodes.now_ms() < at {
-            self.nodes.skip_to(at)?;
+    /// Skips to the evening, and lets the nodes finish the work that they would have done during the day.
+    async fn settle(&mut self) -> Result<(), String> {
+        let evening = self.today() + 18 * HOUR_MS;
+        if self.nodes.now_ms() < evening {
+            self.nodes.skip_to(evening)?;
         }
         if !self.plan.is_quick {
             let peak = self.serving(self.nodes.settle()).await?;
             self.progress.peak_mib = self.progress.peak_mib.max(peak);
+        }
+        Ok(())
+    }
+
+    /// While compaction is paused, a node only looks idle. Skipping the clock would not end the pause, because the
+    /// runs that it skips form another burst.
+    async fn wait_until_compaction_resumes(&self) -> Result<(), String> {
+        if !self.plan.is_quick {
+            let pause = async {
+                sleep(COMPACTION_PAUSE).await;
+                Ok(())
+            };
+            self.serving(pause).await?;
         }
         Ok(())
     }
@@ -268,7 +282,8 @@ impl Mission {
         };
         let due = self.today() + burst.time_of_day;
         self.nodes.start_stopped().await?;
-        self.settle(due - SETTLE_BEFORE_MS).await?;
+        self.wait_until_compaction_resumes().await?;
+        self.settle().await?;
         self.nodes.evict()?;
         let delay_us = self.plan.read_delay_us;
         self.nodes.disk.reset(delay_us).map_err(|e| e.to_string())?;
