@@ -28,7 +28,7 @@ use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::rt::blocking;
 use punctual_base::ticks::next_tick;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_base::width::to_usize;
+use punctual_base::width::{to_u64, to_usize};
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_store::{Family, StateStore, keys};
 
@@ -48,7 +48,7 @@ const READS_IN_FLIGHT_MAX: usize = 32;
 const SLOW_TIMERS_PER_MS: usize = 4;
 /// A schedule has a definition and a status.
 const ROWS_PER_TIMER: usize = 2;
-const WINDOWS_PER_LEAD: u64 = 4;
+const WINDOWS_PER_LEAD: usize = 4;
 /// How many lead times after a window's end the rows may be due that are read with it.
 const EARLY_LEADS: u64 = 3;
 
@@ -95,7 +95,7 @@ fn next_window(
 ) -> Option<Range<Timestamp>> {
     let (horizon, width) = (
         now.plus(settings.burst_lead),
-        Millis(settings.burst_lead.0 / WINDOWS_PER_LEAD),
+        Millis(settings.burst_lead.0 / to_u64(WINDOWS_PER_LEAD)),
     );
     // Start again after a step of the clock in either direction. Firing reads the rows that are already due.
     let is_continued = now < read_until && read_until <= horizon.plus(settings.burst_lead);
@@ -134,7 +134,7 @@ async fn read_window(
         return Some(());
     }
     let (width, mut lead_end) = (due.end.since(due.start), due.end);
-    let mut following = [0; WINDOWS_PER_LEAD as usize];
+    let mut following = [0; WINDOWS_PER_LEAD];
     for timers in &mut following {
         *timers = count(lead_end..lead_end.plus(width)).await?;
         lead_end = lead_end.plus(width);
