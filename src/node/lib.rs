@@ -42,6 +42,7 @@ mod resource_limits;
 mod settings;
 mod stop;
 mod store_maintenance;
+mod token_file;
 
 pub use data_dir_lock::{DataDir, DataDirError};
 pub use disk::size_of_disk;
@@ -56,12 +57,13 @@ pub use stop::FAULT_STATUS;
 
 use certificates::Certificates;
 use embedded::Embedding;
-use punctual_api::access::{BootstrapToken, Credential};
+use punctual_api::access::BootstrapToken;
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_config::{BadSetting, ServeConfig};
 use punctual_store::log::identity::DirectoryClaimError;
+use token_file::TokenFile;
 
 /// A file that `punctual init` puts in the data directory, so that a node with `join = true` founds a cluster. It is lost
 /// with the data, so that node never founds a second one.
@@ -155,8 +157,16 @@ fn run_node(
     reread: Reread,
     embedding: Option<Embedding>,
 ) -> Result<(), NodeError> {
-    let first = first_token(&config, tell)?;
+    let file = TokenFile::read(&config)
+        .map_err(|why| NodeError::Config(format!("admin_token_file: {why}")))?;
     logging::install(&config.log).map_err(NodeError::Config)?;
+    if let Some(warning) = &file.warning {
+        tracing::warn!("{warning}");
+    }
+    let first = BootstrapToken {
+        given: file.token,
+        announce: tell,
+    };
     stop::end_process_on_panic();
     punctual_base::ticks::align();
     let files = resource_limits::open_files(&config)?;
@@ -196,35 +206,10 @@ fn run_node(
     outcome
 }
 
-fn first_token(config: &ServeConfig, tell: Tell) -> Result<BootstrapToken, NodeError> {
-    let given = given_token(config);
-    let given = given.map_err(|why| NodeError::Config(format!("admin_token_file: {why}")))?;
-    Ok(BootstrapToken {
-        given,
-        announce: tell,
-    })
-}
-
-/// Reads the first admin token from `admin_token_file`, if that is set.
-fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
-    let Some(path) = &config.admin_token_file else {
-        return Ok(None);
-    };
-    let token = punctual_base::text::read_secret(path);
-    let token = token.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-    match Credential::of_header(&format!("Bearer {token}")) {
-        Ok(_) => Ok(Some(token)),
-        Err(_) => Err(format!(
-            "{} contains no token; create one with: echo \"punctual_$(openssl rand -hex 32)\"",
-            path.display()
-        )),
-    }
-}
-
 /// Checks the files that a configuration refers to, and returns the problems that would stop [`run`] from starting.
 #[must_use]
 pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
-    let token = given_token(config).err();
+    let token = TokenFile::read(config).err();
     let token = token.map(|why| BadSetting::of_key("admin_token_file", why));
     let shown = Certificates::open(config).err();
     let issuers = punctual_oidc::Sso::new(&config.oidc).err();
