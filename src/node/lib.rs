@@ -35,6 +35,7 @@ mod log_rate_limit;
 mod logging;
 mod manual_clock;
 mod memory;
+mod moved_address;
 pub mod platform;
 mod read_failures;
 mod reload;

@@ -175,6 +175,8 @@ fn start_tasks(
     ];
     if config.peer_listen.is_some() {
         tasks.push(rt.spawn("members", Box::pin(audit_members(Arc::clone(api)))));
+        let watching = crate::moved_address::watch(Arc::clone(&api.consensus));
+        tasks.push(rt.spawn("address", Box::pin(watching)));
     }
     tasks.into_iter().map(AbortOnDrop::from).collect()
 }
