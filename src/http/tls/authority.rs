@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -56,7 +56,7 @@ impl Authority {
     /// If the system has no random numbers.
     pub fn generate() -> Result<Self, String> {
         let failed = |error| format!("cannot create a certificate authority: {error}");
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).map_err(failed)?;
         let params = authority_params(&key);
         let certificate = params.self_signed(&key).map_err(failed)?.der().clone();
         Ok(Self {
@@ -131,7 +131,9 @@ impl Signer {
         let now = date_time_ymd(1970, 1, 1) + since_1970.to_duration();
         (params.not_before, params.not_after) =
             (now - BACKDATE.to_duration(), now + LIFE.to_duration());
-        let (key, authority) = (KeyPair::generate()?, self.authority.certificate());
+        // With TLS 1.2, the client must offer this key's curve. Some, such as Envoy, offer no NIST curve but P-256.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let authority = self.authority.certificate();
         // The chain includes the authority, because `punctual join` knows only its fingerprint.
         let chain = params.signed_by(&key, &self.authority.issuer)?.pem() + &authority;
         Ok(PemContents {
@@ -216,5 +218,17 @@ mod tests {
                 (Some(day(end)), None)
             );
         }
+    }
+
+    #[test]
+    fn a_nodes_key_uses_the_curve_p256() {
+        let signer = Signer {
+            authority: Arc::new(Authority::generate().unwrap()),
+            names: vec!["jobs-1.example".into()],
+        };
+        let pem = signer.sign(Timestamp::from_millis(1_800_000_000_000));
+        let der = PrivateKeyDer::from_pem_slice(&pem.unwrap().key).unwrap();
+        let key = KeyPair::try_from(&der).unwrap();
+        assert!(key.is_compatible(&PKCS_ECDSA_P256_SHA256));
     }
 }
