@@ -106,6 +106,33 @@ pub(crate) struct Ports {
     pub(crate) peer_port: u16,
 }
 
+/// The address to listen on, for a name that resolves to `found` on this machine. A loopback address says nothing about
+/// the protocol with which other machines connect, so the machine's network decides in that case.
+fn wildcard(mut found: impl Iterator<Item = IpAddr>, has_only_ipv6: bool) -> IpAddr {
+    match found.any(|ip| ip.is_ipv4() && !(ip.is_loopback() && has_only_ipv6)) {
+        true => Ipv4Addr::UNSPECIFIED.into(),
+        false => Ipv6Addr::UNSPECIFIED.into(),
+    }
+}
+
+/// Returns `false` on systems without `/proc`.
+fn has_only_ipv6() -> bool {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    shows_only_ipv6(&read("/proc/net/route"), &read("/proc/net/if_inet6"))
+}
+
+/// Whether Linux lists an IPv6 address of global scope, and no default route for IPv4. Other IPv4 routes do not count,
+/// because container bridges have them. A listener on `[::]` still accepts connections from those networks.
+fn shows_only_ipv6(ipv4_routes: &str, ipv6_addresses: &str) -> bool {
+    const MASK: usize = 7;
+    const SCOPE: usize = 3;
+    let has = |table: &str, column: usize, value: &str| {
+        let mut rows = table.lines();
+        rows.any(|row| row.split_whitespace().nth(column) == Some(value))
+    };
+    has(ipv6_addresses, SCOPE, "00") && !has(ipv4_routes, MASK, "00000000")
+}
+
 /// The addresses of a new node.
 pub(crate) struct Endpoints {
     /// `host:port` of the API and of the peer port.
@@ -124,7 +151,7 @@ impl Endpoints {
                 "the packaged service does not run as root; choose ports from 1024 up",
             ));
         }
-        let mut found = lookup_host(format!("{address}:0")).await.map_err(|error| {
+        let found = lookup_host(format!("{address}:0")).await.map_err(|error| {
             Failure::usage(format!(
                 "cannot resolve {address} ({error}); add it to DNS or /etc/hosts, or give --address this machine's IP address"
             ))
@@ -133,8 +160,7 @@ impl Endpoints {
         let ip = match address.ip() {
             Some(ip) if ip.is_loopback() => ip,
             None if address.0.to_str() == "localhost" => Ipv4Addr::LOCALHOST.into(),
-            _ if found.any(|it| it.is_ipv4()) => Ipv4Addr::UNSPECIFIED.into(),
-            _ => Ipv6Addr::UNSPECIFIED.into(),
+            _ => wildcard(found.map(|it| it.ip()), has_only_ipv6()),
         };
         let ports = [ports.port, ports.peer_port];
         Ok(Self {
@@ -224,5 +250,26 @@ mod tests {
             assert!(server_list(&[url.to_owned()]).is_err(), "{url}");
         }
         assert!(server_list(&[]).is_err());
+    }
+
+    #[test]
+    fn a_loopback_address_does_not_choose_the_protocol() {
+        let bridge = "docker0 000011AC 00000000 0001 0 0 0 0000FFFF 0 0 0";
+        let default = "eth0 00000000 0100000A 0003 0 0 0 00000000 0 0 0";
+        let link = "fe800000000000000000000000000001 02 40 20 80 eth0";
+        let global = "fd000000000000000000000000000001 02 40 00 80 eth0";
+        for (found, routes, addresses, wanted) in [
+            ("127.0.1.1", "", global, "::"),
+            ("127.0.1.1 fd00::1", bridge, global, "::"),
+            ("127.0.1.1", default, global, "0.0.0.0"),
+            ("127.0.1.1 fe80::1", bridge, link, "0.0.0.0"),
+            ("127.0.1.1", "", "", "0.0.0.0"),
+            ("fd00::1 10.0.0.1", "", global, "0.0.0.0"),
+            ("fd00::1", default, global, "::"),
+        ] {
+            let ips = found.split(' ').map(|ip| ip.parse().unwrap());
+            let chosen = wildcard(ips, shows_only_ipv6(routes, addresses));
+            assert_eq!(chosen.to_string(), wanted, "{found} with {routes:?}");
+        }
     }
 }
