@@ -208,7 +208,7 @@ def follow(machines: dict[str, Machine], block: str) -> None:
         machine = machines[name]
         # The machines share a network, in which each loopback address has its own ports.
         address = f"127.0.0.{machine.number}"
-        words = line.replace("jobs-1.example", address).replace("INVITATION", f"{invitation} --address {address}")
+        words = line.replace(f"{name}.example", address).replace("INVITATION", invitation)
         if line.startswith("scp "):
             for path in line.split()[1:-1]:
                 machines["jobs-2"].write(Path(path).name, machine.shell(f"cat {path}"))
