@@ -152,7 +152,9 @@ async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     claim(api, call, None).await
 }
 
-fn check_queues(api: &Api, call: &Call, queues: &[QueueId]) -> Result<(), Error> {
+/// Checks that the token may use the claim's queues, and keeps it from speaking for another host.
+fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
+    let queues = &claim.queues;
     for queue in queues {
         call.check_queue(queue)?;
     }
@@ -162,6 +164,7 @@ fn check_queues(api: &Api, call: &Call, queues: &[QueueId]) -> Result<(), Error>
     }
     if let Some(guard) = HostGuard::of(api, &call.rights) {
         guard.check_claim(queues)?;
+        guard.disown_host_label(&mut claim.labels);
     }
     Ok(())
 }
@@ -172,7 +175,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     let logs = write::outputs(&mut issues, std::mem::take(&mut body.logs));
     let claim = lease::claim(&mut issues, body, queue, &mut || api.random_u32());
     let mut claim = issues.finish_with(claim)?;
-    check_queues(&api, &call, &claim.queues)?;
+    authorise(&api, &call, &mut claim)?;
     check_level(&api, &claim)?;
     if call.request.prefers(memory::NO_WAIT) {
         claim.wait = Millis::ZERO;

@@ -16,11 +16,13 @@ use super::{CallerPermissions, Permission, covers};
 use crate::Api;
 use crate::actions::WriteResult;
 use crate::request::Call;
-use punctual_base::command_job::ALL_HOSTS_QUEUE;
+use punctual_base::command_job::{ALL_HOSTS_QUEUE, host_queue};
 use punctual_base::ids::{QueueId, QueueNo, ScheduleId, TenantId};
 use punctual_model::access::{Token, TokenSpec};
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
+use punctual_model::execution::Labels;
+use punctual_model::host;
 use punctual_state::memory::MemoryState;
 use punctual_validate::problem::Error;
 use reach::{Denial, Reach};
@@ -99,6 +101,22 @@ impl HostGuard {
     /// [`Refusal::InvitedHost`].
     pub fn check_claim(&self, queues: &[QueueId]) -> Result<(), Refusal> {
         reject(queues.iter().find(|queue| self.denies(queue)), false)
+    }
+
+    /// Keeps an invited host's worker from counting as another invited host. Its label `host` becomes a list, which
+    /// matches the same jobs but identifies no host. Other tokens keep the label, because applications run on hosts too.
+    pub fn disown_host_label(&self, labels: &mut Labels) {
+        let Some(name) = host::name_in(labels) else {
+            return;
+        };
+        // A host's token has the name of its queue.
+        let mut ids = self.token.spec.parent.iter().chain([&self.token.id]);
+        let own_tenant = ids.find_map(|id| self.hosts.get(id.as_str()));
+        let named = self.hosts.get_key_value(host_queue(name).as_str());
+        if named.is_some_and(|(queue, tenant)| own_tenant == Some(tenant) && self.denies(queue)) {
+            let list = format!("{name},{name}");
+            labels.insert(host::LABEL.to_owned(), list);
+        }
     }
 
     /// Checks that the token may add or change jobs in `queue`. `None` stands for all queues.
