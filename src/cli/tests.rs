@@ -13,6 +13,7 @@ use super::*;
 mod batches;
 mod compare;
 mod explain;
+mod hosts;
 mod http_job;
 mod import;
 mod limits_and_pauses;

@@ -234,9 +234,24 @@ impl V1<'_> {
         contains: Option<&str>,
         command: Option<&str>,
     ) -> Result<Answer<Page<Schedule>>, Error> {
+        self.search_host_schedules(filter, contains, command, None)
+            .await
+    }
+
+    /// [`V1::search_commands`], limited to schedules that use the queue of `host`, or require it as the label `host`.
+    ///
+    /// # Errors
+    /// As [`V1::search_commands`].
+    pub async fn search_host_schedules(
+        self,
+        filter: &ListFilter,
+        contains: Option<&str>,
+        command: Option<&str>,
+        host: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
         let call = filter.page_request(self.client.tenant_path("schedules"));
         let call = call.query("contains", contains).query("command", command);
-        self.client.call(call).await
+        self.client.call(call.query("host", host)).await
     }
 
     /// Runs a schedule's job now. `body` is a [`punctual_wire::v1::TriggerSchedule`] or JSON of that form.

@@ -118,6 +118,16 @@ fn joined_hosts(api: &Api, call: &Call, tenant: &TenantId) -> Vec<String> {
         .collect()
 }
 
+/// Whether `name` was invited for `tenant`. This outlasts its token, which is revoked before the host is retired.
+fn is_invited(api: &Api, call: &Call, tenant: &TenantId, name: &str) -> bool {
+    let state = api.replica.published();
+    state.invited_hosts.iter().any(|(queue, served)| {
+        served == tenant
+            && host_of(queue.as_str()) == Some(name)
+            && call.rights.allows_queue(queue.as_str())
+    })
+}
+
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
     let page = api.long_read(move |api| {
@@ -171,7 +181,7 @@ async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let reader = api.state(&call);
         reader.is_missed_host(punctual_api::reads::tenant_no(&reader, &tenant)?, &name)?
     };
-    if is_missed {
+    if is_missed || (rows.is_empty() && is_invited(&api, &call, &tenant, &name)) {
         let command = RetireHost {
             tenant: Some(tenant),
             name,

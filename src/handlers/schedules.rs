@@ -26,6 +26,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 const COMMAND_FILTER: &str = "Only schedules whose command contains this text, ignoring case. The token must be allowed to read payloads.";
+const HOST_FILTER: &str =
+    "Only schedules in this host's queue, or that require it as the label `host`, ignoring case.";
 const DELETE_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::ScheduleNotFound,
@@ -262,6 +264,7 @@ fn reads() -> Vec<Route> {
             "Only schedules whose name contains this text, ignoring case.",
         )
         .param("command", "string", COMMAND_FILTER)
+        .param("host", "string", HOST_FILTER)
         .param("queue", "string", "Only schedules in this queue.")
         .param("kind", "string", "Only schedules of this kind.")
         .param("label", "string", "Filter by `name=value`, or by `name`.")

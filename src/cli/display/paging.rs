@@ -24,9 +24,16 @@ pub(crate) struct PageArgs {
     /// Continue an earlier list, from the next_cursor that `--output json` printed.
     #[arg(long, value_name = "CURSOR")]
     pub(crate) cursor: Option<String>,
+    #[arg(skip)]
+    pages_max: Option<usize>,
 }
 
 impl PageArgs {
+    /// Ends the list after this many pages, unless `--all` is given. For a filter that few of many items match.
+    pub(crate) fn limit_pages(&mut self, max: usize) {
+        self.pages_max = (!self.all).then_some(max);
+    }
+
     /// Maximum number of items to show.
     pub(crate) const fn max_items(&self) -> u32 {
         if self.all { u32::MAX } else { self.limit }
@@ -87,6 +94,7 @@ where
     // The items exactly as the server sent them, for `--output json`.
     let mut sent: Vec<Json> = Vec::new();
     let mut cursor = args.cursor.clone();
+    let mut pages = 0;
     loop {
         let have = u32::try_from(rows.len()).unwrap_or(u32::MAX);
         let want = args.max_items().saturating_sub(have).min(PAGE_MAX);
@@ -97,7 +105,9 @@ where
             sent.extend(page.items);
         }
         cursor = page.value.next_cursor;
-        if cursor.is_none() || rows.len() >= args.max_items() as usize {
+        pages += 1;
+        let is_full = rows.len() >= args.max_items() as usize;
+        if cursor.is_none() || is_full || args.pages_max == Some(pages) {
             break;
         }
     }
@@ -109,7 +119,9 @@ where
         return Ok(());
     }
     output.table(headings, &rows);
-    if cursor.is_some() {
+    if cursor.is_some() && args.pages_max == Some(pages) {
+        output.note("the search stopped early; use --all to search the rest");
+    } else if cursor.is_some() {
         let shown = rows.len();
         output.note(&format!(
             "showing the first {shown}; use --all or a higher --limit to see more"

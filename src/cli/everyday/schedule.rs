@@ -129,6 +129,9 @@ pub(crate) struct ListSchedulesArgs {
     /// Only schedules whose command contains this text. Your token must be allowed to read payloads.
     #[arg(long, value_name = "TEXT")]
     command: Option<String>,
+    /// Only schedules that target this host by name. Without --all, searches up to 200,000 schedules.
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
 }
 
 /// The arguments of `punctual schedule resume`.
@@ -298,9 +301,18 @@ async fn delete(
     Ok(())
 }
 
-async fn list(args: ListSchedulesArgs, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn list(
+    mut args: ListSchedulesArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    /// The server examines up to 10,000 schedules for each page.
+    const HOST_PAGES_MAX: usize = 20;
+    let (command, host) = (args.command.as_deref(), args.host.as_deref());
+    if host.is_some() {
+        args.list.page.limit_pages(HOST_PAGES_MAX);
+    }
     let list = &args.list;
-    let command = args.command.as_deref();
     let fetch = |size, cursor| {
         let filter = ListFilter {
             // Include payloads in JSON output, because scripts use it to copy schedules.
@@ -311,7 +323,7 @@ async fn list(args: ListSchedulesArgs, client: &Client, output: &Output) -> Resu
         async move {
             client
                 .v1()
-                .search_commands(&filter, contains, command)
+                .search_host_schedules(&filter, contains, command, host)
                 .await
         }
     };

@@ -9,12 +9,16 @@ use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Millis};
-use punctual_client::Client;
 use punctual_client::worker::HOST_LABEL;
+use punctual_client::{Client, ListFilter};
 use punctual_wire::Host;
 
 /// A live host's record is updated about once a minute.
 const OFFLINE_AFTER: Millis = Millis::minutes(3);
+/// `retire` names about this many schedules.
+const NAMES_MAX: u32 = 20;
+/// `retire` searches this many pages, for each of which the server examines up to 10,000 schedules.
+const PAGES_MAX: usize = 5;
 
 /// The subcommands of `punctual host`.
 #[derive(Debug, Subcommand)]
@@ -55,9 +59,45 @@ pub(crate) async fn run(
         HostCommand::Retire { host, reason } => {
             let answer = client.retire_host(&host, reason.as_deref()).await?;
             output.response(&answer, |_| output.line(&format!("retired host {host}")));
+            note_schedules(&host, client, output).await;
         }
     }
     Ok(Code::Ok)
+}
+
+/// Names the schedules that still target `host`. The host is already retired, so a failed search is not an error.
+async fn note_schedules(host: &str, client: &Client, output: &Output) {
+    let mut filter = ListFilter {
+        state: Some("active,paused".into()),
+        page_size: Some(NAMES_MAX),
+        ..ListFilter::default()
+    };
+    let (mut names, mut is_complete) = (Vec::new(), false);
+    for _ in 0..PAGES_MAX {
+        let search = client
+            .v1()
+            .search_host_schedules(&filter, None, None, Some(host));
+        let Ok(page) = search.await.map(|it| it.value) else {
+            break;
+        };
+        names.extend(page.items.into_iter().filter_map(|it| it.schedule_id));
+        is_complete = page.next_cursor.is_none();
+        if is_complete || names.len() >= NAMES_MAX as usize {
+            break;
+        }
+        filter.cursor = page.next_cursor;
+    }
+    if !names.is_empty() {
+        output.note(&format!(
+            "warning: these schedules still target {host}: {}; delete them, or move them to another host",
+            names.join(", ")
+        ));
+    }
+    if !is_complete {
+        output.note(&format!(
+            "more schedules may target {host}; list them with `punctual schedule list --host {host} --all`"
+        ));
+    }
 }
 
 fn row(host: &Host) -> Vec<String> {

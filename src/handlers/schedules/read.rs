@@ -13,12 +13,14 @@ use punctual_api::reads::{
 };
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
+use punctual_base::command_job::host_queue;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::date::civil_from_days;
 use punctual_base::width;
 use punctual_calendar::Preview;
 use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
+use punctual_model::host::name_in;
 use punctual_model::schedule::{DayTally, JobTemplate, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::lists::{ListReader, PageLimits, has_label};
 use punctual_validate::convert::filters::{label_of, state_filter};
@@ -62,6 +64,8 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let part = query.filter("contains").map(str::to_lowercase);
         let numbers = api.replica.memory().queue_numbers.clone();
         let queue = queue.map(|name| numbers.get(name.as_str()).copied());
+        let host = query.filter("host");
+        let host = host.map(|name| (name, numbers.get(host_queue(name).as_str()).copied()));
         let keep = |row: &Schedule, status: &ScheduleStatus| {
             let template = &row.spec.template;
             states
@@ -77,6 +81,11 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                     .as_ref()
                     .is_none_or(|part| row.id.as_str().contains(part))
                 && queue.is_none_or(|no| no == Some(row.queue))
+                && host.is_none_or(|(name, own_queue)| {
+                    own_queue == Some(row.queue)
+                        || name_in(&template.requires)
+                            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+                })
                 && reached.as_ref().is_none_or(|q| q.contains(&row.queue))
                 && calendar.is_none_or(|name| row.spec.rule.calendars.iter().any(|c| c == name))
                 && kind.as_deref().is_none_or(|k| k == template.kind.as_str())

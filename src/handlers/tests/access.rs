@@ -1,6 +1,7 @@
 //! Tests the permissions of every route, with every role, inside and outside a token's tenants and queues.
 
 mod forwarded_requests;
+mod host_records;
 mod invited_hosts;
 mod matrix;
 
