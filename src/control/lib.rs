@@ -1,7 +1,8 @@
 //! The control plane turns manifests into a stored plan, and a plan into commands.
 //!
-//! The scheduler works without it. Its other parts are the crate `manifest` (validation of files), `state::desired` and
-//! `state::control` (planning and applying), the crate `provider` (workers for external jobs) and `cli::control`.
+//! The scheduler works without it. Its other parts are the crate `manifest` (validation of files),
+//! `state::desired_state` and `state::control` (planning and applying), the crate `provider` (workers for external
+//! jobs) and `cli::control`.
 //!
 //! Reading order: `endpoints`, `planning`, `apply_plan`, then `native_resources` for Punctual's own objects. For jobs
 //! at providers: `provider_checks`, `step_reports`, `provider_scans` and `health`.
