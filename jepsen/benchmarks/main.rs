@@ -14,14 +14,14 @@ use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, Plan, ScheduleSet};
 use jepsen::bench::report::{BenchmarkSetup, line, regressions};
 use jepsen::bench::{
     console_pages, data_growth, disruptions, fair_keys, high_concurrency, idle_schedules, job_cost,
-    labels, maintenance, workloads,
+    labels, maintenance, names, workloads,
 };
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Settings added to each node's default configuration, except in the `mission` benchmark.
+/// Settings added to each node's default configuration, except in the `top-of-hour` benchmark.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
 
 /// Measures a punctual release build on this machine.
@@ -30,13 +30,16 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Benchmarks to run, separated by commas: w1 (create, with w2: complete), w3 (burst), w4 (steady load), w5 (idle
-    /// schedules), w6 (every-minute schedules), w7 to w10 (failover and maintenance), w11 (console), w12 to w14 (high
-    /// concurrency), w15 (data growth), w16 (disruptions), w17 (an hour of full load), replan (calendar and time zone
-    /// changes), replay (w10 with dead letters), hot (w13 with schedules), logs (a flood of job output), labels (a
-    /// search among ten million executions), mission (bursts among 50 million schedules), submit, claim and batches
-    /// (CPU time per job), idle (CPU time without jobs), fair (100,000 keys with and without fair turns).
-    #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
+    /// Benchmarks to run, separated by commas, with their aliases in brackets: throughput (w1, w2), burst (w3),
+    /// steady-load (w4), idle-schedules (w5), every-minute (w6), failover (w7), rolling-restart (w8), snapshot (w9),
+    /// bulk-cancel (w10), console (w11), every-second (w12), tenant-burst (w13), lease-renewals (w14), data-growth
+    /// (w15), disruptions (w16), sustained-load (w17), hot-tenant (hot), top-of-hour (mission), replan, replay, logs,
+    /// labels, submit, claim, batches, idle and fair. jepsen/benchmarks/README.md describes them.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "throughput,burst,steady-load,idle-schedules,every-minute"
+    )]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
     #[arg(long)]
@@ -44,42 +47,43 @@ struct Options {
     /// Also run the large sizes: 100,000 jobs due at one instant, and 5,000,000 idle schedules.
     #[arg(long)]
     full: bool,
-    /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for w5,
-    /// and for mission 50 million on one node or five million on three.
+    /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for idle-schedules,
+    /// and for top-of-hour 50 million on one node or five million on three.
     #[arg(long)]
     resting: Option<usize>,
-    /// For `mission`: how many schedules are due at once. Up to six sizes, separated by commas.
+    /// For `top-of-hour`: how many schedules are due at once. Up to six sizes, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "50000")]
     burst: Vec<usize>,
-    /// For `mission`: how many schedules of all tenants are due on the hour, with 60 s of jitter. The default is
+    /// For `top-of-hour`: how many schedules of all tenants are due on the hour, with 60 s of jitter. The default is
     /// 210,000, or none with --resting or --quick.
     #[arg(long)]
     jittered: Option<usize>,
-    /// For `mission`: measure only this many bursts. The one with jitter comes first.
+    /// For `top-of-hour`: measure only this many bursts. The one with jitter comes first.
     #[arg(long, value_name = "N")]
     first: Option<usize>,
-    /// For `mission`: add this many microseconds to each read that reaches the disk.
+    /// For `top-of-hour`: add this many microseconds to each read that reaches the disk.
     #[arg(long, default_value_t = 0)]
     read_delay_us: u64,
-    /// For `mission`: on how many days the due schedules have run before.
+    /// For `top-of-hour`: on how many days the due schedules have run before.
     #[arg(long, default_value_t = 30)]
     age_days: usize,
-    /// For `mission`: how often to measure each burst (default: 1; 0 only loads). For w7: the failovers (default: 50).
+    /// For `top-of-hour`: how often to measure each burst (default: 1; 0 only loads). For `failover`: the failovers
+    /// (default: 50).
     #[arg(long)]
     rounds: Option<usize>,
     /// For `submit`, `claim`, `batches` and `idle`: the shortest time to measure.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// For `mission`: do not fail when a result misses its target.
+    /// For `top-of-hour`: do not fail when a result misses its target.
     #[arg(long)]
     report_only: bool,
-    /// For `mission` on one node: keep the data here. A later run continues the load, or only measures bursts.
+    /// For `top-of-hour` on one node: keep the data here. A later run continues the load, or only measures bursts.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Extra node configuration, as TOML. Benchmarks w8 to w10 and fair ignore it.
+    /// Extra node configuration, as TOML. The benchmarks rolling-restart, snapshot, bulk-cancel and fair ignore it.
     #[arg(long, default_value = "")]
     settings: String,
-    /// Write the chart of the data growth benchmark (w15) to this SVG file.
+    /// Write the chart of the `data-growth` benchmark to this SVG file.
     #[arg(long)]
     plot: Option<PathBuf>,
     /// Compare with the baseline in this file. Fail if a measurement is over 1.5 times its baseline in all of five
@@ -93,12 +97,12 @@ struct Options {
 
 impl Options {
     fn validate(&self) -> Result<(), &'static str> {
-        let runs = |name: &str| self.only.iter().any(|it| it == name);
-        if self.nodes == 0 || (self.nodes == 2 && runs("mission")) {
+        let runs = |name: &str| self.only.iter().any(|it| names::resolve(it) == name);
+        if self.nodes == 0 || (self.nodes == 2 && runs("top-of-hour")) {
             return Err("--nodes must be 1 or 3");
         }
-        if self.failovers() == 0 && runs("w7") {
-            return Err("--rounds must be at least 1 for w7");
+        if self.failovers() == 0 && runs("failover") {
+            return Err("--rounds must be at least 1 for failover");
         }
         Ok(())
     }
@@ -210,8 +214,8 @@ async fn run(options: &Options) -> Result<(), String> {
             println!("{}", line(&setting, &name, metrics.clone()));
             all.push((name, metrics));
         };
-        match workload.as_str() {
-            "mission" => measure_mission(options, print).await?,
+        match names::resolve(workload) {
+            "top-of-hour" => measure_mission(options, print).await?,
             "submit" | "claim" | "batches" => {
                 let cluster = Cluster::start_exact(options.nodes, &options.node_settings()).await?;
                 let jobs = 50_000 / options.scale();
@@ -243,60 +247,64 @@ async fn measure(
     };
     match workload {
         "idle" => print(job_cost::idle(&fresh().await?, options.seconds).await),
-        "w1" => {
+        "throughput" => {
             print(workloads::create_minimal(&fresh().await?, 50_000 / scale).await?);
             let lines = workloads::create_and_drain(&fresh().await?, 50_000 / scale).await?;
             lines.into_iter().for_each(print);
         }
-        "w3" => {
+        "burst" => {
             for count in sizes(20_000, 100_000) {
                 print(workloads::burst(&fresh().await?, count, false).await?);
             }
             print(workloads::burst(&fresh().await?, 20_000 / scale, true).await?);
         }
-        "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
-        "w5" => {
+        "steady-load" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
+        "idle-schedules" => {
             for count in sizes(options.resting.unwrap_or(500_000), 5_000_000) {
                 print(idle_schedules::run(&mut fresh().await?, count).await?);
             }
         }
-        "w6" => {
+        "every-minute" => {
             for count in sizes(10_000, 100_000) {
                 print(workloads::every_minute(&fresh().await?, count, 3).await?);
             }
         }
-        "w7" => {
+        "failover" => {
             for vanishes in [false, true] {
                 print(maintenance::failover(options.failovers(), vanishes, &settings).await?);
             }
         }
         "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
-        "w8" => print(maintenance::rolling_restart(10 / scale).await?),
-        "w9" => print(maintenance::snapshot(5_000_000_000 / scale as u64).await?),
-        "w10" => print(maintenance::cancel(1_000_000 / scale).await?),
+        "rolling-restart" => print(maintenance::rolling_restart(10 / scale).await?),
+        "snapshot" => print(maintenance::snapshot(5_000_000_000 / scale as u64).await?),
+        "bulk-cancel" => print(maintenance::cancel(1_000_000 / scale).await?),
         "replay" => print(maintenance::replay(1_000_000 / scale).await?),
-        "w11" => print(console_pages::pages(&fresh().await?, 1_000_000 / scale).await?),
-        "w12" => {
+        "console" => print(console_pages::pages(&fresh().await?, 1_000_000 / scale).await?),
+        "every-second" => {
             for count in [1_000, 200] {
                 print(high_concurrency::every_second(&fresh().await?, count, 30 / scale).await?);
             }
         }
-        "w13" => {
+        "tenant-burst" => {
             for has_hot in [false, true] {
                 print(high_concurrency::tenants(&fresh().await?, 500_000 / scale, has_hot).await?);
             }
         }
-        "hot" => print(high_concurrency::hot_schedules(&fresh().await?, 100_000 / scale).await?),
+        "hot-tenant" => {
+            print(high_concurrency::hot_schedules(&fresh().await?, 100_000 / scale).await?)
+        }
         "logs" => print(jepsen::bench::log_flood::flood(&fresh().await?, 60 / scale).await?),
         "labels" => print(labels::search(&fresh().await?, 10_000_000 / scale).await?),
         "fair" => fair_keys::compare(options.nodes, 100_000 / scale, print).await?,
-        "w14" => print(high_concurrency::renewals(&fresh().await?, 10_000 / scale).await?),
-        "w15" => {
+        "lease-renewals" => {
+            print(high_concurrency::renewals(&fresh().await?, 10_000 / scale).await?)
+        }
+        "data-growth" => {
             let lines = data_growth::costs_by_size(options.nodes, &settings, scale).await?;
             lines.into_iter().for_each(print);
         }
-        "w16" => print(disruptions::windows(1_000_000 / scale, &settings).await?),
-        "w17" => print(disruptions::full_load(60 / scale, &settings).await?),
+        "disruptions" => print(disruptions::windows(1_000_000 / scale, &settings).await?),
+        "sustained-load" => print(disruptions::full_load(60 / scale, &settings).await?),
         other => return Err(format!("no workload {other:?}; --help lists them")),
     }
     Ok(())

@@ -37,6 +37,8 @@ async fn bad_options_fail_with_their_cause() {
         ("--nodes 0", "1 or 3"),
         ("--only mission --nodes 2", "1 or 3"),
         ("--only w7 --rounds 0", "at least 1"),
+        ("--only top-of-hour --nodes 2", "1 or 3"),
+        ("--only failover --rounds 0", "at least 1"),
         ("--settings x=1", "its process has exited"),
     ] {
         expect(dir.path(), arguments, 1, message).await;

@@ -1,8 +1,6 @@
 //! Benchmarks real server processes over HTTP, and prints the results as JSON lines. Run it with `scripts/bench`.
 //!
-//! The benchmarks are: W1 create, W2 claim and complete, W3 a burst, W4 steady load, W5 idle schedules, W6 every-minute
-//! schedules, W7 to W10 failover and maintenance, W11 the console, W12 to W14 high concurrency, W15 data growth, W16
-//! and W17 disruptions, and `mission`, a burst at full scale.
+//! `jepsen/benchmarks/README.md` lists the benchmarks. W1 to W17 are their aliases.
 //!
 //! Invariants:
 //! 1. Every measurement comes from the clients or from `/proc` during this run.
@@ -23,6 +21,7 @@ pub mod labels;
 pub mod load;
 pub mod log_flood;
 pub mod maintenance;
+pub mod names;
 mod raft_meter;
 pub mod replan;
 pub mod report;

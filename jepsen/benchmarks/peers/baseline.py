@@ -45,7 +45,9 @@ def measure(row: str, binary: str, options: argparse.Namespace) -> Result:
     if row == "load":
         count = 20_000 if options.smoke else options.schedules
         # With --quick, the run ends without waiting for an idle node.
-        return bench(f"--only mission --report-only --quick --resting {count} --burst 10 --age-days 0 --rounds 0", binary)[0]
+        return bench(
+            f"--only top-of-hour --report-only --quick --resting {count} --burst 10 --age-days 0 --rounds 0", binary
+        )[0]
     name = "idle --nodes 3" if row == "idle_cluster" else row
     return bench(f"--only {name} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
 

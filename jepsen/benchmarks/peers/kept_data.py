@@ -1,4 +1,4 @@
-"""Loads the schedules of the mission benchmark once, and measures on copies, so that every run finds the same rows."""
+"""Loads the schedules of the top-of-hour benchmark once, and measures on copies, so that each run finds the same rows."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def workload(schedules: int, bursts: list[int], age_days: int, *, smoke: bool) -
     sizes = f"{schedules} --jittered {JITTERED}"
     if smoke:
         sizes, bursts = "50000 --jittered 2000 --quick", [size // 10 for size in bursts]
-    return f"--only mission --report-only --resting {sizes} --burst {','.join(map(str, bursts))} --age-days {age_days}"
+    return f"--only top-of-hour --report-only --resting {sizes} --burst {','.join(map(str, bursts))} --age-days {age_days}"
 
 
 def copy_or_link(source: str, target: str) -> None:

@@ -29,8 +29,10 @@ from processes import Result, bench, digest, exit_on_sigterm, log, output_of
 REPOSITORY = Path(__file__).parents[3]
 SECONDS = 10
 DIST_BUILD = "a `scripts/dist` build"
-#: The measurements that each value of --only selects. The last two values write no table.
-GROUPS = {name: table.groups for name, table in page_text.TABLES.items()} | {"cluster": ["cluster"], "mission": ["mission"]}
+#: The measurements that each value of --only selects. The last three values write nothing to the page.
+GROUPS = {name: table.groups for name, table in page_text.TABLES.items()} | {
+    name: [name] for name in ("baseline", "cluster", "mission")
+}
 
 
 def machine() -> str:
@@ -84,8 +86,8 @@ def steps(binary: str, options: argparse.Namespace) -> dict[str, Callable[[], ob
         for name in server_cost.WORKLOADS[::order]:
             found[f"cost.{name}.{number}"] = partial(server_cost.measure, name, installed, 0 if smoke else SECONDS)
     quick = " --quick" if smoke else ""
-    found["steady"] = partial(bench, f"--only w12{quick}", binary)
-    found["failover"] = partial(bench, f"--only w7 --rounds {1 if smoke else 15}", binary)
+    found["steady"] = partial(bench, f"--only every-second{quick}", binary)
+    found["failover"] = partial(bench, f"--only failover --rounds {1 if smoke else 15}", binary)
     found["faults"] = partial(chaos_matrix, smoke=smoke)
     return found | mission_steps(binary, options)
 
@@ -124,8 +126,8 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, and write to copies in the directory")
     options = parser.parse_args(arguments)
     # The faults need root, so they run only on request.
-    left_out = ["faults"] if options.baseline else ["faults", "baseline"]
-    options.only = options.only or [name for name in page_text.TABLES if name not in left_out]
+    usual = [name for name in page_text.TABLES if name != "faults"]
+    options.only = options.only or usual + (["baseline"] if options.baseline else [])
     if "baseline" in options.only and not options.baseline:
         parser.error("the table baseline needs --baseline NAME BINARY")
     if options.baseline and not Path(options.baseline[1]).is_file():
@@ -183,12 +185,14 @@ def main() -> None:
         sys.exit(f"The page is unchanged. Run the command again to measure: {', '.join(missing)}")
 
     root = directory if options.smoke else REPOSITORY
-    for page in (page_text.PAGE, page_text.README):
+    for page in page_text.FILES:
         if not (root / page).exists():
             (root / page).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(REPOSITORY / page, root / page)
     tables = [name for name in chosen if name in page_text.TABLES]
-    page_text.write(root, results, tables, f"{build} of commit `{commit}`, on {machine()}")
+    page_text.write(root, results, tables, {"build": build, "commit": commit, "machine": machine()})
+    if "baseline" in chosen:
+        sys.stdout.write(page_text.baseline(results) + "\n")
     log(f"tables written to {root / page_text.PAGE}: {', '.join(tables) or 'none'}")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import re
 import sys
 import textwrap
@@ -18,7 +19,18 @@ from tables import chart, duration, ratio, table
 PAGE = "docs/reference/performance.md"
 CHART = "docs/pictures/bursts.svg"
 README = "README.md"
-CAPTION = "Measured with"
+MATRIX = "jepsen/failover-times.md"
+#: The build, commit and machine of each table. The page states what the tables have in common.
+BUILDS = "jepsen/benchmarks/page-builds.json"
+FILES = [PAGE, README, MATRIX, BUILDS]
+SETUP_HEADING, MATRIX_HEADING = "Machine and build", "Results"
+#: The rows of the page's failover table, and the faults that each summarises.
+FAULT_GROUPS = {
+    "A machine dies or freezes": ["silent", "frozen"],
+    "A disk hangs": ["disk-hang"],
+    "A node loses all or some links to its peers": ["cut-off", "no-inbound", "no-outbound", "partial"],
+    "A firewall drops connections, or an address changes": ["forget", "new-address"],
+}
 LIBRARIES = [("TypeScript", "punctual-app", "BullMQ"), ("Python", "punctual-sync", "arq")]
 SYSTEMS = [system for _, ours, peer in LIBRARIES for system in (ours, peer.lower())]
 
@@ -27,8 +39,8 @@ Results = dict[str, list[Result]]
 
 
 def find_block(text: str, heading: str) -> re.Match[str] | None:
-    """Finds the first block below a heading, and the caption that follows it."""
-    return re.search(rf"^#+ {re.escape(heading)}\n\n(.+(\n.+|\n\n{CAPTION}.+)*)", text, re.MULTILINE)
+    """Finds the first block below a heading."""
+    return re.search(rf"^#+ {re.escape(heading)}\n\n(.+(\n.+)*)", text, re.MULTILINE)
 
 
 def replace_blocks(text: str, blocks: dict[str, str]) -> str:
@@ -126,7 +138,7 @@ def rows_of(text: str) -> list[list[str]]:
     return [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")]
 
 
-def faults(results: Results) -> str:
+def matrix(results: Results) -> str:
     """Merges the rows of the chaos matrix that differ only in the number of nodes."""
     header, *body = rows_of(results["faults"][0]["output"])
     times, rows = range(header.index("Nodes") + 1, header.index("Verdict")), []
@@ -134,6 +146,25 @@ def faults(results: Results) -> str:
         sizes = list(group)
         rows.append(case + [" / ".join(row[at].removesuffix(" s") for row in sizes) for at in times])
     return table(header[:2] + [header[at] for at in times], rows)
+
+
+def worst_cases(whole: str) -> str:
+    """Summarises the failover matrix: the longest times for each group of faults, and the total of affected jobs."""
+    header, *body = rows_of(whole)
+    titles = {f"`{fault}`": title for title, group in FAULT_GROUPS.items() for fault in group}
+    groups: dict[str, list[list[str]]] = {}
+    for fault, _role, *measured in body:
+        groups.setdefault(titles.get(fault, fault), []).append(measured)
+    rows = []
+    for title, cases in groups.items():
+        *times, jobs = (re.findall(r"[\d.]+", " ".join(column)) for column in zip(*cases, strict=True))
+        longest = [f"{max(column, key=float)} s" if column else "\N{EN DASH}" for column in times]
+        rows.append([title, *longest, str(sum(map(int, jobs)))])
+    return table(["Fault", *header[2:]], rows)
+
+
+def faults(results: Results) -> str:
+    return worst_cases(matrix(results))
 
 
 def steady(results: Results) -> str:
@@ -158,7 +189,6 @@ class Table(NamedTuple):
 TABLES = {
     "hour": Table("The top of the hour", ["mission", "slow", "cluster"], hour),
     "bursts": Table("Bursts", ["mission", "cluster"], bursts),
-    "baseline": Table("Against a baseline", ["baseline"], baseline),
     "memory": Table("Memory, disk and restarts", ["load", "mission", "cluster"], resources),
     "steady": Table("Steady load", ["steady"], steady),
     "failover": Table("Leader election", ["failover"], failover),
@@ -170,15 +200,31 @@ TABLES = {
 
 def cells(page: str, heading: str) -> list[list[str]]:
     """The body of the table below a heading."""
-    found = find_block(page, heading) or sys.exit(f'error: the heading "{heading}" is missing from {PAGE}; restore it')
+    found = find_block(page, heading) or sys.exit(f'error: the heading "{heading}" is missing; restore it')
     return rows_of(found[1])[1:]
 
 
-def headline(page: str) -> str:
+def describe_setup(builds: dict[str, Result]) -> str:
+    """States the machine and the build once. It names only the tables that were measured in another way."""
+    sentences = []
+    for template, field in [
+        ("Measured with {build}, on {machine}.", "build"),
+        ("The due schedules had {days}-day histories.", "days"),
+    ]:
+        headings: dict[str, list[str]] = {}
+        for name, one in TABLES.items():
+            if field in builds[name]:
+                headings.setdefault(template.format(**builds[name]), []).append(f'"{one.heading}"')
+        usual, *others = headings
+        sentences += [usual, *(f"For {', '.join(headings[other])}: {other}" for other in others)]
+    return textwrap.fill(" ".join(sentences), 120)
+
+
+def headline(page: str, whole_matrix: str, machine: str) -> str:
     """The README's figures. They come from the page, whose tables may be from different runs."""
     jittered, at_once = cells(page, TABLES["hour"].heading)[0], cells(page, TABLES["bursts"].heading)[-2]
-    cores = re.findall(r"(\d+)\scores", page.partition(f"# {TABLES['hour'].heading}\n")[2])[0]
-    dead = [row for row in cells(page, TABLES["faults"].heading) if row[0] in ("`silent`", "`frozen`")]
+    cores = machine.split()[0]
+    dead = [row for row in cells(whole_matrix, MATRIX_HEADING) if row[0] in ("`silent`", "`frozen`")]
     waits, haproxy, nginx = ([float(wait) for row in dead for wait in row[column].split(" / ")] for column in (2, 4, 5))
     return (
         f"On {cores} cores, with {jittered[0]} schedules due on the hour and 60 seconds of jitter, 95% of the runs start"
@@ -191,19 +237,20 @@ def headline(page: str) -> str:
     )
 
 
-def write(root: Path, results: Results, names: list[str], build: str) -> None:
-    """Replaces the named tables, and leaves the others as they are."""
-    blocks = {}
-    for heading, groups, render in (TABLES[name] for name in names):
-        caption = f"{CAPTION} {build}."
-        if "mission" in groups:
-            caption += f" The due schedules had {results['mission'][0]['aged_days']}-day histories."
-        blocks[heading] = f"{render(results)}\n\n{textwrap.fill(caption, 120)}"
-    page = replace_blocks((root / PAGE).read_text(), blocks)
-    files = {
-        PAGE: page,
-        README: replace_blocks((root / README).read_text(), {"Performance": textwrap.fill(headline(page), 120)}),
-    }
+def write(root: Path, results: Results, names: list[str], build: Result) -> None:
+    """Replaces the named tables, and leaves the others as they are. `build` has the build, commit and machine."""
+    files = {name: (root / name).read_text() for name in FILES}
+    blocks, builds = {}, json.loads(files[BUILDS])
+    for name in names:
+        heading, groups, render = TABLES[name]
+        blocks[heading] = render(results)
+        builds[name] = build | ({"days": results["mission"][0]["aged_days"]} if "mission" in groups else {})
+    if "faults" in names:
+        files[MATRIX] = replace_blocks(files[MATRIX], {MATRIX_HEADING: matrix(results)})
+    files[BUILDS] = json.dumps(builds, indent=2) + "\n"
+    files[PAGE] = replace_blocks(files[PAGE], {**blocks, SETUP_HEADING: describe_setup(builds)})
+    figures = headline(files[PAGE], files[MATRIX], builds["hour"]["machine"])
+    files[README] = replace_blocks(files[README], {"Performance": textwrap.fill(figures, 120)})
     if "bursts" in names:
         files[CHART] = chart(results["mission"][2:])
     for name, text in files.items():

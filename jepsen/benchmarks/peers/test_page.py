@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 import tempfile
 import unittest
@@ -62,31 +63,59 @@ class PageTest(unittest.TestCase):
         for heading in "AC":
             self.assertRaises(SystemExit, page_text.replace_blocks, old, {heading: "| new |"})
 
-    def test_one_table_is_refreshed_alone_and_records_its_build(self) -> None:
-        before = {name: (page.REPOSITORY / name).read_text() for name in (page_text.PAGE, page_text.README)}
-        for name, text in before.items():
+    def copy_files(self) -> dict[str, str]:
+        files = {name: (page.REPOSITORY / name).read_text() for name in page_text.FILES}
+        for name, text in files.items():
             (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (self.directory / name).write_text(text)
-        for build in ("one build", "another build"):
-            page_text.write(
-                self.directory, {"failover": [{"first_grant_ms": {"p50": 1, "max": 2}}] * 2}, ["failover"], build
-            )
+        return files
+
+    def test_the_summaries_agree_with_the_recorded_tables_and_builds(self) -> None:
+        before = self.copy_files()
+        page_text.write(self.directory, {}, [], {})
+        self.assertEqual({name: (self.directory / name).read_text() for name in before}, before)
+        self.assertIn(page_text.worst_cases(before[page_text.MATRIX]), before[page_text.PAGE])
+
+    def test_one_table_is_refreshed_alone_and_only_another_setup_is_named(self) -> None:
+        before = self.copy_files()
+        results = {"failover": [{"first_grant_ms": {"p50": 1, "max": 2}}] * 2}
+        builds = json.loads(before[page_text.BUILDS])
+        page_text.write(self.directory, results, ["failover"], builds["failover"] | {"commit": "new"})
         added = set((self.directory / page_text.PAGE).read_text().splitlines()) - set(before[page_text.PAGE].splitlines())
-        rows = {f"| Dead {part} | 1 ms | 2 ms |" for part in ("process", "machine")}
-        self.assertEqual(added, {*rows, "Measured with another build."})
+        self.assertEqual(added, {f"| Dead {part} | 1 ms | 2 ms |" for part in ("process", "machine")})
+        self.assertEqual(json.loads((self.directory / page_text.BUILDS).read_text())["failover"]["commit"], "new")
+
+        page_text.write(self.directory, results, ["failover"], {"build": "another build", "machine": "64 cores"})
+        words = " ".join((self.directory / page_text.PAGE).read_text().split())
+        self.assertIn('For "Leader election": Measured with another build, on 64 cores.', words)
         self.assertEqual((self.directory / page_text.README).read_text(), before[page_text.README])
 
     def test_the_readme_names_the_cores_that_were_measured(self) -> None:
-        text = (page.REPOSITORY / page_text.PAGE).read_text()
-        block = tables.table(list("abcdef"), [list("123456")]) + "\n\nMeasured with a build, on 64 cores."
-        self.assertIn("On 64 cores", page_text.headline(page_text.replace_blocks(text, {"The top of the hour": block})))
+        files = self.copy_files()
+        builds = json.loads(files[page_text.BUILDS])
+        builds["hour"]["machine"] = "64 cores (a model)"
+        (self.directory / page_text.BUILDS).write_text(json.dumps(builds))
+        page_text.write(self.directory, {}, [], {})
+        self.assertIn("On 64 cores", (self.directory / page_text.README).read_text())
+
+    def test_the_failover_summary_has_the_longest_time_of_each_group_of_faults(self) -> None:
+        none = "\N{EN DASH}"
+        rows = [
+            ["`silent`", "leader", f"9.5 / {none}", "0 / 1"],
+            ["`frozen`", "follower", "1.0 / 13.0", "2 / 0"],
+            ["`other`", "leader", f"{none} / {none}", "0 / 0"],
+        ]
+        summary = page_text.worst_cases(tables.table(["Fault", "On", "Wait", "Jobs"], rows))
+        self.assertEqual(
+            page_text.rows_of(summary)[1:], [["A machine dies or freezes", "13.0 s", "3"], ["`other`", none, "0"]]
+        )
 
     def test_both_cluster_sizes_of_a_fault_share_a_row(self) -> None:
         cases = [("leader", 3, 1.5), ("leader", 5, 1.7), ("follower", 3, 0.2), ("follower", 5, 0.3)]
         rows = [["`frozen`", role, str(nodes), f"{wait} s", "valid"] for role, nodes, wait in cases]
         output = tables.table(["Fault", "On", "Nodes", "Server list", "Verdict"], rows) + "\n\n4 runs"
         self.assertEqual(
-            page_text.rows_of(page_text.faults({"faults": [{"output": output}]})),
+            page_text.rows_of(page_text.matrix({"faults": [{"output": output}]})),
             [["Fault", "On", "Server list"], ["`frozen`", "leader", "1.5 / 1.7"], ["`frozen`", "follower", "0.2 / 0.3"]],
         )
 
