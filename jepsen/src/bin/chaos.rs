@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use jepsen::chaos::check::Verdict;
 use jepsen::chaos::deployed::matrix;
-use jepsen::chaos::{join, network, run, soak};
+use jepsen::chaos::{full, join, network, run, soak};
 
 /// Breaks a Punctual cluster while clients use it, and checks what they saw.
 ///
@@ -34,6 +34,8 @@ enum ChaosCommand {
     Check { dir: PathBuf },
     /// Run the six 60-second chaos tests of scripts/test in parallel
     Ci,
+    /// Run every workload once, including --reorder and those that `--workload all` leaves out
+    Full(full::FullOptions),
     /// Build a cluster with init, invite and join, replace its first machine, and let its certificates expire
     Join(join::JoinOptions),
     /// Run every lasting fault with the shipped clients, and print their failover times
@@ -53,6 +55,7 @@ async fn main() -> ExitCode {
     let judged = match task {
         Some(ChaosCommand::Check { dir }) => run::check_run(&dir),
         Some(ChaosCommand::Ci) => soak::ci().await,
+        Some(ChaosCommand::Full(options)) => full::full(&options).await,
         Some(ChaosCommand::Join(options)) => match join::join(&options).await.transpose() {
             Some(judged) => judged,
             None => return ExitCode::from(77),

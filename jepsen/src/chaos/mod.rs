@@ -17,6 +17,7 @@ pub mod check;
 mod client;
 pub mod deployed;
 mod edn_export;
+pub mod full;
 mod history;
 pub mod join;
 pub mod nemesis;
@@ -120,4 +121,29 @@ fn signed(number: impl TryInto<i64>) -> i64 {
 fn quantile(sorted: &[i64], percent: usize) -> i64 {
     let place = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(place).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_example_of_the_extension_guide_is_in_the_file_linked_before_it() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals");
+        let page = fs::read_to_string(folder.join("extending-chaos.md")).unwrap();
+        let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let parts: Vec<_> = page.split("```").collect();
+        let mut examples = 0;
+        for [prose, block] in parts.as_chunks().0 {
+            let (language, code) = block.split_once('\n').unwrap();
+            if language != "sh" {
+                let link = prose.rsplit("](").next().unwrap();
+                let file = link.split_once(')').unwrap().0;
+                let source = fs::read_to_string(folder.join(file)).unwrap();
+                assert!(words(&source).contains(&words(code)), "{file}: {code}");
+                examples += 1;
+            }
+        }
+        assert!(examples >= 3);
+    }
 }

@@ -122,7 +122,8 @@ impl Options {
             w.nemesis().is_none() && (self.servers.is_empty() || *w != Workload::Feed)
         };
         let is_wanted = |w: &Workload| self.workload.contains(w) || (has_all && is_plain(w));
-        Workload::each().into_iter().filter(is_wanted).collect()
+        let selectable = Workload::each().into_iter().chain([Workload::Deletes]);
+        selectable.filter(is_wanted).collect()
     }
 
     /// The faults that the selected workloads need in order to test anything.

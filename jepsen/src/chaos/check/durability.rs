@@ -136,6 +136,14 @@ pub(super) fn no_phantoms(facts: &HistoryView, row: &mut CheckResult) {
     }
 }
 
+pub(super) fn deleted(facts: &HistoryView, row: &mut CheckResult) {
+    let remaining = names(facts.final_state.list("schedules"));
+    for delete in facts.ok("delete") {
+        let is_gone = !remaining.contains(delete.value.text("id"));
+        row.check_op(is_gone, delete, "the schedule still exists");
+    }
+}
+
 pub(super) fn agreement(facts: &HistoryView, row: &mut CheckResult) {
     for (place, read) in facts.ok("final").enumerate().skip(1) {
         for (list, first) in facts.final_state.as_object().into_iter().flatten() {

@@ -76,6 +76,7 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "The audit log is complete and in order",
         durability::audit,
     ),
+    ("D5", "Deleted schedules stay deleted", durability::deleted),
     (
         "P1",
         "One idempotency key makes one execution",
@@ -469,7 +470,7 @@ pub(super) fn all(calls: &[HistoryOp]) -> Vec<CheckResult> {
             };
             // Without the final state, these checks would report everything as lost. The recovery check (F1) or the
             // run's self-check (V1) reports why it is missing.
-            let compares = "D1 D2 D4 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
+            let compares = "D1 D2 D4 D5 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
             for facts in parts
                 .iter()
                 .filter(|facts| !(compares && facts.final_state.is_null()))

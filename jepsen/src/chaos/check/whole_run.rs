@@ -1,5 +1,7 @@
 //! Checks the run as a whole: node crashes, recovery, availability, lateness, and whether the run tested anything.
 
+use clap::ValueEnum;
+
 use super::{CheckResult, HistoryView, RunningMax, Verdict, grouped};
 use crate::chaos::history::{HistoryOp, MS, Outcome};
 use crate::chaos::nemesis::name;
@@ -187,7 +189,7 @@ pub(super) fn meaningful(facts: &HistoryView, row: &mut CheckResult) {
         "no fault was installed",
     );
     let healed = facts.ok("healed").next().map_or(0, |note| note.end);
-    for workload in Workload::each().into_iter().chain([Workload::Applications]) {
+    for &workload in Workload::value_variants() {
         let name = name(&workload);
         if facts
             .setting

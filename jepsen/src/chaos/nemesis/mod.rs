@@ -71,6 +71,9 @@ pub enum Nemesis {
     Membership,
     /// A node is away until the others have purged the log that it needs
     Snapshot,
+    /// A node is killed, and killed again while it starts. It is the example of `docs/internals/extending-chaos.md`
+    #[value(hide = true)]
+    KillTwice,
     /// All nodes are down for 7 s. If misfire is the only workload, all clocks also jump forward, the first time by a
     /// million seconds
     Outage,
@@ -98,6 +101,7 @@ impl Nemesis {
         let special = [
             Self::All,
             Self::None,
+            Self::KillTwice,
             Self::Outage,
             Self::Upgrade,
             Self::Command,
@@ -230,6 +234,7 @@ impl<'a> ActiveFault<'a> {
             N::All | N::None => Ok(FaultOutcome::Skipped("is no fault")),
             N::Kill => self.kill().await,
             N::KillAtDue => self.kill_at_due().await,
+            N::KillTwice => self.kill_twice().await,
             N::Pause => self.pause().await,
             N::Restart | N::Upgrade => self.restart(nemesis == N::Upgrade).await,
             N::Starve => self.starve().await,

@@ -36,6 +36,14 @@ impl ActiveFault<'_> {
         Ok(FaultOutcome::Skipped("the machine is too busy to aim"))
     }
 
+    pub(super) async fn kill_twice(&mut self) -> ChaosResult<FaultOutcome> {
+        self.victim()?.stop(SIGKILL).await?;
+        self.nodes()?.start(self.order[0])?;
+        sleep_ms(self.rng.between(20, 500)).await;
+        self.victim()?.stop(SIGKILL).await?;
+        Ok(FaultOutcome::Installed(self.named(1)))
+    }
+
     pub(super) async fn pause(&mut self) -> ChaosResult<FaultOutcome> {
         let victims = self.victims()?;
         victims

@@ -62,6 +62,7 @@ impl WorkloadRunner<'_> {
                 Workload::Feed if role == 0 => turn.follow().await,
                 Workload::Plans => turn.plan(all + 1).await,
                 Workload::Upgrade => turn.use_new().await,
+                Workload::Deletes => turn.create_and_delete().await,
                 _ => turn.produce().await,
             }
         }
@@ -128,6 +129,23 @@ impl WorkloadClient<'_> {
             let request = Request::put(self.path(&format!("schedules/{id}")), self.dormant());
             self.client
                 .call("add", json!({"key": key, "id": id}), &request)
+                .await;
+        }
+    }
+
+    async fn create_and_delete(&mut self) {
+        let id = format!("d{}", self.number);
+        let (path, value) = (self.path(&format!("schedules/{id}")), json!({"id": id}));
+        let put = Request::put(&path, self.dormant());
+        // A creation with an unknown outcome could still take effect after the deletion.
+        if self
+            .client
+            .call("create", value.clone(), &put)
+            .await
+            .is_ok()
+        {
+            self.client
+                .call("delete", value, &Request::delete(path))
                 .await;
         }
     }

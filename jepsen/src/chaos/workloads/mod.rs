@@ -55,6 +55,9 @@ pub enum Workload {
     Misfire,
     /// The targets workload, plus writes of a field from the next release, during a rolling upgrade
     Upgrade,
+    /// Schedules are created and deleted. It is the example of `docs/internals/extending-chaos.md`
+    #[value(hide = true)]
+    Deletes,
     /// The shipped clients, which only `--lasting` runs
     #[value(hide = true)]
     Applications,
@@ -78,10 +81,10 @@ const MOVED: &[RequiredEvent] = &[
 ];
 
 impl Workload {
-    /// The workloads that `--workload` can select.
+    /// The workloads that `--help` lists, and that `soak` and `full` run.
     pub(super) fn each() -> Vec<Self> {
         let mut all = Self::value_variants().to_vec();
-        all.retain(|workload| !matches!(workload, Self::All | Self::Applications));
+        all.retain(|workload| !matches!(workload, Self::All | Self::Deletes | Self::Applications));
         all
     }
 
@@ -90,6 +93,7 @@ impl Workload {
             Self::Failover | Self::Plans | Self::Moves => Some(Nemesis::KillAtDue),
             Self::Misfire => Some(Nemesis::Outage),
             Self::Upgrade => Some(Nemesis::Upgrade),
+            Self::Deletes => Some(Nemesis::KillTwice),
             _ => None,
         }
     }
@@ -102,6 +106,7 @@ impl Workload {
             Self::Set | Self::Audit => (3, 900, 0),
             Self::All | Self::Targets | Self::Failover | Self::Moves | Self::Misfire => (0, 0, 3),
             Self::Plans => (1, 700, 0),
+            Self::Deletes => (2, 500, 0),
             Self::Applications => (0, 0, 0),
             Self::Queue | Self::Races | Self::Feed => (3, 900, 3),
             Self::Lease | Self::Retries => (2, 1600, 4),
@@ -135,6 +140,7 @@ impl Workload {
                 }),
             ],
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
+            Self::Deletes => &[("a deletion", |c| c.did("delete"))],
             Self::Moves => MOVED,
             Self::Lease => &[
                 RAN,
