@@ -159,6 +159,7 @@ func (b *batcher) passTurn(queue *submitQueue) {
 }
 
 // sendBatch retries until every submission has an outcome or its caller has given up.
+// No attempt includes the submission of a caller that has given up.
 func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 	defer b.passTurn(queue)
 	var retries request
@@ -166,9 +167,12 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 		if batch = filter(batch, func(one *submission) bool { return one.ctx.Err() == nil }); batch == nil {
 			return
 		}
-		results, err := b.tryBatch(batch, true)
+		results, err := b.tryBatch(batch, &retries.write.hold, true)
 		if rejectsField(err, "/tracestates") { // a server before 0.4
-			results, err = b.tryBatch(batch, false)
+			results, err = b.tryBatch(batch, &retries.write.hold, false)
+		}
+		if err == errCallerGone {
+			continue
 		}
 		var unavailable *UnavailableError
 		if errors.As(err, &unavailable) {
@@ -191,11 +195,12 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 	}
 }
 
-func (b *batcher) tryBatch(batch []*submission, withStates bool) ([]batchResult, error) {
+func (b *batcher) tryBatch(batch []*submission, hold *time.Duration, withStates bool) ([]batchResult, error) {
 	items, keys, header := make([]json.RawMessage, len(batch)), make([]string, len(batch)), http.Header{}
 	body, traceparents := map[string]any{"items": items, "idempotency_keys": keys}, make([]*string, len(batch))
-	tracestates := make([]*string, len(batch))
+	tracestates, callers := make([]*string, len(batch)), make([]<-chan struct{}, len(batch))
 	for i, one := range batch {
+		callers[i] = one.ctx.Done()
 		if tracestates[i] = optional(one.request.Header.Get("Tracestate")); tracestates[i] != nil && withStates {
 			body["tracestates"] = tracestates
 		}
@@ -211,10 +216,11 @@ func (b *batcher) tryBatch(batch []*submission, withStates bool) ([]batchResult,
 	if err != nil {
 		return nil, err
 	}
-	r := &request{Request: batch[0].request.Request, content: content}
+	r := &request{Request: batch[0].request.Request, content: content, write: write{callers, *hold}}
 	r.Path, r.Header = r.Path+":batch", header
 	var response struct{ Items []batchResult }
 	content, err = b.client.try(context.Background(), r, least(b.client.tryTime(batch[0].request), b.client.timeout))
+	*hold = r.write.hold
 	err = decodeResponse(content, err, &response)
 	return response.Items, err
 }

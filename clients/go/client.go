@@ -133,6 +133,7 @@ func (c *Client) Close() { c.failover.closeIdle() }
 
 // Call sends any request, with retries, and decodes the response into out unless out is nil.
 // A write takes effect at most once, because it carries an idempotency key and a write epoch.
+// If ctx ends first, the write may still take effect, but not after a later write of this client.
 func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
 	_, err := c.call(ctx, given, out)
 	return err
@@ -190,6 +191,7 @@ type request struct {
 	failedNodes int
 	lastTry     error
 	receipt     receipt
+	write       write
 }
 
 func newRequest(given api.Request) (r *request, err error) {
@@ -303,9 +305,13 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 	if token != "" {
 		sent.Header.Set("Authorization", "Bearer "+token)
 	}
-	got := c.failover.exchange(server, sent)
+	got := c.failover.exchange(server, sent, &r.write)
 	response, content, err := got.Response, got.content, got.err
-	if err != nil {
+	if err == errCallerGone {
+		return nil, err
+	} else if err == errNotSent {
+		return nil, &UnavailableError{Err: fmt.Errorf("%v: %w", err, limited.Err()), isBusy: true}
+	} else if err != nil {
 		// A deadline counts against the node: with short deadlines, a node that hangs would otherwise be kept.
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.nodes.failed(server)

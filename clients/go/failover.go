@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +63,8 @@ type httpResult struct {
 	*http.Response
 	content []byte
 	err     error
+	// The write was sent twice, and one of the two got no response.
+	isCopied bool
 }
 
 // Not an http.Client: following a redirect would turn a POST into a GET, which succeeds and stores nothing.
@@ -78,19 +81,30 @@ func sendThrough(ctx context.Context, through http.RoundTripper, r *http.Request
 }
 
 // exchange sends one try of a request, which must have a deadline.
-func (f *failover) exchange(server string, r *http.Request) httpResult {
+func (f *failover) exchange(server string, r *http.Request, w *write) httpResult {
 	how := repeatOf(r.Method, r.URL.RequestURI())
 	if !how.hasKey {
 		return f.send(server, r, how.kind)
 	}
-	epoch := f.epoch.header()
-	r.Header.Set(epochHeader, epoch)
-	got := f.send(server, r, how.kind)
-	// A caller that cancels wants no outcome, and a new epoch would make other goroutines repeat their writes.
-	if !errors.Is(r.Context().Err(), context.Canceled) {
-		f.epoch.observe(epoch, got)
+	for {
+		a, err := f.epoch.begin(r.Context(), *w)
+		if err != nil {
+			return httpResult{err: err}
+		}
+		got, isOvertaken := f.sendWrite(server, r, how.kind, a)
+		if !isOvertaken {
+			return got
+		}
+		w.hold = least(holdTimeMin+2*time.Since(a.began), holdTimeMax)
+		r = r.Clone(r.Context()) // a transport may still read the old headers
 	}
-	return got
+}
+
+func (f *failover) sendWrite(server string, r *http.Request, kind requestKind, a *attempt) (got httpResult, isOvertaken bool) {
+	got.err = errAbandoned // stands if the program's transport panics
+	defer func() { isOvertaken = f.epoch.finish(a, got) }()
+	r.Header.Set(epochHeader, a.epoch)
+	return f.send(server, r, kind), false
 }
 
 func (f *failover) send(server string, r *http.Request, kind requestKind) httpResult {
@@ -127,7 +141,7 @@ func (f *failover) precede(ctx context.Context, server string) error {
 	if err != nil || !f.knowsSeveralNodes(route) {
 		return err
 	}
-	return f.exchange(server, harmless).err
+	return f.exchange(server, harmless, &write{}).err
 }
 
 func (f *failover) knowsSeveralNodes(route *nodeRoute) bool {
@@ -170,13 +184,17 @@ func (f *failover) watched(route *nodeRoute, r *http.Request, kind requestKind) 
 	if deadline, _ := ctx.Deadline(); kind != secretKind {
 		defer time.AfterFunc(least(quietTime, deadline.Sub(q.sentAt)/4), func() { f.watch(ctx, q) }).Stop()
 	}
-	got := sendThrough(ctx, route.sender, r, &q.isReceiving)
+	// If a reused connection breaks, net/http silently sends a request with an idempotency key again.
+	var connections atomic.Int32
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
+	got := sendThrough(httptrace.WithClientTrace(ctx, trace), route.sender, r, &q.isReceiving)
 	if instead := q.instead.Load(); got.err != nil && instead != nil {
 		got = *instead
 	} else if got.err == nil && got.StatusCode < 300 && q.isOverdue.Load() {
 		f.postpone(&f.hedgeFrom, slowTime)
 	}
-	if q.isCopied.Load() && r.Header.Get(epochHeader) != "" && isRejection(got) {
+	got.isCopied = q.isCopied.Load() || connections.Load() > 1
+	if got.isCopied && r.Header.Get(epochHeader) != "" && isRejection(got) && !isStale(got) {
 		f.postpone(&f.hedgeFrom, slowTime)
 		return httpResult{err: errUnsettled}
 	}

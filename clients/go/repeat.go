@@ -4,12 +4,8 @@ import (
 	"bytes"
 	"net/http"
 	"path"
-	"strconv"
 	"strings"
-	"sync"
 )
-
-const epochHeader = "X-Write-Epoch"
 
 // requestKind says in which ways a request may be repeated early.
 type requestKind int
@@ -50,35 +46,9 @@ func repeatOf(method, target string) repeat {
 	return found
 }
 
-// writeEpoch is sent with each write. Once a write of a later epoch has arrived, the server rejects those of earlier ones.
-type writeEpoch struct {
-	mu     sync.Mutex
-	value  string
-	number int
-}
-
-func (e *writeEpoch) header() string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.value == "" {
-		e.value, e.number = randomID()+".0", 0
-	}
-	return e.value
-}
-
-// observe ends the epoch that was sent if its write may still be on its way.
-func (e *writeEpoch) observe(sent string, got httpResult) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	switch {
-	case sent != e.value:
-	case got.err != nil || got.StatusCode >= 500 || got.StatusCode == http.StatusRequestTimeout:
-		client, _, _ := strings.Cut(sent, ".")
-		e.number++
-		e.value = client + "." + strconv.Itoa(e.number)
-	case got.StatusCode == http.StatusConflict && bytes.Contains(got.content, []byte(`"stale_epoch"`)):
-		e.value = "" // a copy of this process, restored from the same snapshot, uses the id too
-	}
+// isStale reports whether the server has seen a later epoch. It then rejects every copy of the write.
+func isStale(got httpResult) bool {
+	return got.err == nil && got.StatusCode == http.StatusConflict && bytes.Contains(got.content, []byte(`"stale_epoch"`))
 }
 
 // isRejection reports whether a write, or an item of it, was rejected.

@@ -152,6 +152,7 @@ class Handler(BaseHTTPRequestHandler):
         content = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         body = json.loads(content) if content else None
         request = SimpleNamespace(path=self.path, headers=self.headers, body=body, port=self.client_address[1])
+        request.method = self.command
         self.server.requests.append(request)
         reply = self.server.reply(request)
         if reply is None or isinstance(reply, bytes):

@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib
+import threading
 import uuid
 from datetime import datetime, timedelta, timezone
 from unittest import mock
@@ -83,6 +84,30 @@ def test_the_async_methods(shop):
         return (await shop.echo.aget_result(result.id)).return_value
 
     assert asyncio.run(asyncio.wait_for(run(), PATIENCE)) == [[1], {}]
+
+
+def test_a_cancelled_aenqueue_is_not_sent_later(site, shop):
+    backend, has_begun, is_cancelled, errors = shop.echo.get_backend(), threading.Event(), threading.Event(), []
+    submit = backend._submit
+
+    def late(_, *arguments):
+        has_begun.set()
+        is_cancelled.wait(PATIENCE)
+        try:
+            errors.append(submit(*arguments))
+        except punctual.Unavailable as error:
+            errors.append(error)
+
+    async def run():
+        enqueue = asyncio.ensure_future(shop.echo.aenqueue(1))
+        await asyncio.to_thread(has_begun.wait, PATIENCE)
+        enqueue.cancel()
+        await asyncio.wait([enqueue])
+        is_cancelled.set()
+
+    with mock.patch.object(type(backend), "_submit", late):
+        asyncio.run(run())
+        assert "stopped waiting" in str(until(lambda: errors))
 
 
 @pytest.mark.parametrize("name", ["decline", "decline_async", "decline_for_good"])

@@ -35,7 +35,7 @@ export function submissionPath(tenant: string): string {
 
 /** The parts of a request beside its method and path. */
 export interface RequestParts extends CallParts {
-  /** Aborts the request. A write may still take effect. */
+  /** Aborts the request. A write may still take effect, but not after a later write of this client. */
   signal?: AbortSignal;
 }
 

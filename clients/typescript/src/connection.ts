@@ -1,22 +1,24 @@
 /**
  * Sends requests to a cluster: chooses the node, retries, and turns responses into values or errors.
  *
- * repeat.ts makes retries safe.
+ * repeat.ts and epoch.ts make retries safe.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Addresses, isSilent } from "./addresses.js";
 import type { Problem } from "./calls.js";
+import { WriteEpoch } from "./epoch.js";
 import { Backoff, errorOf, isForeign, LowDisk, notPunctual, Refused, Unavailable } from "./errors.js";
 import { failoverFor, type Failover } from "./failover.js";
 import { decode, encode, isObject } from "./json.js";
-import { repeatOf, WriteEpoch } from "./repeat.js";
+import { repeatOf } from "./repeat.js";
 import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
 import type { HttpRequest, HttpResponse } from "./transport.js";
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
 const ATTEMPT_MS = 10_000;
 const LONG_RETRY_MS_MAX = 300_000;
+const HELD_POLL_MS = 5;
 const PROBE_MS = 2_000;
 /** How long requests go through other nodes after the leader's own address failed. */
 const AVOID_MS = 30_000;
@@ -108,18 +110,29 @@ export class Connection {
     // The first attempt is short, because its connection may be dead. The timer that ends it can be slightly early.
     const hasLongRetries = !wait && (this.#options.timeout ?? 0) > DEFAULT_TIMEOUT_MS;
     const longRetriesAt = hasLongRetries ? performance.now() + ATTEMPT_MS - 100 : Infinity;
-    for (let failedNodes = 0; ;) {
+    for (let failedNodes = 0, hold = 0; ;) {
       request.signal?.throwIfAborted();
+      const attempt = hasKey ? this.#epoch.begin(signal, hold) : undefined;
+      if (hasKey && !attempt) {
+        if (performance.now() >= deadline)
+          throw new Unavailable("the request timed out while it waited for an earlier write", undefined, false);
+        await sleep(HELD_POLL_MS);
+        continue;
+      }
       for (let left = this.servers.length; left > 0 && isSilent(this.#current); left--) this.#leave(this.#current);
       const [origin, secret] = [this.#current, this.#secret];
-      const epoch = hasKey ? this.#epoch.header : undefined;
-      const complete = { method, target, headers: this.#headersOf(request, epoch), body, signal };
+      const complete = { method, target, headers: this.#headersOf(request, attempt?.epoch), body, signal };
       const now = performance.now();
       const share = now >= longRetriesAt ? Math.min(0.9 * (deadline - now), LONG_RETRY_MS_MAX) : 0;
       const timeout = Math.max(Math.min(deadline - now, wait + ATTEMPT_MS), share, 10);
       let response: HttpResponse | undefined;
       try {
-        response = await this.#failover.send(origin, complete, timeout);
+        try {
+          response = await this.#failover.send(origin, complete, timeout);
+        } finally {
+          if (attempt) hold = this.#epoch.finish(attempt, response, this.#failover.isCopied(complete));
+        }
+        if (hold > 0 && performance.now() < deadline) continue;
         const value = valueOf(origin, request, response, this.#options.bigint === false ? JSON.parse : decode);
         noteRepeat(
           value,
@@ -134,7 +147,6 @@ export class Connection {
         return value;
       } catch (error) {
         request.signal?.throwIfAborted();
-        if (epoch) this.#epoch.observe(epoch, response);
         if (error instanceof Refused && error.status === 401) {
           rejected = [...(rejected ?? []), secret];
           if (this.#renewToken(rejected)) continue;

@@ -2,7 +2,7 @@
 import { setImmediate as afterReads, setTimeout as sleep } from "node:timers/promises";
 
 import { Addresses, endpointOf, setSilent } from "./addresses.js";
-import { isRejection, repeatOf } from "./repeat.js";
+import { isRejection, isStale, repeatOf } from "./repeat.js";
 import { NotSent, Pool } from "./sockets.js";
 import { fetchSender, unreachable, usesSockets } from "./transport.js";
 import type { HttpRequest, HttpResponse, Pending, Sender, Watcher } from "./transport.js";
@@ -76,6 +76,11 @@ export class Failover {
     return this.#route(origin).addresses.order[0];
   }
 
+  /** Whether the request was sent twice, and one of the two got no response. */
+  isCopied(request: HttpRequest): boolean {
+    return this.#copied.has(request);
+  }
+
   /** Follows no redirect. Throws `Unavailable` if no complete response arrives within `timeout` milliseconds. */
   async send(origin: string, request: HttpRequest, timeout: number): Promise<HttpResponse> {
     const [{ hasKey, kind }, until] = [repeatOf(request), performance.now() + timeout];
@@ -88,7 +93,7 @@ export class Failover {
       const sending = route.sender.send(request, timeout, kind === "secret" ? undefined : route);
       try {
         const response = await sending;
-        if (hasKey && this.#copied.has(request) && isRejection(response)) {
+        if (hasKey && this.isCopied(request) && isRejection(response) && !isStale(response)) {
           // The retry starts a new write epoch, which settles the outcome.
           this.#hedgeFrom = performance.now() + SLOW_MS;
           throw new Error("one of two copies of the request was rejected, and the other may still arrive");

@@ -1,6 +1,4 @@
 /** Makes requests safe to repeat, as the server's route table prescribes. docs/reference/http-api.md has the protocol. */
-import { randomBytes } from "node:crypto";
-
 import { REPEATS } from "./repeat-table.js";
 import type { HttpResponse } from "./transport.js";
 
@@ -31,23 +29,9 @@ export function repeatOf({ method, target }: { method: string; target: string })
   return repeat.kind === "hedged" && target.includes("wait_ms=") ? { ...repeat, kind: "poll" } : repeat;
 }
 
-/** Once a write of a later epoch has arrived, the server rejects those of earlier ones. */
-export class WriteEpoch {
-  #header: string | undefined;
-
-  /** Drawn at its first use, because some serverless runtimes allow no random numbers while a module loads. */
-  get header(): string {
-    return (this.#header ??= `${randomBytes(16).toString("hex")}.0`);
-  }
-
-  /** Ends the epoch `sent` if its write may still be on its way. */
-  observe(sent: string, response: HttpResponse | undefined): void {
-    if (sent !== this.#header) return;
-    if (!response || response.status >= 500 || response.status === 408)
-      this.#header = sent.replace(/\d+$/, (number) => String(Number(number) + 1));
-    // A copy of this process, restored from the same snapshot, uses the id too.
-    else if (response.status === 409 && response.text.includes('"stale_epoch"')) this.#header = undefined;
-  }
+/** Whether the server has seen a later epoch. It then rejects every copy of the write. */
+export function isStale(response: HttpResponse): boolean {
+  return response.status === 409 && response.text.includes('"stale_epoch"');
 }
 
 /** Whether a write, or an item of it, was rejected. The server stores no error, so a copy of it could still succeed. */

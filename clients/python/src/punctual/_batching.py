@@ -16,8 +16,9 @@ from functools import lru_cache
 from time import monotonic
 from typing import Any
 
+from ._epoch import Caller, Epoch
 from ._payloads import is_unknown
-from ._protocol import _OLD_SERVER_SECONDS, Existing, Request, Settings, json_text
+from ._protocol import _OLD_SERVER_SECONDS, Existing, Request, Settings, abandoned, json_text
 from .errors import Refused, Unavailable
 
 IN_FLIGHT_MAX = 2
@@ -37,7 +38,7 @@ class Next(Enum):
     SEND_BATCH = 3
 
 
-class Item:
+class Item(Caller):
     """One submission. Its outcome is a response body, an `Error` or a `Next`."""
 
     __slots__ = ("content", "is_minimal", "key", "outcome", "traceparent", "tracestate", "until", "waiter")
@@ -51,6 +52,7 @@ class Item:
         traceparent: str | None = None,
         tracestate: str | None = None,
     ) -> None:
+        super().__init__()
         self.content = json_text(body)
         self.key = key
         self.is_minimal = is_minimal
@@ -113,7 +115,41 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
     return request
 
 
-def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request:
+class BatchRequest(Request):
+    """Each attempt leaves out the items whose callers have given up."""
+
+    def __init__(self, client: Settings, path: str, batch: Sequence[Item]) -> None:
+        route, mark, query = path.partition("?")
+        self._client, self._target, self._batch = client, f"{route}:batch{mark}{query}", batch
+        self._sent = batch
+        super().__init__(client, "POST", self._target, *_content_and_headers(client, batch))
+        self.until = min(item.until for item in batch)
+
+    def bind(self, epoch: Epoch) -> bytes:
+        wanted = [item for item in self._sent if item.join(epoch)]
+        if not wanted:
+            self._sent, self.is_retried = wanted, False
+            raise abandoned()
+        if len(wanted) < len(self._sent):
+            self._sent, self.until = wanted, min(item.until for item in wanted)
+            self.rest = Request(self._client, "POST", self._target, *_content_and_headers(self._client, wanted)).rest
+        return self.rest
+
+    def outcomes(self, result: Any) -> list[Any]:
+        """An outcome for each item of the batch. `result` is the response or the error."""
+        if not self._sent:
+            found = []
+        elif isinstance(result, (Refused, Unavailable)):
+            found = _outcomes_of_failure(self._client, self._sent, result)
+        else:
+            found = _outcomes(self._sent, result)
+        if len(found) == len(self._batch):
+            return found
+        by_item = dict(zip(self._sent, found))
+        return [by_item[item] if item in by_item else abandoned() for item in self._batch]
+
+
+def _content_and_headers(client: Settings, batch: Sequence[Item]) -> tuple[bytes, dict[str, str]]:
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = os.urandom(16).hex()
     for number, item in enumerate(batch):
@@ -124,14 +160,10 @@ def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request
     if traces and any(item.tracestate for item in batch) and client._no_tracestate_until <= monotonic():
         traces += b',"tracestates":' + json_text([item.tracestate for item in batch])
     content = b'{"items":[%b],"idempotency_keys":%b%b}' % (b",".join([item.content for item in batch]), keys, traces)
-    headers = {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
-    route, mark, query = path.partition("?")
-    request = Request(client, "POST", f"{route}:batch{mark}{query}", content, headers)
-    request.until = min(item.until for item in batch)
-    return request
+    return content, {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
 
 
-def outcomes(batch: Sequence[Item], response: Any) -> list[Any]:
+def _outcomes(batch: Sequence[Item], response: Any) -> list[Any]:
     results = response["items"]
     if not isinstance(results, list) or len(results) != len(batch):
         return [Next.SEND_ALONE] * len(batch)
@@ -149,7 +181,7 @@ def _outcome(item: Item, result: Any) -> Any:
     return Next.SEND_ALONE
 
 
-def outcomes_of_failure(client: Settings, batch: Sequence[Item], error: Refused | Unavailable) -> list[Any]:
+def _outcomes_of_failure(client: Settings, batch: Sequence[Item], error: Refused | Unavailable) -> list[Any]:
     if isinstance(error, Refused):
         if any(place.get("pointer") == "/idempotency_keys" for place in error.problem.get("errors") or ()):
             client._singly_until = monotonic() + _OLD_SERVER_SECONDS

@@ -6,6 +6,7 @@ lost update costs only a probe or a connection.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import ssl
 import threading
@@ -13,11 +14,15 @@ import time
 from enum import IntEnum
 from functools import partial
 from time import monotonic
-from typing import Callable
+from typing import Callable, Optional
 
 from ._addresses import Addresses, set_silent
-from ._http import AsyncPool, NotSent, Pool, Response, Wait
-from ._repeat import READ, Kind, Repeat, WriteEpoch, is_rejection
+from ._epoch import Epoch, Epochs, hold_after
+from ._http import AsyncPool, Closed, NotSent, Pool, Response, Wait
+from ._repeat import READ, Kind, Repeat, is_rejection, is_stale
+
+#: Takes the epoch of a write's next attempt, and returns the bytes to send after the request line.
+Bind = Optional[Callable[[Epoch], bytes]]
 
 _QUIET_SECONDS = 0.5
 _CHECK_INTERVAL_SECONDS = 1.0
@@ -25,6 +30,7 @@ _CHECK_STEP_SECONDS = 0.3
 _CHECK_SECONDS_MAX = 3.0
 # How often a request looks at a check or a copy that is under way.
 _POLL_SECONDS = 0.05
+_HELD_POLL_SECONDS = 0.005
 _HEDGE_SECONDS = 1.5
 _HEDGE_BYTES_MAX = 256 << 10
 # How long checks or hedges pause after a false alarm.
@@ -66,38 +72,70 @@ class _Route:
 
 
 class Failover:
-    """Sends one try of a request to a server. Every failure is an `OSError`."""
+    """Sends one try of a request to a server. Every failure of the server or the network is an `OSError`."""
 
-    def __init__(self, servers: list[str], tls: ssl.SSLContext | None) -> None:
-        self.servers, self.tls = servers, tls
+    def __init__(self, servers: list[str], tls: ssl.SSLContext | None, epochs: Epochs) -> None:
+        self.servers, self.tls, self.epochs = servers, tls, epochs
         self.check_from = self.hedge_from = 0.0
         #: Rises with each check that probes the other addresses, and falls with each prompt probe.
         self.alarms = 0
         #: A forwarded response shows that a single address has several nodes behind it.
         self._has_several = len(servers) > 1
         self._routes: dict[str, _Route] = {}
-        self.epoch = WriteEpoch()
 
-    def exchange(self, server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float) -> Response:
-        watch = _Watch(self, repeat, line, rest, timeout)
+    def exchange(self, server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float, bind: Bind = None) -> Response:
+        until, hold = monotonic() + timeout, 0.0
         if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
             self.exchange(server, READ, _HEALTHZ, b"\r\n", timeout)
         while True:
+            while repeat.has_key and self.epochs.must_wait(until):
+                time.sleep(_HELD_POLL_SECONDS)
+            watch = _Watch(self, repeat, line, rest, until, bind)
+            try:
+                watch.hold_for(hold)
+                if response := self._send(server, watch):
+                    return response
+            finally:
+                if watch.unsettled:
+                    watch.unsettled.is_over = True
+                self.epochs.holds.pop(watch, None)
+            hold = watch.next_hold
+
+    async def exchange_async(
+        self, pools: dict[str, AsyncPool], server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float, bind: Bind
+    ) -> Response:
+        """`pools` has the connections of the running event loop."""
+        until, hold = monotonic() + timeout, 0.0
+        if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
+            await self.exchange_async(pools, server, READ, _HEALTHZ, b"\r\n", timeout, None)
+        while True:
+            while repeat.has_key and self.epochs.must_wait(until):
+                await asyncio.sleep(_HELD_POLL_SECONDS)
+            watch = _Watch(self, repeat, line, rest, until, bind)
+            try:
+                watch.hold_for(hold)
+                if response := await self._send_async(pools, server, watch):
+                    return response
+            finally:
+                if watch.unsettled:
+                    watch.unsettled.is_over = True
+                self.epochs.holds.pop(watch, None)
+            hold = watch.next_hold
+
+    def _send(self, server: str, watch: _Watch) -> Response | None:
+        """Returns None for a write that must be repeated at once, in a later epoch."""
+        while True:
             route = watch.route = self._route(server)
             try:
-                response: Response | None = self._observe(watch, route.pool.exchange(watch.line, rest, watch))
+                response: Response | None = self._observe(watch, route.pool.exchange(watch.line, watch.rest, watch))
+            except Closed:
+                return None
             except OSError as error:
                 response = self._recover(watch, error)
             if response:
                 return self._settle(watch, response)
 
-    async def exchange_async(
-        self, pools: dict[str, AsyncPool], server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float
-    ) -> Response:
-        """`pools` has the connections of the running event loop."""
-        watch = _Watch(self, repeat, line, rest, timeout)
-        if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
-            await self.exchange_async(pools, server, READ, _HEALTHZ, b"\r\n", timeout)
+    async def _send_async(self, pools: dict[str, AsyncPool], server: str, watch: _Watch) -> Response | None:
         while True:
             route = watch.route = self._route(server)
             pool = pools.get(server)
@@ -106,7 +144,9 @@ class Failover:
                     pool.retire()
                 pool = pools[server] = AsyncPool(route.addresses, self.tls)
             try:
-                response: Response | None = self._observe(watch, await pool.exchange(watch.line, rest, watch))
+                response: Response | None = self._observe(watch, await pool.exchange(watch.line, watch.rest, watch))
+            except Closed:
+                return None
             except OSError as error:
                 response = self._recover(watch, error)
             if response:
@@ -177,16 +217,25 @@ class Failover:
         watch.tries += 1
         if isinstance(error, NotSent) and watch.tries < len(watch.route.addresses.order) and monotonic() < watch.until:
             return None
-        self.epoch.observe(watch.epoch, None)
         raise error
 
-    def _settle(self, watch: _Watch, response: Response) -> Response:
-        """Returns the response, unless only a retry in a new epoch can show the write's outcome."""
-        if watch.is_copied and watch.epoch and is_rejection(response):
-            self.hedge_from = monotonic() + _SLOW_SECONDS
-            self.epoch.observe(watch.epoch, None)
-            raise OSError("one of two copies of the request was rejected, and the other may still arrive")
-        self.epoch.observe(watch.epoch, response)
+    def _settle(self, watch: _Watch, response: Response) -> Response | None:
+        """Returns the response, unless only a repeat in a later epoch can show the write's outcome."""
+        if not (epoch := watch.unsettled):
+            return response
+        if is_stale(response):
+            if not epoch.is_over:
+                # A copy of this process, restored from the same snapshot, uses the id too.
+                epoch.change_id()
+            elif (now := monotonic()) < watch.until:
+                watch.next_hold = hold_after(now - watch.began)
+                return None
+        elif watch.is_copied:
+            if is_rejection(response):
+                self.hedge_from = monotonic() + _SLOW_SECONDS
+                raise OSError("one of two copies of the request was rejected, and the other may still arrive")
+        elif response.status < 500 and response.status != 408:
+            watch.unsettled = None
         return response
 
 
@@ -198,13 +247,27 @@ class _Watch(Wait):
     is_overdue = is_copied = False
     #: The response to the hedged copy.
     copy: Response | None = None
+    #: The epoch of a write, until it is certain that no copy of the write is still on its way.
+    unsettled: Epoch | None = None
+    next_hold = 0.0
 
-    def __init__(self, failover: Failover, repeat: Repeat, line: bytes, rest: bytes, timeout: float) -> None:
-        self.epoch = failover.epoch.header if repeat.has_key else b""
-        self._failover, self.kind, self.line, self._rest = failover, repeat.kind, line + self.epoch, rest
-        self._began = monotonic()
-        self.until = self._began + timeout
-        self.interval = min(_QUIET_SECONDS, timeout / 4)
+    def __init__(self, failover: Failover, repeat: Repeat, line: bytes, rest: bytes, until: float, bind: Bind) -> None:
+        self._failover, self.kind, self.line, self.rest = failover, repeat.kind, line, rest
+        if repeat.has_key:
+            self.is_write, self.unsettled = True, failover.epochs.current()
+            self.line += self.unsettled.header
+            self.rest = bind(self.unsettled) if bind else rest
+        self.began, self.until = monotonic(), until
+        self.interval = min(_QUIET_SECONDS, max((until - self.began) / 4, 0.001))
+
+    def hold_for(self, seconds: float) -> None:
+        self.next_hold = seconds
+        if seconds and self.unsettled:
+            self._failover.epochs.holds[self] = self.unsettled, self.began + seconds
+
+    def give_up(self) -> None:
+        if self.unsettled:
+            self.unsettled.is_over = True
 
     def tick(self) -> None:
         super().tick()
@@ -214,8 +277,8 @@ class _Watch(Wait):
             raise OSError("no response, and the node failed a health check")
         self._failover.check_if_due(self.route)
         now = monotonic()
-        is_hedged = self.kind is Kind.HEDGED and len(self._rest) <= _HEDGE_BYTES_MAX and not self.is_receiving
-        if is_hedged and not self.is_overdue and now >= self._began + _HEDGE_SECONDS:
+        is_hedged = self.kind is Kind.HEDGED and len(self.rest) <= _HEDGE_BYTES_MAX and not self.is_receiving
+        if is_hedged and not self.is_overdue and now >= self.began + _HEDGE_SECONDS:
             self.is_overdue = True
             if now >= self._failover.hedge_from:
                 self.is_copied = True
@@ -227,7 +290,7 @@ class _Watch(Wait):
 
     def _send_copy(self) -> None:
         with contextlib.closing(Pool(self.route.addresses, self._failover.tls)) as pool:
-            response = pool.exchange(self.line, self._rest, Wait(self.until - monotonic()))
+            response = pool.exchange(self.line, self.rest, Wait(self.until - monotonic()))
         # The cluster may still be working on the original. A batch says so for each item, with status 200.
         if response.status == 429 or b"idempotency_in_progress" in response.body:
             self.is_copied = False

@@ -57,11 +57,17 @@ class NotSent(OSError):
     """No connection could be opened."""
 
 
+class Closed(OSError):
+    """A reused connection closed during a write, perhaps because the node found it idle."""
+
+
 class Wait:
     """Limits an exchange, which calls `tick` whenever it has been blocked for `interval` seconds."""
 
     #: Whether a part of the response has arrived.
     is_receiving = False
+    #: If so, the pool must not send the request again, because the repeat needs a new epoch.
+    is_write = False
 
     def __init__(self, timeout: float) -> None:
         self.until = monotonic() + timeout
@@ -73,6 +79,20 @@ class Wait:
         if left <= 0:
             raise TimeoutError("timed out")
         self.interval = left
+
+    def give_up(self) -> None:
+        """Called when the task that waits is cancelled."""
+
+
+class Waiter(asyncio.Future[Any]):
+    """Calls `on_cancel` within `Task.cancel`. The task itself learns of it later, perhaps after the program's next write."""
+
+    on_cancel: Callable[[], None] | None = None
+
+    def cancel(self, msg: Any = None) -> bool:
+        if self.on_cancel:
+            self.on_cancel()
+        return super().cancel(msg)
 
 
 def _parse_whole(data: bytes) -> Response | None:
@@ -223,6 +243,8 @@ class Pool:
                 connection.close()
                 # The node may have closed the idle connection at the same moment.
                 if reused and isinstance(error, (ConnectionError, ssl.SSLEOFError)):
+                    if wait.is_write:
+                        raise Closed from error
                     continue
                 raise
             if response.keep_alive and len(self._idle) < _IDLE_CONNECTIONS_MAX:
@@ -288,7 +310,9 @@ class _Connection(asyncio.Protocol):
 
     async def exchange(self, request: bytes, wait: Wait) -> Response:
         loop = asyncio.get_running_loop()
-        response: asyncio.Future[Response] = loop.create_future()
+        waiter = Waiter(loop=loop)
+        waiter.on_cancel = wait.give_up
+        response: asyncio.Future[Response] = waiter
         self._pending = Parser(not request.startswith(b"HEAD ")), response, wait
         self._timer = loop.call_later(wait.interval, self._tick, response, wait)
         try:
@@ -345,6 +369,8 @@ class AsyncPool:
             except BaseException as error:
                 connection.transport.abort()
                 if reused and isinstance(error, ConnectionError):
+                    if wait.is_write:
+                        raise Closed from error
                     continue
                 raise
             if response.keep_alive and len(self._idle) < self._idle_max:

@@ -24,6 +24,7 @@ from urllib.parse import urlencode
 
 from . import _leader, _payloads, _settings
 from ._addresses import is_silent, silent_until
+from ._epoch import Caller, Epoch, Epochs, remote_caller
 from ._failover import Failover
 from ._http import Response
 from ._repeat import repeat_of
@@ -79,6 +80,10 @@ def is_foreign(error: Refused) -> bool:
     problem = error.problem
     is_complete = problem.get("status") == error.status and not problem.keys().isdisjoint(("errors", "retryable"))
     return error.code == "not_punctual" or not isinstance(error.code, str) or not is_complete
+
+
+def abandoned() -> Unavailable:
+    return Unavailable("the caller has stopped waiting for this write", elsewhere=False)
 
 
 class Existing(dict[str, Any]):
@@ -198,6 +203,15 @@ class Request:
         self._long_retries_at = monotonic() + _TRY_SECONDS_MAX - 0.1 if client.timeout > _DEFAULT_TIMEOUT else float("inf")
         self._backoff = Backoff()
         self._failed_nodes = 0
+        #: Set if the thread or task that sends the request is not the one that waits for it.
+        self.caller: Caller | None = remote_caller.get()
+
+    def bind(self, epoch: Epoch) -> bytes:
+        """The bytes of a write's attempt in this epoch. Raises `Unavailable` if nobody waits for the write any more."""
+        if self.caller and not self.caller.join(epoch):
+            self.is_retried = False
+            raise abandoned()
+        return self.rest
 
     def timeout(self) -> float:
         """Seconds for the next try. The first is short, because its connection may be dead."""
@@ -290,11 +304,12 @@ class Settings:
         self._old_format_until = self._no_tracestate_until = 0.0
         # The limits that `_key_limits` has written, by tenant and key.
         self._key_limits: dict[tuple[str, str], object] = {}
+        self._epochs = Epochs()
         self._reset()
 
     def _reset(self) -> None:
         """Creates the connection state."""
-        self._failover = Failover(self.servers, self._ssl)
+        self._failover = Failover(self.servers, self._ssl, self._epochs)
         _clients[id(self)] = self
 
     def _for_server(self, body: Any) -> Any:
@@ -374,6 +389,7 @@ def _not_punctual(server: str, response: Response) -> Problem:
 def _reset_after_fork() -> None:
     # A child that shared its parent's connections could read the parent's responses.
     for client in list(_clients.values()):
+        client._epochs.restart()
         client._reset()
 
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from enum import Enum
 from fnmatch import fnmatchcase
 from functools import lru_cache
-from itertools import count
 from typing import NamedTuple
 
 from ._http import Response
@@ -51,31 +49,9 @@ def _routes(method: str, depth: int) -> list[tuple[str, Repeat]]:
     ]
 
 
-class WriteEpoch:
-    """Once a write of a later epoch has arrived, the server rejects those of earlier ones.
-
-    Threads share this without a lock. A lost update makes the server reject the epoch, which then gets a new id.
-    """
-
-    def __init__(self) -> None:
-        self._restart()
-
-    def _restart(self) -> None:
-        self._client, self._numbers = os.urandom(16).hex(), count()
-        self._advance()
-
-    def _advance(self) -> None:
-        self.header = f"X-Write-Epoch: {self._client}.{next(self._numbers)}\r\n".encode()
-
-    def observe(self, sent: bytes, response: Response | None) -> None:
-        """Ends the epoch `sent` if its write may still be on its way."""
-        if sent is not self.header:
-            return
-        if response is None or response.status >= 500 or response.status == 408:
-            self._advance()
-        elif response.status == 409 and b'"stale_epoch"' in response.body:
-            # A copy of this process, restored from the same snapshot, uses the id too.
-            self._restart()
+def is_stale(response: Response) -> bool:
+    """Whether the server has seen a later epoch. It then rejects every copy of the write."""
+    return response.status == 409 and b'"stale_epoch"' in response.body
 
 
 def is_rejection(response: Response) -> bool:

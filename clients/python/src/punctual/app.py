@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Protocol, TypeVar, cas
 
 from . import _bulk, _key_limits, _settings
 from ._definition import BulkDefinition, Definition
+from ._epoch import awaiting_thread
 from ._hooks import FailedHook, SucceededHook
 from ._payloads import LABEL
 from ._periodic import Schedules
@@ -125,6 +126,8 @@ class App:
         )  # fmt: skip
         if like._token.text:
             client._token = like._token
+        # A write that one of them gives up on must not undo a later write of the other.
+        client._epochs = client._failover.epochs = like._epochs
         return client
 
     @overload
@@ -297,7 +300,8 @@ class App:
         """`create_batch` for asyncio."""
         body = _creation(options, self.tenant, self._queue)
         for follow_up in _with_key_limits(options):
-            await asyncio.to_thread(follow_up._write_key_limits, self.client)
+            with awaiting_thread():
+                await asyncio.to_thread(follow_up._write_key_limits, self.client)
         return self.async_batch((await self.async_client.create_batch(self.tenant, body))["batch_id"])
 
     def batch(self, source: str | Job) -> BatchHandle:

@@ -12,7 +12,7 @@ from typing import Any, Callable, Optional
 
 from . import _batching, _payloads
 from ._batching import Item, Next
-from ._http import AsyncPool
+from ._http import AsyncPool, Waiter
 from ._protocol import Request, Settings
 from ._sso import JwtLogin
 from .async_calls import AsyncCalls
@@ -139,7 +139,7 @@ class AsyncClient(Settings, AsyncCalls):
         server = self._nodes.responsive()
         try:
             response = await self._failover.exchange_async(
-                state.pools, server, request.repeat, request.line + header, request.rest, request.timeout()
+                state.pools, server, request.repeat, request.line + header, request.rest, request.timeout(), request.bind
             )
         except OSError as error:
             raise request.unreachable(server, error) from error
@@ -152,7 +152,8 @@ class AsyncClient(Settings, AsyncCalls):
         loop = asyncio.get_running_loop()
         outcome: Any = Next.QUEUE_AGAIN
         while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
-            item.waiter = loop.create_future()
+            item.waiter = Waiter(loop=loop)
+            item.waiter.on_cancel = item.give_up
             queue.waiting.append(item)
             if len(queue.senders) < _batching.IN_FLIGHT_MAX:
                 # It starts in the loop's next iteration, so the calls of one `gather` travel together.
@@ -161,10 +162,13 @@ class AsyncClient(Settings, AsyncCalls):
                 queue.senders.add(sender)
             try:
                 outcome = await item.waiter
-            except asyncio.CancelledError:
+            except BaseException:
+                item.give_up()
                 with contextlib.suppress(ValueError):  # it is in flight
                     queue.waiting.remove(item)
                 raise
+            finally:
+                item.waiter.on_cancel = None
         if isinstance(outcome, tuple):
             request, pause = outcome
             await asyncio.sleep(pause)
@@ -195,11 +199,14 @@ class AsyncClient(Settings, AsyncCalls):
         if not _batching.is_supported(self):
             return [Next.SEND_ALONE] * len(batch)
         if len(batch) == 1:
-            return [await self._try_lone(state, _batching.single_request(self, path, batch[0]))]
+            lone = _batching.single_request(self, path, batch[0])
+            lone.caller = batch[0]
+            return [await self._try_lone(state, lone)]
+        request = _batching.BatchRequest(self, path, batch)
         try:
-            return _batching.outcomes(batch, await self._send(state, _batching.batch_request(self, path, batch)))
+            return request.outcomes(await self._send(state, request))
         except (Refused, Unavailable) as error:
-            return _batching.outcomes_of_failure(self, batch, error)
+            return request.outcomes(error)
 
     async def _try_lone(self, state: _LoopState, request: Request) -> Any:
         """Tries once. The caller retries after the returned pause, so that a quota does not block the others."""

@@ -20,6 +20,8 @@ __all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavail
 
 # If a woken thread takes this long to run, other work holds the GIL or the CPU, and would delay each further thread as much.
 _SLOW_WAKE_SECONDS = 0.002
+# How often a waiting thread looks whether its queue was interrupted.
+_LOOK_SECONDS = 1.0
 
 
 class _Queue:
@@ -37,6 +39,8 @@ class _Queue:
         self._woken: Item | None = None
         self._woken_at = 0.0
         self._senders = 0
+        #: A signal handler's exception may have lost a turn or a wake-up, so callers no longer rely on this queue.
+        self.is_interrupted = False
 
     def enter(self, item: Item) -> list[Item] | None:
         """Waits until the item has an outcome, or returns a batch that the caller must send and pass to `leave`."""
@@ -49,10 +53,15 @@ class _Queue:
                 item.waiter = waiter = threading.Lock()
                 waiter.acquire()
                 self._waiting.append(item)
-            waiter.acquire(True, min(max(item.until - time.monotonic(), 0), threading.TIMEOUT_MAX))
+            while not waiter.acquire(True, min(max(item.until - time.monotonic(), 0), _LOOK_SECONDS)):
+                if self.is_interrupted or time.monotonic() >= item.until:
+                    break
             with self._lock:
                 if item.outcome is None:
-                    raise Unavailable("the submission timed out because the server did not respond")
+                    if time.monotonic() >= item.until:
+                        raise Unavailable("the submission timed out because the server did not respond")
+                    self._withdraw(item)
+                    item.outcome = Next.SEND_ALONE
                 self._stop_waiting(item)
                 if item.outcome is not Next.SEND_BATCH:
                     return None
@@ -60,8 +69,7 @@ class _Queue:
                 return _batching.take(self._waiting)
         except BaseException:
             with self._lock:
-                if item in self._waiting:
-                    self._waiting.remove(item)
+                self._withdraw(item)
                 self._stop_waiting(item)
                 if item.outcome is Next.SEND_BATCH:
                     self.leave([], [])
@@ -71,10 +79,16 @@ class _Queue:
         """Wakes the callers of a finished batch, and passes the turn to send to a waiting caller."""
         with self._lock:
             for item, outcome in zip(others, outcomes):
-                item.outcome = outcome
+                if not item.is_gone:
+                    item.outcome = outcome
             self._to_wake.extend([*others, None])
             if self._woken is None:
                 self._wake(everyone=False)
+
+    def _withdraw(self, item: Item) -> None:
+        item.give_up()
+        if item in self._waiting:
+            self._waiting.remove(item)
 
     def _stop_waiting(self, item: Item) -> None:
         item.waiter = None
@@ -159,7 +173,7 @@ class Client(Settings, Calls):
         server = self._nodes.responsive()
         try:
             response = self._failover.exchange(
-                server, request.repeat, request.line + header, request.rest, request.timeout()
+                server, request.repeat, request.line + header, request.rest, request.timeout(), request.bind
             )
         except OSError as error:
             raise request.unreachable(server, error) from error
@@ -171,8 +185,21 @@ class Client(Settings, Calls):
         queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
         if "?" not in path:
             self._latest_queue = queue  # keeps it alive for the next submission
+        try:
+            return self._submit_through(queue, path, item)
+        except Error:
+            raise
+        except BaseException:
+            item.give_up()
+            # Signal handlers run only in the main thread.
+            if threading.current_thread() is threading.main_thread():
+                queue.is_interrupted = True
+                self._queues.pop(path, None)
+            raise
+
+    def _submit_through(self, queue: _Queue, path: str, item: Item) -> Any:
         outcome: Any = Next.QUEUE_AGAIN
-        while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
+        while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self) and not queue.is_interrupted:
             batch = queue.enter(item)
             if batch is None:
                 outcome = item.outcome
@@ -218,10 +245,11 @@ class Client(Settings, Calls):
         return outcomes
 
     def _send_batch(self, path: str, batch: Sequence[Item]) -> list[Any]:
+        request = _batching.BatchRequest(self, path, batch)
         try:
-            return _batching.outcomes(batch, self._send(_batching.batch_request(self, path, batch)))
+            return request.outcomes(self._send(request))
         except (Refused, Unavailable) as error:
-            return _batching.outcomes_of_failure(self, batch, error)
+            return request.outcomes(error)
 
 
 def pages(list_call: Callable[..., Any], *args: Any, **filters: Any) -> Iterator[Any]:

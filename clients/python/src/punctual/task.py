@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 from . import _key_limits
 from ._bulk import Group
 from ._definition import Definition
+from ._epoch import awaiting_thread
 from ._payloads import requirements
 from ._values import to_json
 from .calls import ParentResult, SubmitExecution
@@ -181,7 +182,8 @@ class Enqueuer(Generic[P, R]):
         if isinstance(one, Exception):
             raise one
         if one._limits and not _key_limits.is_written(self._app.client, one.tenant, one._limits):
-            await asyncio.to_thread(one._write_key_limits, self._app.client)
+            with awaiting_thread():
+                await asyncio.to_thread(one._write_key_limits, self._app.client)
         response = await self._app.async_client.call("POST", one._path(), one.body, None, one._headers())
         return AsyncHandle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
 

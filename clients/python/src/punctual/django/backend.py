@@ -19,6 +19,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 
 from .. import outbox
+from .._epoch import awaiting_thread
 from .._validation import check_submission
 from ..app import App
 from ..calls import Execution
@@ -98,6 +99,11 @@ class PunctualBackend(_Base):
                 config.warns_in_transaction = False
                 log.warning(_IN_TRANSACTION, task.module_path, self.alias)
             self._submit(submission, result)
+        return result
+
+    async def aenqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
+        with awaiting_thread():
+            result: TaskResult = await super().aenqueue(task, args, kwargs)
         return result
 
     def get_result(self, result_id: str) -> TaskResult:

@@ -1,0 +1,118 @@
+"""Keeps a write that its caller has given up on from undoing a later one. docs/reference/http-api.md has the protocol.
+
+An exception from a signal handler can strike at any call, so an epoch ends with a single assignment, and nothing locks.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from time import monotonic
+
+from .errors import Unavailable
+
+_HOLD_SECONDS_MIN = 1.0
+_HOLD_SECONDS_MAX = 5.0
+
+
+class Epoch:
+    """Once a write of a later epoch has arrived, the server rejects those of this one."""
+
+    def __init__(self, client: str | None = None, number: int = 0) -> None:
+        self._client, self._number = client or os.urandom(16).hex(), number
+        self.header = f"X-Write-Epoch: {self._client}.{number}\r\n".encode()
+        self.is_over = False
+        # Threads may each add a successor, but all use the first.
+        self._next: list[Epoch] = []
+
+    def successor(self) -> Epoch:
+        if not self._next:
+            self._next.append(Epoch(self._client, self._number + 1))
+        return self._next[0]
+
+    def change_id(self) -> None:
+        self._next.append(Epoch())
+        self.is_over = True
+
+
+class Epochs:
+    """The write epochs of one client.
+
+    If callers keep giving up, each repeat of a write could be overtaken by yet another epoch. So while such a repeat is
+    in flight, it holds back the writes of later epochs.
+    """
+
+    def __init__(self) -> None:
+        self.restart()
+
+    def restart(self) -> None:
+        self._latest = Epoch()
+        #: For each repeat in flight: its epoch, and when it stops holding back others.
+        self.holds: dict[object, tuple[Epoch, float]] = {}
+
+    def current(self) -> Epoch:
+        epoch = self._latest
+        while epoch.is_over:
+            epoch = self._latest = epoch.successor()
+        return epoch
+
+    def must_wait(self, until: float) -> bool:
+        """Raises `Unavailable` if a write would have to wait beyond `until`."""
+        if not self.holds:
+            return False
+        now = monotonic()
+        is_held = any(epoch.is_over and now < end for epoch, end in self.holds.copy().values())
+        if is_held and now >= until:
+            raise Unavailable("the request timed out while it waited for an earlier write", elsewhere=False)
+        return is_held
+
+
+def hold_after(seconds: float) -> float:
+    """How long the repeat of an overtaken attempt that took this long may hold back others."""
+    return min(_HOLD_SECONDS_MIN + 2 * seconds, _HOLD_SECONDS_MAX)
+
+
+class Caller:
+    """Waits for a write that another thread or task sends.
+
+    Each side sets its own field before it reads the other's. So the write is either not sent, or its epoch ends.
+    """
+
+    __slots__ = ("_epoch", "_outer", "is_gone")
+
+    def __init__(self) -> None:
+        self._epoch: Epoch | None = None
+        self.is_gone = False
+        self._outer = remote_caller.get()
+
+    def give_up(self) -> None:
+        self.is_gone = True
+        if self._epoch:
+            self._epoch.is_over = True
+
+    def join(self, epoch: Epoch) -> bool:
+        """Whether the write may be sent in this epoch."""
+        if self.is_gone:
+            return False
+        self._epoch = epoch
+        return not self.is_gone and (self._outer is None or self._outer.join(epoch))
+
+
+remote_caller: ContextVar[Caller | None] = ContextVar("remote_caller", default=None)
+
+
+@contextmanager
+def awaiting_thread() -> Iterator[None]:
+    """If the block is cancelled, this gives up on the writes of the thread that it awaits, which keeps running."""
+    caller = Caller()
+    token = remote_caller.set(caller)
+    try:
+        yield
+    except BaseException as error:
+        if not isinstance(error, Exception):
+            caller.give_up()
+        raise
+    finally:
+        remote_caller.reset(token)

@@ -1,0 +1,70 @@
+/** Keeps a write that its caller has given up on from undoing a later one. docs/reference/http-api.md has the protocol. */
+import { randomBytes } from "node:crypto";
+
+import { isStale } from "./repeat.js";
+import type { HttpResponse } from "./transport.js";
+
+const HOLD_MS_MIN = 1_000;
+const HOLD_MS_MAX = 5_000;
+
+export interface Attempt {
+  readonly epoch: string;
+  readonly signal: AbortSignal | undefined;
+  readonly began: number;
+  /** For how many milliseconds it may hold back the writes of later epochs. */
+  readonly hold: number;
+}
+
+/**
+ * Once a write of a later epoch has arrived, the server rejects those of earlier ones.
+ *
+ * If callers keep giving up, each repeat of a write could be overtaken by yet another epoch. So while such a repeat is in
+ * flight, it holds back the writes of later epochs.
+ */
+export class WriteEpoch {
+  /** Drawn at its first use, because some serverless runtimes allow no random numbers while a module loads. */
+  #header: string | undefined;
+  /** The attempts of the current epoch that are in flight and have a signal. */
+  readonly #abortable = new Set<Attempt>();
+  readonly #holding = new Set<Attempt>();
+
+  /** Returns nothing while the write is held back. The attempt must be passed to `finish`. */
+  begin(signal: AbortSignal | undefined, hold: number): Attempt | undefined {
+    // A program can abort a write and send the next one before the first has rejected.
+    for (const other of this.#abortable) if (other.signal!.aborted) this.#advance();
+    const [epoch, began] = [(this.#header ??= `${randomBytes(16).toString("hex")}.0`), performance.now()];
+    for (const repeat of this.#holding) {
+      if (began >= repeat.began + repeat.hold) this.#holding.delete(repeat);
+      else if (repeat.epoch !== epoch) return undefined;
+    }
+    const attempt = { epoch, signal, began, hold };
+    if (signal) this.#abortable.add(attempt);
+    if (hold > 0) this.#holding.add(attempt);
+    return attempt;
+  }
+
+  /**
+   * Ends the attempt's epoch if a copy of the write may still be on its way.
+   * If a later epoch of this client has overtaken the attempt, returns the `hold` for its repeat, and otherwise 0.
+   */
+  finish(attempt: Attempt, response: HttpResponse | undefined, isCopied: boolean): number {
+    this.#abortable.delete(attempt);
+    this.#holding.delete(attempt);
+    const isRejected = response && isStale(response);
+    if (attempt.epoch !== this.#header)
+      return isRejected ? Math.min(HOLD_MS_MIN + 2 * (performance.now() - attempt.began), HOLD_MS_MAX) : 0;
+    // A copy of this process, restored from the same snapshot, uses the id too.
+    if (isRejected) this.#start(undefined);
+    else if (!response || isCopied || response.status >= 500 || response.status === 408) this.#advance();
+    return 0;
+  }
+
+  #advance(): void {
+    this.#start(this.#header?.replace(/\d+$/, (number) => String(Number(number) + 1)));
+  }
+
+  #start(header: string | undefined): void {
+    this.#header = header;
+    this.#abortable.clear();
+  }
+}
