@@ -1,12 +1,18 @@
 """What installing the library changes for Celery, and what a worker checks at its start."""
 
 import os
+import pkgutil
+import runpy
 import shutil
 import subprocess
 import sys
+from importlib.metadata import PackageNotFoundError
+from pathlib import Path
+from types import SimpleNamespace
 
 import celery
 import pytest
+import tomllib
 from celery.worker.request import Request
 from conftest import HERE, PATIENCE
 
@@ -40,6 +46,21 @@ def test_the_url_is_enough_once_the_library_is_installed(celery_site, tmp_path, 
     assert site.outcomes(site.send("fail")) == ["dead: ValueError"]
     code, output = python("-m", "celery", "-b", site.url, "inspect", "ping", "-d", "w0@test", "-t", str(PATIENCE))
     assert code == 0 and "pong" in output, output
+
+
+@pytest.mark.parametrize("installed", ["punctual", "punctual-client"])
+def test_pyinstaller_bundles_the_entry_point_with_kombu(installed, monkeypatch):
+    def copy_metadata(name):
+        if name != installed:
+            raise PackageNotFoundError(name)
+        return [name]
+
+    monkeypatch.setitem(sys.modules, "PyInstaller.utils.hooks", SimpleNamespace(copy_metadata=copy_metadata))
+    points = tomllib.loads((HERE.parent / "pyproject.toml").read_text())["project"]["entry-points"]
+    [folder] = pkgutil.resolve_name(points["pyinstaller40"]["hook-dirs"])()
+    hook = runpy.run_path(str(Path(folder, "hook-kombu.serialization.py")))
+    assert hook["hiddenimports"] == [points["kombu.serializers"]["punctual"].partition(":")[0], "punctual.celery"]
+    assert hook["datas"] == [installed]
 
 
 def test_without_celery_the_error_names_celerys_package():
