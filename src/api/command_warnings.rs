@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Api;
-use punctual_base::command_job::{
-    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL,
-    USER_LABEL, host_of,
-};
+use punctual_base::command_job::{ALL_HOSTS_QUEUE, KIND, OWN_USER_LABEL, USER_LABEL, host_of};
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
 use punctual_model::host::{self, HostWorker};
@@ -16,6 +13,7 @@ use punctual_validate::convert::command_job::{
     CRONTAB_LABEL, command_out, default_queue, worker_labels,
 };
 use punctual_validate::convert::payload::payload_out;
+use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::{CommandJob, Warning};
 
 /// Checks a stored job, if it is a command or looks as if it was meant to be one.
@@ -145,13 +143,8 @@ pub(crate) fn expiry_warning(job: &JobTemplate) -> Option<Warning> {
 
 /// Describes the hosts that a command for all hosts selects, but whose workers cannot run it.
 fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Option<String> {
-    let needs = [
-        USER_LABEL,
-        OWN_USER_LABEL.0,
-        DIRECTORY_LABEL.0,
-        SECRETS_LABEL.0,
-        SUCCESS_CODES_LABEL.0,
-    ];
+    let optional = OPTIONAL_SETTINGS.iter().map(|setting| setting.label.0);
+    let needs: Vec<_> = optional.chain([USER_LABEL, OWN_USER_LABEL.0]).collect();
     let mut reasons = BTreeMap::new();
     for worker in workers
         .iter()

@@ -137,13 +137,17 @@ pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(
             return Err(Error::new(Code::UpgradeUnfinished, detail));
         }
     }
-    if template
-        .requires
-        .contains_key(wire::command_job::SUCCESS_CODES_LABEL.0)
-        && !api.replica.memory().cluster.has(feature::SUCCESS_CODES)
-    {
-        let detail = "command.success_codes needs release 0.5.0 on every node; finish the upgrade";
-        return Err(Error::new(Code::UpgradeUnfinished, detail));
+    for setting in wire::command_job::OPTIONAL_SETTINGS {
+        if let Some((feature, release)) = setting.feature
+            && template.requires.contains_key(setting.label.0)
+            && !api.replica.memory().cluster.has(feature)
+        {
+            let detail = format!(
+                "command.{} needs release {release} on every node; finish the upgrade",
+                setting.field
+            );
+            return Err(Error::new(Code::UpgradeUnfinished, detail));
+        }
     }
     crate::actions::executions::check_payload_level(api, &template.payload)
 }

@@ -258,7 +258,7 @@ impl Job {
             let (label, value) = punctual_base::command_job::SUCCESS_CODES_LABEL;
             schedule["requires"][label] = json!(value);
             // The next import removes codes that came from the file, but keeps those that a user has set.
-            schedule["labels"]["imported-success-codes"] = json!("yes");
+            schedule["labels"][punctual_wire::command_job::IMPORTED_CODES_LABEL] = json!("yes");
         }
         if !self.may_overlap {
             schedule["overlap"]["policy"] = json!("skip");

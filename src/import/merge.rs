@@ -12,10 +12,10 @@ pub(super) fn merge(imported: &Value, stored: &Value, sets_wait: bool) -> Value 
         .as_str()
         .unwrap_or_default();
     let mut replaced = imported_fields(source, imported, stored);
-    replaced.extend(sets_wait.then_some("/timeouts/start"));
+    replaced.extend(sets_wait.then(|| "/timeouts/start".to_owned()));
     let mut merged = stored.clone();
     for pointer in replaced {
-        set(&mut merged, pointer, field(imported, pointer));
+        set(&mut merged, &pointer, field(imported, &pointer));
     }
     for name in SERVER_FIELDS {
         set(&mut merged, name, None);

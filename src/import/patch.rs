@@ -9,6 +9,7 @@ use punctual_terminal::output::Output;
 use punctual_validate::declared::{
     SERVER_FIELDS, changed_fields, changed_members, field_names, imported_fields,
 };
+use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::{ItemStatus, ScheduleResult};
 
 pub(crate) struct Patch<'a> {
@@ -172,7 +173,7 @@ pub(crate) async fn loses_hidden_settings(
         return Ok(false);
     }
     let replaced = imported_fields(SOURCE_LABEL.1, imported, &known.schedule);
-    let is_kept = |path: String| !replaced.contains(&path.as_str());
+    let is_kept = |path: String| !replaced.contains(&path);
     // A command's settings require worker labels, unless they were written as a raw payload.
     let mut required = known.schedule["requires"].as_object().into_iter().flatten();
     let is_of_setting =
@@ -193,8 +194,9 @@ pub(crate) async fn loses_hidden_settings(
     {
         return Ok(true);
     }
-    let settings: Value = ["user", "directory", "secrets", "success_codes"]
-        .into_iter()
+    let optional = OPTIONAL_SETTINGS.iter().map(|setting| setting.field);
+    let settings: Value = optional
+        .chain(["user"])
         .filter(|name| is_kept(format!("/payload/{name}")))
         .map(|name| (name, Value::Null))
         .collect();

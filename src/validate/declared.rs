@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::convert::command_job::{CRONTAB_LABEL, quotes_crontab_line};
 use punctual_model::execution::Labels;
+use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::v1;
 
 /// The label with a hash of Celery's `beat_schedule`.
@@ -131,13 +132,15 @@ impl Owner {
             }
             Self::Cron { origin } => {
                 let mut own = imported_fields("crontab", old, new);
-                own.extend(["/payload", "/requires"]);
+                own.extend(["/payload", "/requires"].map(str::to_owned));
                 // The channel of `--notify` is named after the origin.
                 let notifies = |schedule: &Value| {
                     let channels = schedule["notify"]["channels"].as_array();
                     channels.is_some_and(|all| all.iter().any(|name| name == origin))
                 };
-                own.extend((notifies(old) != notifies(new)).then_some("/notify/channels"));
+                if notifies(old) != notifies(new) {
+                    own.push("/notify/channels".to_owned());
+                }
                 changed.retain(|field| own.iter().any(|own| overlaps(field, own)));
                 "when it starts or reloads"
             }
@@ -171,11 +174,10 @@ pub fn deletion_warning(schedule: &v1::Schedule) -> Option<String> {
 
 /// JSON pointers to the fields of `stored` that importing a file of the format `source` replaces.
 #[must_use]
-pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<&'static str> {
+pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<String> {
     let differs = |pointer: &str| field(imported, pointer) != field(stored, pointer);
     let is_cron = |schedule: &Value| field(schedule, "/rule/cron").is_some();
     let has_delay = |schedule: &Value| field(schedule, "/payload/env/RANDOM_DELAY").is_some();
-    let has_codes = |schedule: &Value| field(schedule, "/labels/imported-success-codes").is_some();
     let quotes_line = stored["description"]
         .as_str()
         .is_some_and(quotes_crontab_line);
@@ -186,10 +188,6 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<&'
             "/payload/user /requires/user /requires/command-user",
         ),
         (has_delay(imported) || has_delay(stored), "/rule/jitter"),
-        (
-            has_codes(imported) || has_codes(stored),
-            "/payload/success_codes /requires/command-success-codes /labels/imported-success-codes",
-        ),
         (source == "crontab" && quotes_line, "/description"),
         // The options of one policy or kind of rule are invalid with another, so they go with it.
         (differs("/labels/imported-overlap"), "/overlap"),
@@ -209,10 +207,18 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<&'
     ];
     let of_format = FORMATS.map(|(name, list)| (name == source, list));
     let lists = of_format.into_iter().chain(replaced);
-    lists
+    let mut fields: Vec<_> = lists
         .filter(|(applies, _)| *applies)
-        .flat_map(|(_, list)| list.split(' '))
-        .collect()
+        .flat_map(|(_, list)| list.split(' ').map(str::to_owned))
+        .collect();
+    for setting in OPTIONAL_SETTINGS {
+        let mark = setting.import_label.map(|label| format!("/labels/{label}"));
+        if let Some(mark) = mark.filter(|it| field(imported, it).or(field(stored, it)).is_some()) {
+            let value = format!("/payload/{}", setting.field);
+            fields.extend([value, format!("/requires/{}", setting.label.0), mark]);
+        }
+    }
+    fields
 }
 
 /// The value at a JSON pointer, unless it is `null`.

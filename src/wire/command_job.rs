@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use crate::Json;
 pub use punctual_base::command_job::*;
+use punctual_base::feature::{self, Feature};
 
 /// A command that a worker with `--run-payload-commands` runs. It needs either `shell` or `argv`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,18 +48,76 @@ pub struct CommandJob {
     pub success_codes: Option<Vec<u32>>,
 }
 
-/// The fields that a payload can have. The host is not among them, because it only selects the queue.
-const PAYLOAD_FIELDS: [&str; 9] = [
+/// The fields of a payload that every command worker understands. The others are in [`OPTIONAL_SETTINGS`], except for the
+/// host, which only selects the queue.
+const BASIC_FIELDS: [&str; 6] = [
     "shell",
     "argv",
     "user",
-    "directory",
     "env",
-    "secrets",
     "stdin",
-    "success_codes",
     "mail_only_on_failure",
 ];
+
+/// A setting of a command that only some workers understand.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct OptionalSetting {
+    /// The field of [`CommandJob`].
+    pub field: &'static str,
+    /// Whether a command uses the setting.
+    pub is_used: fn(&CommandJob) -> bool,
+    /// The worker label that such a command requires.
+    pub label: (&'static str, &'static str),
+    /// Whether a command worker gets the label only from one of its options. Otherwise it always has the label.
+    pub needs_worker_option: bool,
+    /// What to do if no worker has the label.
+    pub advice: &'static str,
+    /// The feature that the cluster needs, and the release that introduced it. `None`: the setting is as old as the field
+    /// `command`.
+    pub feature: Option<(Feature, &'static str)>,
+    /// The schedule label that marks a value from an imported file, which the next import replaces. `None`: imports keep
+    /// the value.
+    pub import_label: Option<&'static str>,
+}
+
+/// The label of a schedule whose `success_codes` came from a crontab.
+pub const IMPORTED_CODES_LABEL: &str = "imported-success-codes";
+
+/// The optional settings of a command. A worker with little room for labels takes them in this order.
+pub const OPTIONAL_SETTINGS: &[OptionalSetting] = &[
+    OptionalSetting {
+        field: "secrets",
+        is_used: |it| it.secrets.as_ref().is_some_and(|all| !all.is_empty()),
+        label: SECRETS_LABEL,
+        needs_worker_option: true,
+        advice: "secrets need a worker that was started with --command-secrets DIR",
+        feature: None,
+        import_label: None,
+    },
+    OptionalSetting {
+        field: "directory",
+        is_used: |it| it.directory.is_some(),
+        label: DIRECTORY_LABEL,
+        needs_worker_option: false,
+        advice: "a directory needs a worker of release 0.4.0 or later",
+        feature: None,
+        import_label: None,
+    },
+    OptionalSetting {
+        field: "success_codes",
+        is_used: |it| it.success_codes.as_ref().is_some_and(|all| !all.is_empty()),
+        label: SUCCESS_CODES_LABEL,
+        needs_worker_option: false,
+        advice: "success codes need a worker of release 0.5.0 or later",
+        feature: Some((feature::SUCCESS_CODES, "0.5.0")),
+        import_label: Some(IMPORTED_CODES_LABEL),
+    },
+];
+
+fn is_payload_field(name: &str) -> bool {
+    BASIC_FIELDS.contains(&name) || OPTIONAL_SETTINGS.iter().any(|it| it.field == name)
+}
 
 impl CommandJob {
     /// Reads the payload of a job of the kind `command`.
@@ -69,7 +128,7 @@ impl CommandJob {
         // Workers also accept an array of the fields, so their order must not change.
         let fields: BTreeMap<String, IgnoredAny> = payload.parse().unwrap_or_default();
         let mut names = fields.keys();
-        match names.find(|name| !PAYLOAD_FIELDS.contains(&name.as_str())) {
+        match names.find(|name| !is_payload_field(name)) {
             Some(name) => Err(format!("unknown field `{name}`")),
             None => payload.parse().map_err(|why| why.to_string()),
         }
@@ -93,6 +152,33 @@ impl fmt::Display for CommandSummary {
         match &self.host {
             Some(host) => write!(f, "{} on {host}", self.program),
             None => f.write_str(&self.program),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use utoipa::PartialSchema as _;
+
+    use super::*;
+
+    #[test]
+    fn every_field_is_basic_or_has_a_row() {
+        let schema = serde_json::to_value(CommandJob::schema()).unwrap();
+        let fields = schema["properties"].as_object().unwrap().keys();
+        let others: Vec<_> = fields.filter(|name| !is_payload_field(name)).collect();
+        assert_eq!(others, ["host"]);
+    }
+
+    #[test]
+    fn each_row_looks_at_its_own_field() {
+        let all = json!({"secrets": {"A": "a"}, "directory": "/srv", "success_codes": [24]});
+        for setting in OPTIONAL_SETTINGS {
+            let only = Value::from_iter([(setting.field, all[setting.field].clone())]);
+            let command: CommandJob = serde_json::from_value(only).unwrap();
+            let used = OPTIONAL_SETTINGS.iter().filter(|it| (it.is_used)(&command));
+            assert_eq!(Vec::from_iter(used.map(|it| it.field)), [setting.field]);
         }
     }
 }

@@ -2,12 +2,11 @@
 
 use crate::symptom::{Awaited, Lack, ParentFault, Workers};
 use crate::{NextStep, Scope, Symptom};
-use punctual_base::command_job::{
-    CRONTAB_LABEL, DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, USER_LABEL,
-};
+use punctual_base::command_job::{CRONTAB_LABEL, OWN_USER_LABEL, USER_LABEL};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
 use punctual_wire::Warning;
+use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::v1::NextStepPart;
 
 /// How many of a job's required labels the advice names.
@@ -412,13 +411,12 @@ pub fn outdated_runs_warning(
 /// Says what to do if no worker has this required label.
 #[must_use]
 pub fn label_advice(name: &str, value: &str) -> String {
+    let mut settings = OPTIONAL_SETTINGS.iter();
+    if let Some(setting) = settings.find(|it| it.label == (name, value)) {
+        return setting.advice.to_owned();
+    }
     match (name, value) {
         OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),
-        DIRECTORY_LABEL => "a directory needs a worker of release 0.4.0 or later".to_owned(),
-        SUCCESS_CODES_LABEL => "success codes need a worker of release 0.5.0 or later".to_owned(),
-        SECRETS_LABEL => {
-            "secrets need a worker that was started with --command-secrets DIR".to_owned()
-        }
         (USER_LABEL, _) => format!(
             "the worker cannot run commands as {value}; start it as root or as that user, and check its --users"
         ),

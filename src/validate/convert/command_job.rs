@@ -12,11 +12,11 @@ use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::{Error, serialisation_error};
 use punctual_base::command_job::{
-    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL,
-    USER_LABEL, host_of, host_queue,
+    ALL_HOSTS_QUEUE, KIND, OWN_USER_LABEL, USER_LABEL, host_of, host_queue,
 };
 use punctual_base::ids::QueueId;
 use punctual_model::execution::Labels;
+use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::http_call::is_secret_name;
 use punctual_wire::{CommandJob, Json, limits};
 
@@ -109,20 +109,9 @@ pub(super) fn expand(
 #[must_use]
 pub fn worker_labels(command: &CommandJob) -> Labels {
     let user = command.user.as_deref();
-    let has_secrets = command.secrets.as_ref().is_some_and(|all| !all.is_empty());
-    let labels = [
-        Some(user.map_or(OWN_USER_LABEL, |user| (USER_LABEL, user))),
-        command.directory.as_ref().map(|_| DIRECTORY_LABEL),
-        has_secrets.then_some(SECRETS_LABEL),
-        command
-            .success_codes
-            .iter()
-            .flatten()
-            .next()
-            .map(|_| SUCCESS_CODES_LABEL),
-    ];
-    let labels = labels.into_iter().flatten();
-    labels
+    let used = OPTIONAL_SETTINGS.iter().filter(|it| (it.is_used)(command));
+    used.map(|setting| setting.label)
+        .chain([user.map_or(OWN_USER_LABEL, |user| (USER_LABEL, user))])
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
