@@ -23,6 +23,7 @@ pub mod cursor;
 pub mod disk;
 pub mod disk_stall;
 pub mod dispatch;
+pub mod downgrade_warnings;
 pub mod embedded;
 pub mod explain;
 pub mod forward;

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::de::IgnoredAny;
-
 use super::{deleted_reply, precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::access::may_define_channel;
@@ -25,6 +23,7 @@ use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_validate::convert::channel;
 use punctual_validate::field_errors::FieldPath;
+use punctual_validate::newer_fields::with_kept_fields;
 use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{self as wire, Json, Span};
 
@@ -152,17 +151,12 @@ async fn write(
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     may_define_channel(&call.rights)?;
-    let (mut body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
+    let (body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
     let expect = call.expect(body.revision.as_deref())?;
-    // An older client drops the field when it reads the channel and writes it back.
-    let fields: BTreeMap<String, IgnoredAny> =
-        serde_json::from_slice(&call.request.body).unwrap_or_default();
-    if body.revision.is_some()
-        && !fields.contains_key("response_body")
-        && let Ok(row) = find(&api, &call)
-    {
-        body.response_body = channel::channel_definition_out(&row.definition, false).response_body;
-    }
+    let body = with_kept_fields("putChannel", body, &call.request.body, || {
+        let row = find(&api, &call).ok()?;
+        Some(channel::channel_definition_out(&row.definition, false))
+    })?;
     // An older node would ignore the setting, and send the body.
     if body.response_body.is_some() && !api.state(&call).cluster.has(feature::HIDDEN_RESPONSES) {
         let detail = "response_body needs release 0.5.0 on every node; finish the upgrade";

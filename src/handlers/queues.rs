@@ -1,9 +1,6 @@
 //! Handles the endpoints that create, read, list, pause and delete queues, and show their statistics.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use serde::de::IgnoredAny;
 
 use crate::{deleted_reply, pauses, precondition, written_reply};
 use punctual_api::cursor::{ListQuery, page_of};
@@ -21,6 +18,7 @@ use punctual_model::queue::QueueSpec;
 use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
 use punctual_validate::field_errors::ValidationErrors;
+use punctual_validate::newer_fields::with_kept_fields;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -160,40 +158,18 @@ fn shown_as(
     Ok((call.rights.redact_queue(shown), row.revision))
 }
 
-/// Keeps the settings that an older client drops when it reads a queue and writes it back. If they change in between, the
-/// revision in the request no longer matches.
-fn keep_newer_settings(api: &Api, call: &Call, queue: &QueueId, spec: &mut QueueSpec) {
-    let stored = {
-        let reader = api.state(call);
-        let row = reader
-            .queue_numbers
-            .get(queue)
-            .and_then(|no| reader.queues.get(no));
-        row.map(|row| (row.spec.fair_keys, row.spec.rate_per_key))
-    };
-    let Some(stored) = stored.filter(|it| *it != (spec.fair_keys, spec.rate_per_key)) else {
-        return;
-    };
-    // The parsed body does not distinguish `null`, which removes a setting, from a missing field.
-    let fields: BTreeMap<String, IgnoredAny> =
-        serde_json::from_slice(&call.request.body).unwrap_or_default();
-    if !fields.contains_key("fair_keys") && !fields.contains_key("rate_per_key") {
-        (spec.fair_keys, spec.rate_per_key) = stored;
-    }
-}
-
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::Queue = call.body()?;
     let queue = call.queue()?;
     let expect = call.expect(body.revision.as_deref())?;
+    let body = with_kept_fields("putQueue", body, &call.request.body, || {
+        let reader = api.state(&call);
+        let row = reader.queues.get(reader.queue_numbers.get(&queue)?)?;
+        Some(queue_spec_out(&row.spec))
+    })?;
     let mut issues = ValidationErrors::default();
-    let may_drop_settings =
-        body.revision.is_some() && body.fair_keys.is_none() && body.rate_per_key.is_none();
-    let mut spec = queue_spec(&mut issues, body, &queue);
+    let spec = queue_spec(&mut issues, body, &queue);
     issues.finish()?;
-    if may_drop_settings {
-        keep_newer_settings(&api, &call, &queue, &mut spec);
-    }
     let command = AdminCommand::PutQueue(PutQueue {
         queue: queue.clone(),
         spec: spec.clone(),

@@ -3,6 +3,7 @@
 mod backfill;
 mod chain;
 pub(crate) mod declared;
+mod edits;
 mod lifecycle;
 mod read;
 mod write;

@@ -21,6 +21,7 @@ pub mod deadline;
 pub mod declared;
 pub mod defaults;
 pub mod field_errors;
+pub mod newer_fields;
 pub mod problem;
 pub mod query;
 mod strict_json;

@@ -11,11 +11,13 @@ use crate::{grants, responses};
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::downgrade_warnings::DowngradeObstacles;
 use punctual_api::http_jobs::manifest_warnings;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
+use punctual_model::control::ResourceKind;
 use punctual_state::control::ResourceRegistry;
 use punctual_validate::convert::rule_warnings;
 use punctual_validate::problem::{Code, Error};
@@ -150,6 +152,13 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut warnings = manifest_warnings(&api, &body.manifests);
     let (zones, now) = (active_zones(&api), api.leader.now().shown());
     warnings.extend(rule_warnings::of_manifests(&body.manifests, &zones, now));
+    let mut obstacles = DowngradeObstacles::default();
+    for manifest in &body.manifests {
+        if manifest.kind == Some(wire::ResourceKind::Schedule) {
+            obstacles.check_spec(&manifest.name, manifest.spec.text());
+        }
+    }
+    warnings.extend(obstacles.warning(&api));
     let has_children =
         |manifest: &wire::Manifest| manifest.spec.text().contains("\"after_schedules\"");
     let chained = body
@@ -213,7 +222,7 @@ async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(get(api, call).await?.with_warnings(&warnings))
 }
 
-/// Returns the warnings about the rules in a plan's applied changes, starting at the position `from`.
+/// Returns the warnings about the schedules in a plan's applied changes, starting at the position `from`.
 fn applied_warnings(api: &Api, id: &str, from: u32) -> Result<Vec<wire::Warning>, Error> {
     let (view, ..) = api.replica.view();
     let registry = ResourceRegistry(view.as_ref());
@@ -226,11 +235,16 @@ fn applied_warnings(api: &Api, id: &str, from: u32) -> Result<Vec<wire::Warning>
         }
         part.next()
     });
-    Ok(rule_warnings::of_changes(
-        changes,
-        &active_zones(api),
-        api.leader.now().shown(),
-    ))
+    let mut obstacles = DowngradeObstacles::default();
+    let changes = changes.inspect(|change| {
+        if let (ResourceKind::Schedule, Some(saved)) = (change.name.kind, &change.after) {
+            obstacles.check_spec(&change.name.name, &saved.spec);
+        }
+    });
+    let now = api.leader.now().shown();
+    let mut warnings = rule_warnings::of_changes(changes, &active_zones(api), now);
+    warnings.extend(obstacles.warning(api));
+    Ok(warnings)
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::edits::{definition, versions};
 use punctual_api::Api;
 use punctual_api::leases::queue_name_of;
 use punctual_api::reads::schedule_rows;
@@ -44,19 +45,12 @@ fn warning(detail: String) -> Warning {
 pub(super) fn edit_warning(
     api: &Api,
     call: &Call,
-    (tenant, id): (&TenantId, &ScheduleId),
+    ids: (&TenantId, &ScheduleId),
     generation: Option<u64>,
     form: BodyForm,
 ) -> Option<Warning> {
-    let reader = api.state(call);
-    let (mut new, _) = schedule_rows(&reader, tenant, id).ok()?;
-    if let Some(generation) = generation.filter(|it| *it != new.generation) {
-        new = reader.former_schedule(&new, generation).ok()??;
-    }
-    let previous = new.generation.checked_sub(1)?;
-    let old = reader.former_schedule(&new, previous).ok()??;
-    let [old_queue, new_queue] = [&old, &new].map(|row| queue_name_of(&reader, row.queue));
-    drop(reader);
+    let [(old, old_queue), (new, new_queue)] = versions(api, call, ids, generation)?;
+    let previous = old.generation;
     let (old_owner, new_owner) = (owner_of(&old), owner_of(&new));
     old_owner.as_ref().or(new_owner.as_ref())?;
     let (before, after) = (definition(&old, &old_queue), definition(&new, &new_queue));
@@ -88,15 +82,6 @@ pub(super) fn edit_warning(
     Some(warning(format!(
         "{name} declares this schedule, and {consequence}"
     )))
-}
-
-fn definition(row: &Schedule, queue: &str) -> Value {
-    let mut shown = spec_out(&row.spec, queue.to_owned(), false);
-    let payload = shown.payload.take().unwrap_or_default();
-    let mut value = serde_json::to_value(shown).unwrap_or_default();
-    // An early release may have stored a payload that cannot be parsed.
-    value["payload"] = payload.parse().unwrap_or_else(|_| payload.text().into());
-    value
 }
 
 /// The warning about deleting a schedule. Call this before the deletion.

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use super::declared::{BodyForm, edit_warning};
+use super::edits::removal_warning;
 use crate::{precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::schedule_batch::BatchContext;
 use punctual_api::actions::schedule_patch::SchedulePatch;
 use punctual_api::actions::schedules::{PutRequest, ScheduleBody};
 use punctual_api::actions::{self, WriteContext, WriteResult};
+use punctual_api::downgrade_warnings::DowngradeObstacles;
 use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::reads::{read_schedule_of, tenant_no};
 use punctual_api::reply::Reply;
@@ -18,6 +20,7 @@ use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_validate::convert::rule_warnings;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::newer_fields::batch_items;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -95,8 +98,13 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
     } = done.outcome
         && let Some(status) = &mut shown.0.status
     {
-        let warning = edit_warning(api, call, (&tenant, &id), Some(generation), form);
+        let (ids, generation) = ((&tenant, &id), Some(generation));
+        let warning = edit_warning(api, call, ids, generation, form);
         status.warnings.extend(warning);
+        if form != BodyForm::Patch {
+            let warning = removal_warning(api, call, ids, generation, &call.request.body);
+            status.warnings.extend(warning);
+        }
     }
     written_reply(&done, &shown)
 }
@@ -203,15 +211,25 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         tenant,
         purpose: &purpose,
     };
+    let mut obstacles = DowngradeObstacles::default();
+    for item in &body.items {
+        let name = item.schedule_id.as_deref().unwrap_or_default();
+        obstacles.check(name, item.notify.as_ref());
+    }
+    warnings.extend(obstacles.warning(&api));
     let items = actions::schedule_batch::put_schedules(&api, &batch, body.items).await?;
-    let updated = items
-        .iter()
-        .filter(|item| item.outcome.as_deref() == Some("updated"));
-    warnings.extend(updated.filter_map(|item| {
-        let id = ScheduleId::new(item.schedule_id.as_deref()?).ok()?;
-        let mut warning = edit_warning(&api, &call, (&batch.tenant, &id), None, BodyForm::Named)?;
-        warning.detail = format!("{id}: {}", warning.detail);
-        Some(warning)
-    }));
+    for (item, json) in items.iter().zip(batch_items(&call.request.body)) {
+        if item.outcome.as_deref() == Some("updated")
+            && let Some(Ok(id)) = item.schedule_id.as_deref().map(ScheduleId::new)
+        {
+            let ids = (&batch.tenant, &id);
+            let edited = edit_warning(&api, &call, ids, None, BodyForm::Named);
+            let removed = removal_warning(&api, &call, ids, None, json);
+            for mut warning in edited.into_iter().chain(removed) {
+                warning.detail = format!("{id}: {}", warning.detail);
+                warnings.push(warning);
+            }
+        }
+    }
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }

@@ -104,11 +104,7 @@ pub fn notify_spec(
     let usual = || usual.iter().map(|word| (*word).to_owned()).collect();
     let words: Vec<String> = wire.events().unwrap_or_else(usual);
     // The tenant's recommended rules read a schedule's threshold, so it needs no destination of its own.
-    let is_only_threshold = source == NotifyOwnerKind::Schedule
-        && wire
-            .after_failures()
-            .is_some_and(|count| wire == only_threshold(count));
-    let on = if is_only_threshold {
+    let on = if source == NotifyOwnerKind::Schedule && is_only_threshold(&wire) {
         BTreeMap::new()
     } else {
         events(issues, &at.key("on"), &words, source)
@@ -198,6 +194,13 @@ pub fn shared(
         }
     }
     Some(notify)
+}
+
+/// Whether the settings have `after_failures`, but no events or destination.
+#[must_use]
+pub fn is_only_threshold(wire: &wire::Notify) -> bool {
+    let count = wire.after_failures();
+    count.is_some_and(|count| *wire == only_threshold(count))
 }
 
 fn only_threshold(count: u32) -> wire::Notify {

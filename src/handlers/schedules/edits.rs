@@ -1,0 +1,70 @@
+//! Reads a schedule as it was before and after an edit, and warns about the settings that an older client's edit removed.
+
+use serde_json::Value;
+
+use punctual_api::Api;
+use punctual_api::leases::queue_name_of;
+use punctual_api::reads::schedule_rows;
+use punctual_api::request::Call;
+use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_model::schedule::Schedule;
+use punctual_validate::convert::schedule::spec_out;
+use punctual_validate::declared::{field, field_names};
+use punctual_validate::newer_fields::{IfMissing, missing};
+use punctual_wire::Warning;
+
+/// The schedule and its queue before and after the write that stored a `generation`; by default, the newest.
+pub(super) fn versions(
+    api: &Api,
+    call: &Call,
+    (tenant, id): (&TenantId, &ScheduleId),
+    generation: Option<u64>,
+) -> Option<[(Schedule, String); 2]> {
+    let reader = api.state(call);
+    let (mut new, _) = schedule_rows(&reader, tenant, id).ok()?;
+    if let Some(generation) = generation.filter(|it| *it != new.generation) {
+        new = reader.former_schedule(&new, generation).ok()??;
+    }
+    let previous = new.generation.checked_sub(1)?;
+    let old = reader.former_schedule(&new, previous).ok()??;
+    Some([old, new].map(|row| {
+        let queue = queue_name_of(&reader, row.queue);
+        (row, queue)
+    }))
+}
+
+pub(super) fn definition(row: &Schedule, queue: &str) -> Value {
+    let mut shown = spec_out(&row.spec, queue.to_owned(), false);
+    let payload = shown.payload.take().unwrap_or_default();
+    let mut value = serde_json::to_value(shown).unwrap_or_default();
+    // An early release may have stored a payload that cannot be parsed.
+    value["payload"] = payload.parse().unwrap_or_else(|_| payload.text().into());
+    value
+}
+
+/// The warning about the settings that were removed because the write-back `json` lacks them.
+pub(super) fn removal_warning(
+    api: &Api,
+    call: &Call,
+    (tenant, id): (&TenantId, &ScheduleId),
+    generation: Option<u64>,
+    json: &[u8],
+) -> Option<Warning> {
+    let lacking = missing("putSchedule", IfMissing::Warn, json);
+    lacking.first()?;
+    let [(old, queue), _] = versions(api, call, (tenant, id), generation)?;
+    let before = definition(&old, &queue);
+    let removed = lacking.iter().filter(|it| field(&before, it).is_some());
+    let names = field_names(&Vec::from_iter(removed.map(|it| (*it).to_owned())))?;
+    let detail = format!(
+        "the write removed {names}, which its body lacks, as when an older client reads a schedule and writes it back; \
+         if that was not intended, restore generation {} and upgrade the client",
+        old.generation
+    );
+    // An older client may not show the warning to anyone.
+    if call.dry_run.is_none() {
+        tracing::warn!(%tenant, schedule = %id, "{detail}");
+    }
+    let code = "setting_removed".to_owned();
+    Some(Warning { code, detail })
+}

@@ -1,0 +1,116 @@
+//! Decides what happens to the fields that an older client drops when it reads an object and writes it back.
+//!
+//! Such a write-back is recognised by the `revision` in its body. A field that is `null` was removed on purpose.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::body;
+use crate::declared::field;
+use crate::problem::{Error, serialisation_error};
+
+/// What a write-back without the fields does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfMissing {
+    /// The stored values stay.
+    Keep,
+    /// The stored values are removed, with a warning. Only for a field whose release removed it, so that programs may rely
+    /// on that.
+    Warn,
+}
+
+/// Fields that were added together. A client that sends one of them knows them all.
+#[derive(Debug)]
+pub struct NewerFields {
+    /// The id of the `PUT` route.
+    pub route: &'static str,
+    /// JSON pointers to members of the same object.
+    pub pointers: &'static [&'static str],
+    pub if_missing: IfMissing,
+}
+
+/// The writable fields that some supported clients do not know.
+pub const NEWER_FIELDS: &[NewerFields] = &[
+    NewerFields {
+        route: "putQueue",
+        pointers: &["/fair_keys", "/rate_per_key"],
+        if_missing: IfMissing::Keep,
+    },
+    NewerFields {
+        route: "putChannel",
+        pointers: &["/response_body"],
+        if_missing: IfMissing::Keep,
+    },
+    NewerFields {
+        route: "putSchedule",
+        pointers: &["/command/success_codes"],
+        if_missing: IfMissing::Warn,
+    },
+];
+
+/// Pointers to the fields with the rule `if_missing` that the write-back `json` lacks.
+#[must_use]
+pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static str> {
+    let rows = NEWER_FIELDS.iter();
+    rows.filter(|row| row.route == route && row.if_missing == if_missing)
+        .filter(|row| row.pointers.iter().all(|it| lacks(json, it) == Some(true)))
+        .filter(|_| body::member(json, "revision").is_some())
+        .flat_map(|row| row.pointers.iter().copied())
+        .collect()
+}
+
+/// Whether the member at `pointer` is absent. Returns `None` if its parent is absent too.
+fn lacks(mut json: &[u8], pointer: &str) -> Option<bool> {
+    let members = |json| serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).ok();
+    let (parents, name) = pointer.rsplit_once('/')?;
+    for parent in parents.split('/').skip(1) {
+        json = members(json)?.remove(parent)?.get().as_bytes();
+    }
+    Some(!members(json)?.contains_key(name))
+}
+
+/// Completes `parsed`, which was read from `json`, with the stored values that a write-back keeps. If those change before
+/// the write, the request's revision no longer matches.
+///
+/// # Errors
+/// Those of [`body::read`].
+pub fn with_kept_fields<T: Serialize + DeserializeOwned>(
+    route: &str,
+    parsed: T,
+    json: &[u8],
+    stored: impl FnOnce() -> Option<T>,
+) -> Result<T, Error> {
+    let pointers = missing(route, IfMissing::Keep, json);
+    let Some(stored) = (!pointers.is_empty()).then(stored).flatten() else {
+        return Ok(parsed);
+    };
+    let stored = serde_json::to_value(stored).map_err(|why| serialisation_error(&why))?;
+    let mut patch = Value::Null;
+    for pointer in pointers {
+        if let Some(value) = field(&stored, pointer) {
+            let names = pointer.split('/').skip(1);
+            *names.fold(&mut patch, |object, name| &mut object[name]) = value.clone();
+        }
+    }
+    match patch.is_null() {
+        true => Ok(parsed),
+        false => body::read(&body::merge_patch(json, patch.to_string().as_bytes())?),
+    }
+}
+
+/// The JSON text of each item in a batch request.
+#[must_use]
+pub fn batch_items(json: &[u8]) -> Vec<&[u8]> {
+    #[derive(Deserialize)]
+    struct Batch<'a> {
+        #[serde(borrow)]
+        items: Vec<&'a RawValue>,
+    }
+    let items = serde_json::from_slice(json).map(|batch: Batch<'_>| batch.items);
+    let items = items.unwrap_or_default().into_iter();
+    items.map(|item| item.get().as_bytes()).collect()
+}
