@@ -180,7 +180,7 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Builds the response. `otherwise` is the summary if all conditions are met.
+    /// Builds the response. `since` is in log time. `otherwise` is the summary if all conditions are met.
     fn finish(
         self,
         state: &str,

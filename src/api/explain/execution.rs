@@ -287,13 +287,13 @@ pub fn explain_execution(
                 .map(|detail| format!(": {detail}"))
                 .unwrap_or_default();
             let sentence = format!("it ended as {state} at {ended} ({why}){unmet}");
-            return Ok(sight.finish(state, Some(ended), Vec::new(), &sentence));
+            return Ok(sight.finish(state, Some(done.finished_at), Vec::new(), &sentence));
         }
         StoredExecution::Open(_, Some(lease)) => {
             let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
             let sentence =
                 format!("worker {worker} has been running it since {since}, as attempt {attempt}");
-            return Ok(sight.finish(state, Some(since), Vec::new(), &sentence));
+            return Ok(sight.finish(state, Some(lease.granted_at), Vec::new(), &sentence));
         }
         StoredExecution::Open(execution, None) => execution,
     };

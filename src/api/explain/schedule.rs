@@ -35,6 +35,7 @@ impl Explainer<'_> {
         };
         let completed = match &status.state {
             ScheduleState::Completed { at } => {
+                let at = at.shown();
                 let detail = format!("the schedule completed at {at} and will never fire again");
                 failing("completed", detail)
             }

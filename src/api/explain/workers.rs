@@ -113,7 +113,7 @@ impl<'a> QueueWorkers<'a> {
         }
         let since = match self.watched_from {
             None => "in the last minute".to_owned(),
-            Some(at) => format!("since the leader was elected at {at}"),
+            Some(at) => format!("since the leader was elected at {}", at.shown()),
         };
         let queue = self.queue;
         let detail = format!("no worker has asked for work of queue {queue} {since}");

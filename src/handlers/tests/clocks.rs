@@ -1,5 +1,7 @@
 //! Tests setting the wall clock forward and back.
 
+mod every_response;
+
 use serde_json::{Value, json};
 
 use crate::testing::TestNode;

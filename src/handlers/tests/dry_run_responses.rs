@@ -17,7 +17,7 @@ const MUTE: &str = r#"{"duration":"2h"}"#;
 
 /// The write requests to compare with their dry runs: method, path and body. Each comes after the requests that it
 /// depends on. [`UNCOMPARED`] lists the other writes.
-const WRITES: &[(&str, &str, &str)] = &[
+pub(super) const WRITES: &[(&str, &str, &str)] = &[
     ("POST", "/v1/problems/{problem}:acknowledge", ""),
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
