@@ -60,7 +60,8 @@ type SyncOptions struct {
 	// Force overwrites a newer deploy's definition, as a rollback needs, and a schedule that this app did not create.
 	Force bool
 
-	isRecheck bool // only replaces another version's definition, and does not undo an operator's edit or deletion
+	isRecheck    bool // only replaces another version's definition, and does not undo an operator's edit or deletion
+	skipsManaged bool // a schedule that a manifest manages causes a warning instead of an error
 }
 
 type declaration struct {
@@ -221,7 +222,10 @@ func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcome
 		for tries := 0; tries == 0 && err == nil || tries < conflictsMax && hasStatus(err, http.StatusPreconditionFailed); tries++ {
 			outcomes[d.id], err = w.syncOne(ctx, d, options)
 		}
-		if err != nil {
+		if options.skipsManaged && isManaged(err) {
+			w.config.Logger.Printf("punctual: a manifest manages the schedule %s, so this code does not change it; "+
+				"remove it from either the code or the manifests", d.id)
+		} else if err != nil {
 			delete(outcomes, d.id)
 			return fmt.Errorf("%w; cannot write the schedule %s", err, d.id)
 		}
@@ -268,6 +272,10 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	others := filter(replaced, func(hash string) bool { return hash != mine })
 	switch {
 	case current.Labels[appLabel] != w.config.App && !options.Force:
+		// A manifest need not keep the owner's labels, and only a write shows that it manages a schedule.
+		if _, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{DryRun: true}); isManaged(err) || isUnavailable(err) {
+			return "", err
+		}
 		return "", refusal(http.StatusConflict, "already_exists",
 			"this app did not create the schedule; choose another Name, or take it over with SyncOptions.Force")
 	case theirs == mine && options.isRecheck:
@@ -293,6 +301,11 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 		return "unchanged", nil
 	}
 	return "updated", err
+}
+
+func isManaged(err error) bool {
+	var refused *RefusedError
+	return errors.As(err, &refused) && refused.Code == "managed_by_manifest"
 }
 
 func (w *Worker) putSchedule(ctx context.Context, d *declaration, body api.Schedule, options *api.PutScheduleOptions) (*api.Schedule, error) {
@@ -357,7 +370,7 @@ func (w *Worker) prune(ctx context.Context, tenant, id string, cancels bool) err
 
 // keepInSync runs until the context ends. It waits out an outage, and returns the error if the first sync is rejected.
 func (w *Worker) keepInSync(ctx context.Context) error {
-	var options SyncOptions
+	options := SyncOptions{skipsManaged: true}
 	var failures backoff
 	for w.config.App != "" && !w.config.NoSync {
 		_, err := w.SyncSchedules(ctx, options)

@@ -2,6 +2,7 @@ package punctual
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"strings"
 	"testing"
@@ -67,6 +68,45 @@ func TestARollingDeployKeepsTheNewerDefinitionAndWarnsAboutARename(t *testing.T)
 	equal(t, sync("a", older, SyncOptions{Prune: true, Cancel: true}), "created,deleted")
 	_, err := task.Handle(client, *run.ExecutionID).Result(ctx)
 	contains(t, err, "ended as cancelled")
+}
+
+// logLines is a Logger that a test can wait for.
+type logLines chan string
+
+func (l logLines) Printf(format string, values ...any) { l <- fmt.Sprintf(format, values...) }
+
+func TestAWorkerWarnsOfAScheduleThatAManifestManages(t *testing.T) {
+	for _, keepsLabels := range []bool{true, false} {
+		client, task, lines := connect(nil), newTask[int, int](), make(logLines, 100)
+		worker := NewWorker(client, WorkerConfig{App: "a" + randomID(), Logger: lines})
+		task.Register(worker, func(_ context.Context, _ *Job, i int) (int, error) { return i, nil })
+		yearly := Periodic{Cron: "0 9 1 1 *", TimeZone: "UTC"}
+		id := task.Periodic(worker, yearly, 1)
+		must(worker.SyncSchedules(ctx, SyncOptions{}))
+		stored := must(client.GetSchedule(ctx, "default", id, nil))
+		spec := map[string]any{"rule": stored.Rule}
+		if keepsLabels {
+			spec["labels"] = stored.Labels
+		}
+		manifests := []any{map[string]any{"kind": "Schedule", "name": "default/" + id, "spec": spec}}
+		body, plan := map[string]any{"collection": worker.config.App, "manifests": manifests, "adopt": true}, api.Plan{}
+		equal(t, client.Call(ctx, api.Request{Method: "POST", Path: "/v1/plans", Body: body}, &plan), nil)
+		until(t, func() bool {
+			return must(client.ApplyPlan(ctx, plan.PlanID, api.PlanDecision{PlanHash: plan.PlanHash}, nil)).Status == "succeeded"
+		})
+		yearly.Name = "other"
+		other := task.Periodic(worker, yearly, 1)
+		_, err := worker.SyncSchedules(ctx, SyncOptions{})
+		equal(t, codeOf(err), "managed_by_manifest")
+		stop := start(t, worker)
+		until(t, func() bool {
+			_, err := client.GetSchedule(ctx, "default", other, nil)
+			return err == nil
+		})
+		contains(t, <-lines, "a manifest manages the schedule "+id)
+		equal(t, must(must(task.Enqueue(ctx, client, 7)).Result(ctx)), 7)
+		stop()
+	}
 }
 
 func TestRunReturnsForAPeriodicTaskThatCannotWork(t *testing.T) {

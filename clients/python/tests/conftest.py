@@ -199,5 +199,13 @@ def mock():
         server.server_close()
 
 
+def adopt(client, tenant, name, fields):
+    """Lets a manifest manage the schedule, and keeps only these fields."""
+    stored = client.get_schedule(tenant, name)
+    manifest = {"kind": "Schedule", "name": f"{tenant}/{name}", "spec": {field: stored[field] for field in fields.split()}}
+    plan = client.create_plan({"collection": f"c{secrets.token_hex(6)}", "manifests": [manifest], "adopt": True})
+    until(lambda: client.apply_plan(plan["plan_id"], {"plan_hash": plan["plan_hash"]})["status"] == "succeeded")
+
+
 def problem(status, code, pointer=None):
     return {"status": status, "code": code, "detail": code, "errors": [{"pointer": pointer}] if pointer else []}

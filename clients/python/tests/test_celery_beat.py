@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from celery import Celery, beat, schedules
 from celery.beat import ScheduleEntry
-from conftest import PATIENCE, until
+from conftest import PATIENCE, adopt, until
 
 import punctual
 from punctual.celery import (
@@ -145,6 +145,24 @@ def running(site):
     with contextlib.closing(Scheduler(site.app)) as scheduler:
         scheduler.tick()
         yield
+
+
+@pytest.mark.parametrize("kept", ["kind queue rule labels", "kind queue rule", "rule"])
+def test_beat_warns_once_of_a_schedule_that_a_manifest_manages(site, caplog, kept):
+    entry = {"task": "echo", "schedule": 3_600}
+    site.configure(beat_schedule={"changed": entry, "removed": entry})
+    with running(site):
+        adopt(site.client, site.tenant, f"{site.tenant}.changed", kept)
+        adopt(site.client, site.tenant, f"{site.tenant}.removed", "kind queue rule labels")
+    site.configure(beat_schedule={"changed": {**entry, "schedule": 7_200}, "new": entry})
+    with contextlib.closing(Scheduler(site.app)) as scheduler:
+        scheduler.tick()
+        until(scheduler._sync_schedules)
+    for name in ("changed", "removed"):
+        assert caplog.text.count(f"{site.tenant}.{name}: a manifest manages it") == 1
+    assert {name: stored(site)[name]["every"] for name in ("changed", "removed", "new")} == dict.fromkeys(
+        ("changed", "removed", "new"), "1h"
+    )
 
 
 def test_a_firing_passes_apply_entry_and_keeps_its_errors(site, monkeypatch):

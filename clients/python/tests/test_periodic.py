@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import date
 
 import pytest
-from conftest import PATIENCE, serving, until
+from conftest import PATIENCE, adopt, serving, until
 
 import punctual
 from punctual import _cli, _periodic, testing
@@ -63,6 +63,21 @@ def test_replicas_that_start_together_write_once(version, report):
             list(threads.map(outcome, [version(report=cron) for _ in range(6)]))
         assert (report()["generation"], report()["rule"]["cron"]) == (generation, cron)
         assert outcome(version(report=cron)) == "unchanged"
+
+
+@pytest.mark.parametrize("cron", ["0 9 1 1 *", "0 10 1 1 *"])
+@pytest.mark.parametrize("kept", ["kind queue rule labels", "kind queue rule"])
+def test_a_worker_warns_of_a_schedule_that_a_manifest_manages(version, report, client, queue, caplog, kept, cron):
+    version(report="0 9 1 1 *").sync_schedules()
+    adopt(client, "default", f"{queue}.report", kept)
+    app, before = version(report=cron, other="@yearly"), report()["generation"]
+    with pytest.raises(punctual.Refused, match=f"{queue}.report: .*manages this object"):
+        app.sync_schedules()
+    with serving(app.worker()):
+        until(lambda: f"schedule {queue}.report: a manifest manages it" in caplog.text)
+        assert client.get_schedule("default", f"{queue}.other")["kind"] == "other"
+        assert app.tasks["report"].enqueue().result(PATIENCE) is None
+    assert report()["generation"] == before
 
 
 def test_an_operators_pause_survives_a_change(version, report, client, queue):

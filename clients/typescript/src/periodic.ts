@@ -68,7 +68,7 @@ export class Schedules {
         .join("");
       console.warn(`punctual: new and changed periodic tasks wait for disk space: ${error.message}${summary}`);
       try {
-        return { ...(await this.sync(mode, warnOnce, true)), ...deleted };
+        return { ...(await this.sync(mode, warnOnce, { waitsForDisk: true })), ...deleted };
       } catch (last) {
         if (last instanceof Unavailable) last.message += summary;
         throw last;
@@ -93,13 +93,23 @@ export class Schedules {
     return { unsaved: [...unsaved.keys()], kept };
   }
 
-  async sync(mode: Mode, warn: Warn = warnOnce, waitsForDisk = false): Promise<Record<string, SyncOutcome>> {
+  async sync(
+    mode: Mode,
+    warn: Warn = warnOnce,
+    { waitsForDisk = false, skipsManaged = false } = {},
+  ): Promise<Record<string, SyncOutcome>> {
     const outcomes: Record<string, SyncOutcome> = {};
     for (const [id, schedule] of this.#parentsFirst()) {
       for (let attempt = 1; !outcomes[id]; attempt++) {
         try {
           outcomes[id] = await this.#write(id, schedule, mode, warn, waitsForDisk);
         } catch (error) {
+          if (skipsManaged && isManaged(error)) {
+            warn(
+              `schedule ${id}: a manifest manages it, so this code does not change it; remove it from either the code or the manifests`,
+            );
+            break;
+          }
           // 412 means that another replica wrote first.
           if (error instanceof Refused && error.status === 412 && attempt < CONFLICTS_MAX) continue;
           if (error instanceof Refused) error.message = `schedule ${id}: ${error.message}`;
@@ -160,7 +170,8 @@ export class Schedules {
     for (let mode: Mode = "start"; !signal.aborted;) {
       let pause = Math.min(Math.max(this.#rolloutWindow, 1_000), RECHECK_MS);
       try {
-        for (const [id, outcome] of Object.entries(await this.sync(mode, (text) => log.warn(text)))) {
+        const outcomes = await this.sync(mode, (text) => log.warn(text), { skipsManaged: true });
+        for (const [id, outcome] of Object.entries(outcomes)) {
           if (outcome === "updated") log.info(`schedule ${id}: updated`);
           if (outcome === "deferred")
             log.warn(
@@ -218,6 +229,10 @@ export class Schedules {
     }
     const { [APP]: owner, [DEFINITION]: theirs = "", [REPLACED]: earlier = "" } = current.labels ?? {};
     if (owner !== this.#app && mode !== "force") {
+      // A manifest need not keep the owner's labels, and only a write shows that it manages a schedule.
+      await client.putSchedule(tenant, id, schedule, { dry_run: true }).catch((error: unknown) => {
+        if (isManaged(error) || !(error instanceof Refused)) throw error;
+      });
       throw new PunctualError(
         `schedule ${id} was not created by this app; rename the task, or take it over with syncSchedules({ force: true })`,
       );
@@ -241,6 +256,10 @@ export class Schedules {
     const written = await put({ if_match: current.revision! });
     return written.generation === current.generation ? "unchanged" : "updated";
   }
+}
+
+function isManaged(error: unknown): boolean {
+  return error instanceof Refused && error.code === "managed_by_manifest";
 }
 
 function ignoreMissing(error: unknown): undefined {

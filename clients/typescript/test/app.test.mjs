@@ -242,6 +242,28 @@ test("against a real node", async (t) => {
     await until("its job is cancelled", stateOfJob);
   });
 
+  for (const [name, keepsLabels, cron] of [
+    ["same", true, "0 9 1 1 *"],
+    ["changed", true, "0 10 1 1 *"],
+    ["unlabelled", false, "0 9 1 1 *"],
+  ]) {
+    await t.test(`a worker warns of a schedule that a manifest manages (${name})`, async (t) => {
+      await version(name, { report: "0 9 1 1 *" }).syncSchedules();
+      const { kind, rule, labels } = await client.getSchedule("default", `${name}.report`);
+      const spec = { kind, rule, ...(keepsLabels && { labels }) };
+      const manifests = [{ kind: "Schedule", name: `default/${name}.report`, spec }];
+      const { plan_id, plan_hash } = await client.createPlan({ collection: name, manifests, adopt: true });
+      await until("it is applied", async () => (await client.applyPlan(plan_id, { plan_hash })).status === "succeeded");
+      const [app, warnings] = [version(name, { report: cron, other: "@yearly" }), []];
+      const mail = app.task(`${name}_mail`, () => 7);
+      await assert.rejects(app.syncSchedules(), { code: "managed_by_manifest" });
+      const running = run(t, app, { log: { ...console, warn: (text) => warnings.push(text) } });
+      await Promise.race([running, until("the other is synced", () => cronOf(`${name}.other`).catch(() => false))]);
+      assert.match(warnings.join(), /\.report: a manifest manages it/);
+      assert.equal(await (await mail.enqueue()).result(), 7);
+    });
+  }
+
   await t.test("run throws for an invalid rule and for a schedule that the app did not create", async (t) => {
     await client.putSchedule("default", "x.manual", { rule: { cron: "@daily" } });
     await assert.rejects(run(t, version("x", { manual: "@hourly" })), /x.manual was not created by this app/);

@@ -33,6 +33,7 @@ ROLLOUT_SECONDS = 3_600.0
 _RECHECK_SECONDS = 300.0
 _REPLACED_MAX = 8
 _CONFLICTS_MAX = 20
+MANAGED = "a manifest manages it, so this code does not change it; remove it from either the code or the manifests"
 _DEFERRED = "not updated, because a newer deploy changed it within the last hour; after a rollback, run `sync --force`"
 
 
@@ -50,14 +51,15 @@ class Schedules:
         self._client, self._tenant, self._app, self._declared = client, tenant, app, declared
         self._key_limits = key_limits
 
-    def sync(self, force: bool = False, is_recheck: bool = False) -> dict[str, str]:
+    def sync(self, force: bool = False, is_recheck: bool = False, skips_managed: bool = False) -> dict[str, str]:
         """Returns "created", "updated", "unchanged" or "deferred" for each schedule.
 
         A recheck only replaces another version's definition. It does not undo an operator's edit or deletion.
+        With `skips_managed`, a schedule that a manifest manages is "managed" instead of an error.
         """
         for limits in () if is_recheck else self._key_limits:
             _key_limits.write(self._client, self._tenant, limits)
-        return {name: self._sync_one(name, force, is_recheck) for name in self._parents_first()}
+        return {name: self._sync_one(name, force, is_recheck, skips_managed) for name in self._parents_first()}
 
     def deploy(self, force: bool, prune: bool, cancel: bool) -> dict[str, str]:
         """Syncs and prunes. On a low disk it prunes first, so that removed tasks stop even if no space returns in time."""
@@ -136,10 +138,10 @@ class Schedules:
         while not over.wait(pause):
             try:
                 with failing_on_low_disk():
-                    outcomes = self.sync(is_recheck=is_recheck)
+                    outcomes = self.sync(is_recheck=is_recheck, skips_managed=True)
                 for name, outcome in outcomes.items():
-                    if outcome == "deferred":
-                        log.warning("schedule %s: %s", name, _DEFERRED)
+                    if outcome in ("deferred", "managed"):
+                        log.warning("schedule %s: %s", name, _DEFERRED if outcome == "deferred" else MANAGED)
                     else:
                         log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, outcome)
                 self.warn_about_leftovers()
@@ -165,11 +167,13 @@ class Schedules:
             path = " -> ".join(error.args[1])
             raise Error(f"the periodic tasks run after each other in a cycle: {path}; remove one from after=") from None
 
-    def _sync_one(self, name: str, force: bool, is_recheck: bool) -> str:
+    def _sync_one(self, name: str, force: bool, is_recheck: bool, skips_managed: bool) -> str:
         for _ in range(_CONFLICTS_MAX):
             try:
                 return self._try_sync(name, force, is_recheck)
             except Refused as error:
+                if skips_managed and is_managed(error):
+                    return "managed"
                 # 412: another replica wrote first.
                 if error.status != 412:
                     error.args = (f"schedule {name}: {error}",)
@@ -191,6 +195,7 @@ class Schedules:
             return "created"
         found = current.get("labels") or {}
         if found.get(APP_LABEL) != self._app and not force:
+            raise_if_managed(self._client, self._tenant, name, body)
             raise Error(f"schedule {name} was not created by this app; rename the task, or take it over with sync --force")
         theirs, replaced = found.get(HASH_LABEL), found.get(REPLACED_LABEL, "").split()
         if theirs == mine and is_recheck:
@@ -231,6 +236,19 @@ class Schedules:
             if error.code != "schedule_not_found":
                 raise
             return None
+
+
+def is_managed(error: Refused) -> bool:
+    return error.code == "managed_by_manifest"
+
+
+def raise_if_managed(client: Client, tenant: str, name: str, body: Schedule) -> None:
+    """A manifest need not keep the owner's labels, and only a write shows that it manages a schedule."""
+    try:
+        client.put_schedule(tenant, name, body, dry_run=True)
+    except Refused as error:
+        if is_managed(error):
+            raise
 
 
 def log_warnings(name: str, written: Mapping[str, Any]) -> None:

@@ -13,6 +13,7 @@ import logging
 import threading
 import time
 import uuid
+from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from functools import partial
 from typing import Any, Callable, cast
@@ -20,7 +21,7 @@ from typing import Any, Callable, cast
 from celery import beat, schedules
 from kombu.exceptions import EncodeError
 
-from .._periodic import PRUNED, log_warnings
+from .._periodic import MANAGED, PRUNED, is_managed, log_warnings, raise_if_managed
 from .._protocol import failing_on_low_disk, is_foreign
 from ..calls import Schedule, SchedulePatch
 from ..client import pages
@@ -69,6 +70,8 @@ class Scheduler(beat.Scheduler):
         self._has_synced = False
         self._sync_at = 0.0
         self._orphans: set[str] = set()
+        # The schedules that a manifest manages. Each gets one warning.
+        self._managed: set[str] = set()
         # When the server last saw each replica, as of the previous sync.
         self._seen: dict[str, str] = {}
         self._late_seconds_max = 0 if app.conf.get("punctual_beat_latest_only") else _LATE_SECONDS_MAX
@@ -122,7 +125,7 @@ class Scheduler(beat.Scheduler):
         }
 
     def _sync_schedules(self) -> bool:
-        """Returns whether all schedules have this replica's version."""
+        """Returns whether all schedules have this replica's version, apart from those that a manifest manages."""
         client, tenant = self._cluster.client, self._cluster.tenant
         if not self._has_synced and not self._workers:
             self._entries = {_config.server_name(f"{self._name}.{name}"): one for name, one in self.schedule.items()}
@@ -137,19 +140,33 @@ class Scheduler(beat.Scheduler):
         abandoned, self._orphans = orphans & self._orphans, orphans
         for name in self._entries:
             if name in (abandoned if self._workers else others):
-                self._write(name, stored[name])
+                with self._unless_managed(name):
+                    self._write(name, stored[name])
         for name in abandoned - self._entries.keys():
-            client.delete_schedule(tenant, name, if_match=stored[name]["revision"], cancel_open="request", reason=PRUNED)
-            log.info("deleted the schedule %s, which is no longer in beat_schedule", name)
+            with self._unless_managed(name):
+                client.delete_schedule(tenant, name, if_match=stored[name]["revision"], cancel_open="request", reason=PRUNED)
+                log.info("deleted the schedule %s, which is no longer in beat_schedule", name)
         if not self._workers:
             self._start_workers()
         # New schedules come last, because a low disk rejects only them.
         for name in self._entries:
             if name not in stored:
-                with failing_on_low_disk():
+                with failing_on_low_disk(), self._unless_managed(name):
                     self._write(name, None)
         self._has_synced = True
-        return not others
+        return others <= self._managed
+
+    @contextlib.contextmanager
+    def _unless_managed(self, name: str) -> Iterator[None]:
+        try:
+            yield
+            self._managed.discard(name)
+        except Refused as error:
+            if not is_managed(error):
+                raise
+            if name not in self._managed:
+                log.warning("schedule %s: %s", name, MANAGED)
+            self._managed.add(name)
 
     def _running_versions(self) -> set[str]:
         workers = pages(self._cluster.client.list_workers, page_size=1_000)
@@ -187,6 +204,7 @@ class Scheduler(beat.Scheduler):
             if error.status != 412:
                 error.args = (f"beat entry {entry.name!r}: {error}",)
                 raise
+            raise_if_managed(client, tenant, name, cast(Schedule, body))
             # Otherwise another replica wrote first.
             if client.get_schedule(tenant, name).get("queue") != self._queue:
                 raise _config.Unsupported(
