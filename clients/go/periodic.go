@@ -94,6 +94,7 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 	if worker.declares(d.tenant, d.id) {
 		d.err = errors.New("it is declared twice; give one a Name")
 	}
+	worker.warnIfRunning("periodic task", d.id)
 	worker.periodic = append(worker.periodic, d)
 	worker.serve(t.name, t.defaults.Queue)
 	return d.id

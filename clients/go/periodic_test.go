@@ -109,6 +109,23 @@ func TestAWorkerWarnsOfAScheduleThatAManifestManages(t *testing.T) {
 	}
 }
 
+func TestADefinitionAfterTheWorkersStartIsWarnedAbout(t *testing.T) {
+	client, first, late, lines := connect(nil), newTask[int, int](), newTask[int, int](), make(logLines, 100)
+	worker := NewWorker(client, WorkerConfig{App: "a" + randomID(), NoSync: true, Logger: lines})
+	first.Register(worker, func(_ context.Context, _ *Job, i int) (int, error) { return i, nil })
+	stop := start(t, worker)
+	must(must(first.Enqueue(ctx, client, 1)).Result(ctx))
+	equal(t, len(lines), 0)
+	late.Register(worker, nil)
+	id := first.Periodic(worker, Periodic{Cron: "@yearly"}, 1)
+	stop()
+	newTask[int, int]().Register(worker, nil)
+	close(lines)
+	contains(t, <-lines, late.name)
+	contains(t, <-lines, id)
+	equal(t, <-lines, "")
+}
+
 func TestRunReturnsForAPeriodicTaskThatCannotWork(t *testing.T) {
 	client, app, yearly := connect(nil), "a"+randomID(), Periodic{Cron: "@yearly", Name: "taken"}
 	must(client.PutSchedule(ctx, "default", app+".taken", api.Schedule{Rule: api.Rule{Cron: &yearly.Cron}}, nil))

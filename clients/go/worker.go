@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 	"sort"
+	"sync/atomic"
 	"time"
 
 	"punctual/api"
@@ -67,6 +68,7 @@ type Worker struct {
 	periodic   []*declaration
 	hasOwnID   bool
 	hooks      hooks
+	isRunning  atomic.Bool
 }
 
 // NewWorker returns a worker without handlers.
@@ -110,7 +112,15 @@ func (w *Worker) Register(kind string, handler Handler) {
 	if w.handlers[kind] != nil {
 		panic(fmt.Sprintf("punctual: the kind %q has a handler already", kind))
 	}
+	w.warnIfRunning("task", kind)
 	w.handlers[kind] = handler
+}
+
+// warnIfRunning is for definitions, which Run reads only at its start.
+func (w *Worker) warnIfRunning(what, name string) {
+	if w.isRunning.Load() {
+		w.config.Logger.Printf("punctual: the %s %q was defined after the worker started, and may never run; define it before Run", what, name)
+	}
 }
 
 func (w *Worker) serve(task, queue string) {
@@ -137,6 +147,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	if err := firstError(w.checkPeriodic(), w.checkQueueSlots()); err != nil {
 		return err
 	}
+	w.isRunning.Store(true)
+	defer w.isRunning.Store(false)
 	running, drain := context.WithCancel(ctx)
 	defer drain()
 	sessions := w.sessions(valuesOf{ctx}, drain)

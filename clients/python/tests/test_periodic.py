@@ -57,6 +57,19 @@ def test_a_worker_creates_the_schedule_and_runs_it(app, client, queue):
     assert (yearly["kind"], yearly["overlap"]["policy"], yearly["retry"]["max_attempts"]) == ("Tick", "allow", 2)
 
 
+def test_a_definition_after_the_workers_start_is_warned_about(app, queue, caplog):
+    first = app.task(name="first")(lambda: None)
+    with serving(app.worker()) as worker:
+        first.enqueue().result(PATIENCE)
+        assert "before run()" not in caplog.text and "define it first" not in caplog.text
+        app.task(name="late")(lambda: None)
+        app.periodic("@yearly")(first)
+        worker.job("raw")(lambda job: None)
+    app.task(name="afterwards")(lambda: None)
+    assert all(text in caplog.text for text in ("task late was defined after", f"new schedule {queue}.first", "of 'raw'"))
+    assert "afterwards" not in caplog.text
+
+
 def test_replicas_that_start_together_write_once(version, report):
     for generation, cron in enumerate(["0 9 * * MON", "0 10 * * MON"], 1):
         with ThreadPoolExecutor(6) as threads:

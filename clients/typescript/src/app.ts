@@ -13,6 +13,7 @@ import { DEFAULT_OPTIONS, isRetried, nonRetryableEntry, PERIODIC_OPTIONS, schedu
 import type { PeriodicOptions, TaskOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
 import { InvalidArguments, validate, validateTyped, type StandardSchema } from "./schema.js";
+import type { Log } from "./session.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { handleSignals } from "./signals.js";
 import { PeriodicTask, storedResults, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
@@ -91,6 +92,7 @@ export class App {
   #tenant: string | undefined;
   /** Empty unless the app is running. */
   #workers: Worker[] = [];
+  #log: Log = console;
 
   constructor(options: AppOptions = {}) {
     reportUnknown("App", options, APP_OPTIONS);
@@ -273,6 +275,7 @@ export class App {
     if (this.#workers.length > 0) throw new TypeError("the app is already running");
     reportUnknown("run", options, RUN_OPTIONS);
     const workers = (this.#workers = this.#newWorkers(options));
+    this.#log = options.log ?? console;
     const ended = new AbortController();
     const errors: unknown[] = [];
     let endSignals: ReturnType<typeof handleSignals> | undefined;
@@ -347,6 +350,8 @@ export class App {
       throw new TypeError(`the option retryOn of task ${name} must be an array of classes, such as [TypeError]`);
     if (options.keyLimit !== undefined) this.#keys.declare(options.concurrencyKey!, options.keyLimit);
     this.#definitions.set(name, { ...definition, options, handler: withRetryRules(definition.handler, options) });
+    if (definition.handler && this.#workers.length > 0)
+      this.#log.warn(`the task ${name} was defined after app.run(), so this worker does not run it; define it first`);
     return options;
   }
 

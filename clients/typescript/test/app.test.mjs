@@ -199,6 +199,23 @@ test("against a real node", async (t) => {
     assert.equal((await until("it fires", () => fired)).schedule_id, "app.reports.tick");
   });
 
+  await t.test("a definition after the worker's start is warned about", async (t) => {
+    const [app, warnings] = [new App({ server, name: "late" }), []];
+    app.task("early", () => {});
+    const running = run(t, app, { log: { ...console, warn: (text) => warnings.push(text) } });
+    app.task("only_enqueued");
+    app.task("plain", () => {});
+    app.periodic("digest", "@yearly", () => {});
+    app.bulkTask("bulk", {}, () => {});
+    app.drain();
+    await running;
+    app.task("afterwards", () => {});
+    assert.deepEqual(
+      warnings.map((text) => /the task (\w+) was defined after/.exec(text)?.[1]),
+      ["plain", "digest", "bulk"],
+    );
+  });
+
   await t.test("many replicas create and update a schedule once, and keep its pause", async () => {
     const changes = async (cron) => {
       const results = await Promise.all(range(8).map(() => version("many", { report: cron }).syncSchedules()));

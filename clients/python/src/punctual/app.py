@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import logging
 import re
 import socket
+import weakref
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Callable, Literal, Protocol, TypeVar, cast, overload
@@ -47,6 +49,7 @@ EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[Submission], Any])
 EnqueuedHook = TypeVar("EnqueuedHook", bound=Callable[[str, Submission], Any])
 T = TypeVar("T")
 _LABELS_MAX = 32
+log = logging.getLogger("punctual")
 
 
 class TaskDecorator(Protocol):
@@ -105,6 +108,7 @@ class App:
         self._key_limits: dict[str, _key_limits.Declared] = {}
         self._before_enqueue: list[Callable[[Submission], Any]] = []
         self._on_enqueued: list[Callable[[str, Submission], Any]] = []
+        self._workers: weakref.WeakSet[Worker] = weakref.WeakSet()
         if client is not None:
             self.client = client
 
@@ -230,6 +234,8 @@ class App:
                 **{field: value for field, value in policies.items() if value is not None},
                 "rule": {field: value for field, value in rule.items() if value is not None},
             }
+            if any(worker._is_claiming and not worker._over.is_set() for worker in self._workers):
+                log.warning("the running worker does not write the new schedule %s; define it before run()", schedule_id)
             task._definition.forget_types()
             task._definition.schedules.append(schedule_id)
             return task
@@ -367,6 +373,7 @@ class App:
             )
             for names, count in pools
         )  # fmt: skip
+        self._workers.add(worker)
         worker._pools = others
         worker._rotates_queues = not queues
         worker._handlers.extend(self._handlers)
@@ -391,6 +398,8 @@ class App:
         functools.update_wrapper(cast(Any, task), definition.function, updated=())
         self._handlers.add(definition.name, definition.handler(), definition.bulk)
         self.tasks[definition.name] = task
+        if any(not worker._over.is_set() for worker in self._workers):
+            log.warning("the task %s was defined after the worker, which does not run it; define it first", definition.name)
         return task
 
     def _sync_in_background(self, worker: Worker) -> None:

@@ -134,7 +134,7 @@ class Worker:
         self._over = threading.Event()
         self._reports_paused_until = 0.0
         self._failure: BaseException | None = None
-        self._has_crashed = self._was_signalled = False
+        self._is_claiming = self._has_crashed = self._was_signalled = False
         # Whether the latest claim or renewal reached Punctual.
         self._is_connected = False
         self._token_rejected_since: float | None = None
@@ -148,6 +148,7 @@ class Worker:
         """
 
         def register(function: F) -> F:
+            self._warn_if_late(kind)
             self._handlers.add(kind, function)
             return function
 
@@ -167,6 +168,7 @@ class Worker:
             def call(group: Job) -> Any:
                 return function(_bulk.current_jobs())
 
+            self._warn_if_late(kind)
             self._handlers.add(kind, call_async if inspect.iscoroutinefunction(function) else call, limits)
             return function
 
@@ -299,6 +301,11 @@ class Worker:
             raise self._failure
         log.info("worker %s stopped", self.worker_id)
 
+    def _warn_if_late(self, kind: str | None) -> None:
+        """The claims name only the kinds that had a handler when they began."""
+        if self._is_claiming and not self._over.is_set() and self._handlers.functions.keys().isdisjoint((kind, None)):
+            log.warning("the running worker claims no jobs for the new handler of %r; register it before run()", kind)
+
     def _start_pool(self, pool: Worker) -> threading.Thread:
         pool._handlers.extend(self._handlers)
         pool._handlers.startup, pool._handlers.shutdown = [], []
@@ -412,7 +419,7 @@ class Worker:
 
     def _claim(self) -> None:
         leases, backoff = self._leases, Backoff()
-        kinds = list(self._handlers.functions)
+        kinds, self._is_claiming = list(self._handlers.functions), True
         request: dict[str, Any] = {
             "worker_id": self.worker_id, "request_id": secrets.token_hex(16), "queues": self._queues,
             "lease_ms": int(self._lease * 1000), "labels": self._labels,

@@ -52,6 +52,8 @@ class Project(App):
             raise ValueError("the project has no tasks; define them in an installed app, or list their modules in IMPORTS")
         worker = super().worker(queues or list(dict.fromkeys(self._queues)), sync=False, **options)
         worker._rotates_queues = not queues
+        for app in self._parts:
+            app._workers.add(worker)
         for app in self._parts if sync else ():
             app._sync_in_background(worker)
         return worker
