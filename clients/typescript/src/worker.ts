@@ -15,6 +15,7 @@ import { Confirmation, type ConfirmationFields } from "./confirmation.js";
 import type { Endpoint } from "./connection.js";
 import { Contact } from "./contact.js";
 import { Refused, Unavailable } from "./errors.js";
+import { warnAtExit } from "./exit.js";
 import { serveHealth } from "./health.js";
 import { Held } from "./held.js";
 import { endingOf, type Hooks } from "./hooks.js";
@@ -139,6 +140,7 @@ export class Worker {
   readonly #watchdog: Watchdog;
   readonly #contact: Contact;
   readonly #logs: Logs;
+  readonly #session: Session;
   readonly #alarm = new Alarm(() => this.#changed());
   readonly #onError = (error: unknown): void => this.#crash(error);
   readonly #over = new AbortController();
@@ -206,6 +208,7 @@ export class Worker {
     };
     // Each request in flight listens to the signal.
     setMaxListeners(0, this.#over.signal);
+    this.#session = session;
     this.#outbox = new Outbox(session);
     // The watchdog sends its own requests, which would bypass a subclass's `call`.
     const endpoint = (): Endpoint | undefined =>
@@ -253,6 +256,7 @@ export class Worker {
     const address = this.#options.healthListen ?? process.env["PUNCTUAL_HEALTH_LISTEN"];
     let closeHealth: (() => void) | undefined;
     const endSignals = (this.#options.handleSignals ?? true) ? handleSignals(this) : undefined;
+    const endExitWarning = warnAtExit(this.#session);
     try {
       if (address) closeHealth = await serveHealth(address, (isReadiness) => this.#problem(isReadiness));
       if (this.#extension.prepare) await this.#extension.prepare(this.#draining.signal);
@@ -263,6 +267,7 @@ export class Worker {
       await this.#tell("DELETE", "");
     } finally {
       endSignals?.(this.#overdue > 0);
+      endExitWarning();
       closeHealth?.();
     }
     if (this.#refusal) throw this.#refusal;
