@@ -10,6 +10,7 @@ import { RESPONSE_FIELDS } from "./response-fields.js";
 import { repeatOf } from "./repeat.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
+import { isCloudflare } from "./transport.js";
 import { reportUnknown } from "./warnings.js";
 
 const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions(?:$|\?batch=)/;
@@ -45,6 +46,8 @@ export class Client extends Calls {
   readonly #connection: Connection;
   readonly #batcher: Batcher;
   readonly #timeout: number;
+  /** A submission must not even wait in the batcher's queue, from which another caller would send it. */
+  readonly #isCallerBound = isCloudflare();
 
   constructor(options: ClientOptions = {}) {
     super();
@@ -84,7 +87,7 @@ export class Client extends Calls {
 
   /** Returns nothing if the submission has an option that a batch cannot carry for one item. */
   #submit(path: string, { body, query, headers, signal }: RequestParts): Promise<unknown> | undefined {
-    if (signal || !isObject(body)) return undefined;
+    if (signal || this.#isCallerBound || !isObject(body)) return undefined;
     if (!query && (!headers || headers === MINIMAL))
       return this.#batcher.submit(path, this.#connection.encode(body), undefined, headers === MINIMAL, undefined);
     for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;

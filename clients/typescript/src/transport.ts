@@ -40,9 +40,14 @@ export interface Sender {
   retire(): void;
 }
 
+/** In Cloudflare Workers, I/O and promises belong to the incoming request that created them, and end with it. */
+export function isCloudflare(): boolean {
+  return "WebSocketPair" in globalThis;
+}
+
 export function usesSockets(custom: unknown, authorities: string | undefined): boolean {
   const { node, bun, deno } = process.versions;
-  const isNode = node && !bun && !deno && !("WebSocketPair" in globalThis); // Cloudflare Workers also report a Node.js version.
+  const isNode = node && !bun && !deno && !isCloudflare(); // Cloudflare Workers also report a Node.js version.
   // Standard `fetch` has no option for certificate authorities.
   return !custom && Boolean(isNode || authorities);
 }

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -21,6 +22,21 @@ function file(content) {
   writeFileSync(path, content);
   return path;
 }
+
+test("in Cloudflare Workers, each caller sends its own submission", async (t) => {
+  globalThis.WebSocketPair = class {};
+  t.after(() => delete globalThis.WebSocketPair);
+  const [{ url }, caller, senders] = [await mockServer(accept), new AsyncLocalStorage(), []];
+  const real = fetch;
+  t.mock.method(globalThis, "fetch", (...request) => (senders.push(caller.getStore()), real(...request)));
+  const task = new App({ server: url }).task("k");
+  const handles = await Promise.all(range(5).map((n) => caller.run(n, () => task.enqueue({ n }))));
+  assert.deepEqual(senders, range(5));
+  assert.deepEqual(
+    handles.map(({ id }) => id),
+    range(5).map((n) => `id-${n}`),
+  );
+});
 
 const foreign = {
   "a redirect": { status: 308, headers: { location: "https://example.com/" }, text: "" },
