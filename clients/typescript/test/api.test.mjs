@@ -53,6 +53,8 @@ const entryPoints = [
   ["api/released/0.3.0/testing.d.ts", "../dist/testing.d.ts"],
   ["api/released/0.4.0/index.d.ts", "../dist/index.d.ts"],
   ["api/released/0.4.0/testing.d.ts", "../dist/testing.d.ts"],
+  ["api/released/0.5.0/index.d.ts", "../dist/index.d.ts"],
+  ["api/released/0.5.0/testing.d.ts", "../dist/testing.d.ts"],
 ];
 const samples = breakingChanges([
   ...entryPoints.map((pair) => pair.map((path) => fileURLToPath(new URL(path, import.meta.url)))),
