@@ -10,7 +10,7 @@ import { isObject } from "./json.js";
 import { Keys } from "./keys.js";
 import { sendWithTypes, TYPES_LABEL, WORKER_LABELS } from "./older-formats.js";
 import { DEFAULT_OPTIONS, isRetried, nonRetryableEntry, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
-import type { PeriodicOptions, TaskOptions } from "./options.js";
+import type { PeriodicOptions, TaskOptions, WithErrorClasses } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
 import { InvalidArguments, validate, validateTyped, type StandardSchema } from "./schema.js";
 import type { Log } from "./session.js";
@@ -94,7 +94,8 @@ export class App {
   #workers: Worker[] = [];
   #log: Log = console;
 
-  constructor(options: AppOptions = {}) {
+  constructor(given: Omit<AppOptions, "defaults"> & { defaults?: WithErrorClasses<TaskOptions> } = {}) {
+    const options = given as AppOptions;
     reportUnknown("App", options, APP_OPTIONS);
     reportUnknown("defaults", options.defaults, DEFAULT_OPTIONS);
     hooksOf.set(this, this.#hooks);
@@ -133,20 +134,20 @@ export class App {
   /** Defines a task whose arguments are validated by `schema`, at `enqueue` and again before the handler runs. */
   task<Input, Output, Result = unknown>(
     name: string,
-    options: TaskOptions & { schema: StandardSchema<Input, Output> },
+    options: WithErrorClasses<TaskOptions> & { schema: StandardSchema<Input, Output> },
     handler?: TaskHandler<Output, Result>,
   ): Task<Input, Result>;
   /** Defines a task. Without a handler it can only be enqueued, and another program runs it. */
   task<Args = void, Result = unknown>(
     name: string,
-    options?: TaskOptions,
+    options?: WithErrorClasses<TaskOptions>,
     handler?: TaskHandler<Args, Result>,
   ): Task<Args, Result>;
   /** Defines a task with default options. */
   task<Args = void, Result = unknown>(name: string, handler: TaskHandler<Args, Result>): Task<Args, Result>;
   task(
     name: string,
-    second: (TaskOptions & { schema?: StandardSchema }) | TaskHandler<never, unknown> = {},
+    second: (WithErrorClasses<TaskOptions> & { schema?: StandardSchema }) | TaskHandler<never, unknown> = {},
     third?: TaskHandler<never, unknown>,
   ): Task<never> {
     const [{ schema, ...options }, handler] =
@@ -158,18 +159,18 @@ export class App {
   /** Defines a bulk task whose jobs are validated one by one. A job with invalid arguments fails alone. */
   bulkTask<Input, Output, Result = unknown>(
     name: string,
-    options: TaskOptions & BulkOptions & { schema: StandardSchema<Input, Output> },
+    options: WithErrorClasses<TaskOptions> & BulkOptions & { schema: StandardSchema<Input, Output> },
     handler: BulkHandler<Output, Result>,
   ): Task<Input, Result>;
   /** Defines a task whose handler takes many jobs at once. They are enqueued, retried and reported one by one. */
   bulkTask<Args, Result = unknown>(
     name: string,
-    options: TaskOptions & BulkOptions,
+    options: WithErrorClasses<TaskOptions> & BulkOptions,
     handler: BulkHandler<Args, Result>,
   ): Task<Args, Result>;
   bulkTask(
     name: string,
-    { schema, ...options }: TaskOptions & BulkOptions & { schema?: StandardSchema },
+    { schema, ...options }: WithErrorClasses<TaskOptions> & BulkOptions & { schema?: StandardSchema },
     handler: BulkHandler<never, unknown>,
   ): Task<never> {
     reportUnknown(`the task ${name}`, options, BULK_OPTIONS);
@@ -181,10 +182,10 @@ export class App {
   /** Defines a task that runs on a schedule, given as options or as a cron expression. It can also be enqueued directly. */
   periodic<Result>(
     name: string,
-    when: string | PeriodicOptions,
+    when: string | WithErrorClasses<PeriodicOptions>,
     handler: (job: TaskJob) => Result | Promise<Result>,
   ): PeriodicTask<Result> {
-    const options = typeof when === "string" ? { cron: when } : when;
+    const options = typeof when === "string" ? { cron: when } : (when as PeriodicOptions);
     const id = this.#schedules.idOf(name);
     if (this.#schedules.declared.has(id))
       throw new TypeError(`two periodic tasks have the schedule id ${id}; rename ${name}`);
@@ -333,7 +334,7 @@ export class App {
   }
 
   /** Returns the task's options, completed with the app's. */
-  #define(name: string, definition: Definition): TaskOptions {
+  #define(name: string, definition: Omit<Definition, "options"> & { options: WithErrorClasses<TaskOptions> }): TaskOptions {
     if (!TASK_NAME.test(name)) {
       throw new TypeError(
         `invalid task name "${name}": use up to 128 letters, digits and . _ - : /, starting with a letter or digit`,
@@ -341,7 +342,7 @@ export class App {
     }
     if (this.#definitions.has(name))
       throw new TypeError(`the task ${name} is already defined; task names must be unique in an app`);
-    const options = this.#completed(name, definition.options);
+    const options = this.#completed(name, definition.options as TaskOptions);
     options.values ??= this.#options.values;
     options.retryInvalidArguments ??= this.#options.retryInvalidArguments;
     if (![undefined, "json", "typed"].includes(options.values))

@@ -10,7 +10,7 @@ export { JobFailed, JobHandle, ResultTimeout, ResultUnavailable, type WaitOption
 export type { EnqueuedHook, EnqueuedJob, FailedHook, SucceededHook } from "./hooks.js";
 export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
 export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
-export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions } from "./options.js";
+export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions, WithErrorClasses } from "./options.js";
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";
 export type { ClientOptions } from "./settings.js";

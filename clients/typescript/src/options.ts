@@ -54,6 +54,13 @@ export interface TaskOptions extends JobOptions {
   retryOn?: readonly (abstract new (...args: never[]) => unknown)[];
 }
 
+type ErrorClass = abstract new (...args: never[]) => unknown;
+
+/** Where a task is defined, `retry.non_retryable` also takes classes. Unlike their names, they survive minifying. */
+export type WithErrorClasses<Options extends JobOptions> = Omit<Options, "retry"> & {
+  retry?: Omit<RetryPolicy, "non_retryable"> & { non_retryable?: (string | ErrorClass)[] | null };
+};
+
 export interface EnqueueOptions extends JobOptions {
   /** Runs the job after this time. */
   delay?: Duration;
@@ -150,16 +157,26 @@ export function isRetried(error: unknown, options: TaskOptions): boolean {
   return !nonRetryableEntry(error, options) && (options.retryOn?.some((type) => error instanceof type) ?? true);
 }
 
-/** The entry of `retry.non_retryable` that names the error's class or its nearest base class. */
+/** The entry of `retry.non_retryable` that is or names the error's class or its nearest base class. */
 export function nonRetryableEntry(error: unknown, { retry }: TaskOptions): string | undefined {
   // `Error` in the list stands for errors without a class of their own.
   const names = retry?.non_retryable?.filter((name) => name !== "Error") ?? [];
   for (let base = Object(error) as object | null; base; base = Object.getPrototypeOf(base) as object | null)
     if (names.includes(base.constructor?.name)) return base.constructor.name;
-  return undefined;
+  const listed = errorClassesOf(retry).find((type) => error instanceof type);
+  return listed && (listed.name || "an anonymous class");
 }
 
-function retryOf({ retry, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {
+export function errorClassesOf(retry: RetryPolicy | undefined): ErrorClass[] {
+  const entries: unknown = retry?.non_retryable;
+  return Array.isArray(entries) ? entries.filter((entry) => typeof entry === "function" && entry.prototype) : [];
+}
+
+function retryOf({ retry: given, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {
+  // Only the worker applies classes. Their minified names differ between builds, and could match other errors.
+  const classes: unknown[] = errorClassesOf(given);
+  const retry =
+    classes.length > 0 ? { ...given, non_retryable: given!.non_retryable!.filter((one) => !classes.includes(one)) } : given;
   if (maxAttempts === undefined && backoff === undefined) return retry && { ...retry };
   return {
     ...retry,

@@ -9,7 +9,7 @@ import { Hooks, hooksOf } from "./hooks.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { inOlderFormat, sendWithTypes, type Readers } from "./older-formats.js";
-import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
+import { errorClassesOf, ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { validate, type StandardSchema } from "./schema.js";
 import type { Split } from "./shapes.js";
@@ -172,6 +172,11 @@ export class Task<Args = void, Result = unknown> {
   #callOf(payload: unknown, given: EnqueueOptions | undefined): Call | Promise<Call> {
     const { values, keyLimit, concurrencyKey } = this.#defaults;
     const options = given ? withDefaults(this.#defaults, given) : this.#defaults;
+    if (errorClassesOf(given?.retry).some((type) => !errorClassesOf(this.#defaults.retry).includes(type))) {
+      throw new TypeError(
+        `workers apply the classes in retry.non_retryable, so list them where the task ${this.name} is defined`,
+      );
+    }
     if (keyLimit !== undefined && options.concurrencyKey !== concurrencyKey) {
       throw new TypeError(
         `the keyLimit of task ${this.name} applies to the key "${concurrencyKey}" only; to limit every key, set max_leased_per_key on the queue`,

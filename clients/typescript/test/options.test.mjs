@@ -187,4 +187,22 @@ test("against a real node", async (t) => {
     const { execution } = await (await task.enqueue()).result().catch((error) => error);
     assert.equal(execution.attempts.length, 1);
   });
+
+  await t.test("non_retryable takes classes, whatever their names are", async (t) => {
+    const minified = () => class a extends Error {};
+    const [Declined, Other] = [minified(), minified()];
+    const errors = { declined: new Declined(), subclass: new (class extends Declined {})(), other: new Other() };
+    const retry = { non_retryable: [Declined, "RangeError"] };
+    const app = new App({ server, name: "classes", defaults: { queue: "classes", maxAttempts: 2, backoff: 1 } });
+    const task = app.task("pay", { retry }, ({ name }) => Promise.reject(errors[name] ?? new RangeError()));
+    const { scheduleId } = app.periodic("bill", { cron: "@yearly", timeZone: "UTC", retry }, () => {});
+    await app.syncSchedules();
+    assert.deepEqual((await app.client.getSchedule("default", scheduleId)).retry.non_retryable, ["RangeError"]);
+    runApp(t, app);
+    for (const [name, attempts] of Object.entries({ declined: 1, subclass: 1, named: 1, other: 2 })) {
+      const { execution } = await (await task.enqueue({ name }, { retry })).result().catch((error) => error);
+      assert.equal(execution.attempts.length, attempts, name);
+    }
+    await assert.rejects(task.enqueue({}, { retry: { non_retryable: [Other] } }), /where the task pay is defined/);
+  });
 });

@@ -47,3 +47,10 @@ registerType("Pattern", RegExp, { encode: (pattern: RegExp) => pattern.source, d
 
 export const to: string | undefined = mockApp(app).enqueued(typed)[0]?.args.to;
 export const job: Job<{ to: string }> = makeJob({ payload: { to: "ann" }, attempt: 3 });
+
+const retry = { non_retryable: [RangeError, "TypeError"] };
+new App({ defaults: { retry } }).task("classes", { retry, schema }, ({ at }) => at.getTime());
+app.periodic("periodic_classes", { cron: "@daily", retry }, () => {});
+app.bulkTask("bulk_classes", { retry }, () => {});
+// @ts-expect-error only a task's definition takes classes
+await typed.enqueue({ to: "ann" }, { retry });
