@@ -143,6 +143,29 @@ fn a_job_is_run_read_and_stopped_by_the_name_of_its_schedule() {
 }
 
 #[test]
+fn text_from_users_cannot_reverse_the_direction_of_a_line() {
+    let printed = Node::start().shell(
+        r#"
+        TEXT=$(printf 'שלום\342\200\256end')
+        punctual worker -q q -- sh -c 'printf "שלום\342\200\256end\n" >&2; exit 1' >/dev/null 2>&1 &
+        trap "kill -KILL $!" EXIT
+        punctual job put one --at 2090-01-01T00:00:00Z --queue q --max-attempts 1 --reason "$TEXT"
+        punctual run one
+        until punctual execution list --state dead_lettered | grep ' dead_lettered '; do sleep 0.1; done
+        punctual schedule pause one --reason "$TEXT"
+        for command in 'logs one' 'schedule get one' 'audit list'; do
+          punctual $command | grep 'שלום�end'
+          punctual $command -o json | grep -F 'שלום\u202eend'
+        done
+        punctual status
+        ! punctual "$TEXT"
+        ! punctual schedule put two --file "$TEXT"
+        "#,
+    );
+    assert!(!printed.contains('\u{202e}'), "{printed:?}");
+}
+
+#[test]
 fn the_pages_on_feed_and_history_do_what_they_say() {
     let node = Node::start();
     let run = |page: &str| {

@@ -3,6 +3,9 @@
 //! The result is valid UTF-8 without control characters, except newline, tab and complete colour codes. So it cannot
 //! move the cursor, set the title or write to the clipboard. [`clean_with`] can also keep carriage returns.
 
+use std::borrow::Cow;
+use std::io::{self, Write};
+
 const ESC: u8 = 0x1b;
 const BEL: u8 = 0x07;
 /// An escape sequence that has not ended after this many bytes is shown as text.
@@ -57,6 +60,47 @@ pub fn plain(bytes: &[u8]) -> String {
             .unwrap_or_default()
     });
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Whether a character is one of Unicode's bidirectional embeddings, overrides or isolates, or ends one. They reorder the
+/// text after them, so they can disguise a line. Arabic and Hebrew are readable without them. [`clean`] and [`plain`]
+/// keep these characters, because their results are replicated state.
+#[must_use]
+pub const fn is_direction_control(character: char) -> bool {
+    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Writes each [direction control](is_direction_control) as an escape such as `\u202e`. JSON keeps its value, and so do
+/// double-quoted strings in YAML.
+#[must_use]
+pub fn escape_direction_controls(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() || !text.contains(is_direction_control) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_direction_control(character) {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => escaped.push(character),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// A writer for log lines that applies [`escape_direction_controls`]. Each write must consist of whole characters.
+#[derive(Debug)]
+pub struct EscapingWriter<W>(pub W);
+
+impl<W: Write> Write for EscapingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        let escaped = escape_direction_controls(&text);
+        self.0.write_all(escaped.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// The options of [`clean_with`].
@@ -200,6 +244,14 @@ mod tests {
                 assert_eq!(whole, *expected, "split at {split}");
             }
         }
+    }
+
+    #[test]
+    fn replicated_text_keeps_its_direction_controls() {
+        let text = "a\u{202e}b\u{2066}c";
+        assert_eq!(plain(text.as_bytes()), text);
+        assert_eq!(clean(text.as_bytes(), Colours::Remove), text);
+        assert_eq!(escape_direction_controls(text), r"a\u202eb\u2066c");
     }
 
     #[test]

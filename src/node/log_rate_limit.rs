@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
+use punctual_base::terminal::EscapingWriter;
 use punctual_base::time::{Clock, Millis};
 use punctual_config::LogFormat;
 
@@ -113,7 +114,7 @@ pub(super) enum LogLineWriter {
 impl Write for LogLineWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Written => io::stderr().write(bytes),
+            Self::Written => EscapingWriter(io::stderr()).write(bytes),
             Self::Suppressed => Ok(bytes.len()),
         }
     }

@@ -1,7 +1,8 @@
 //! Prints all output of the CLI, as text, tables or JSON.
 //!
 //! Invariants:
-//! 1. Control characters are replaced, so text from a server or a file cannot move the cursor or change colours.
+//! 1. Control characters are replaced, so text from a server or a file cannot move the cursor, change colours or
+//!    reverse the direction of a line. JSON keeps its values, with direction controls as escapes.
 //! 2. A closed pipe ends the output without a panic.
 #![allow(
     clippy::print_stdout,
@@ -20,6 +21,7 @@ use terminal_size::{Width, terminal_size_of};
 
 use super::exit::Code;
 use super::failure::Failure;
+use punctual_base::terminal::{escape_direction_controls, is_direction_control};
 use punctual_client::Answer;
 
 /// The values of `--output`.
@@ -264,6 +266,8 @@ impl Output {
     }
 
     fn write_line(&self, sink: &OutputSink, line: &str) {
+        // Only JSON can still contain direction controls here.
+        let line = escape_direction_controls(line);
         if writeln!(sink.lock(), "{line}").is_err() {
             self.is_closed.store(true, Ordering::Relaxed);
         }
@@ -297,8 +301,13 @@ impl Output {
 /// Prints clap's message, and returns the exit code. Help and version go to standard output, and usage errors to
 /// standard error.
 pub fn usage(error: &clap::Error) -> ExitCode {
+    // The message can quote an argument.
+    let text = error.to_string();
     // A closed pipe is not an error here.
-    let _closed = error.print();
+    let _closed = match text.contains(is_direction_control) {
+        true => write!(io::stderr(), "{}", escape_direction_controls(&text)),
+        false => error.print(),
+    };
     if error.use_stderr() {
         Code::Usage.into()
     } else {
@@ -362,7 +371,7 @@ fn aligned(cells: &[String], widths: &[usize]) -> String {
 fn clean(text: &str) -> String {
     text.chars()
         .map(|c| {
-            if c.is_control() && c != '\t' {
+            if (c.is_control() && c != '\t') || is_direction_control(c) {
                 '\u{fffd}'
             } else {
                 c

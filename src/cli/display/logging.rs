@@ -9,20 +9,19 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
 use crate::failure::Failure;
+use punctual_base::terminal::EscapingWriter;
 use punctual_config::LogFormat;
 
 /// Sends log messages that pass the `level` filter to standard error.
 pub(crate) fn to_stderr(level: &str, format: LogFormat) -> Result<(), Failure> {
-    install(level, format, BoxMakeWriter::new(std::io::stderr))
+    let writer = || EscapingWriter(std::io::stderr());
+    install(level, format, BoxMakeWriter::new(writer))
 }
 
 /// Like [`to_stderr`], but logging never blocks. Workers need that, because their commands' output can fill the pipe.
 pub(crate) fn for_worker(level: &str, format: LogFormat) -> Result<(), Failure> {
-    install(
-        level,
-        format,
-        BoxMakeWriter::new(crate::background_output::stderr),
-    )
+    let writer = || EscapingWriter(crate::background_output::stderr());
+    install(level, format, BoxMakeWriter::new(writer))
 }
 
 fn install(level: &str, format: LogFormat, writer: BoxMakeWriter) -> Result<(), Failure> {

@@ -284,7 +284,8 @@ impl<'a> LogPrinter<'a> {
         } else {
             Colours::Remove
         };
-        let text = terminal::clean(entry.text.as_bytes(), colours);
+        let text = terminal::clean(entry.text.as_bytes(), colours)
+            .replace(terminal::is_direction_control, "\u{fffd}");
         self.is_coloured |= text.contains('\u{1b}');
         if let Some(last) = terminal::clean(text.as_bytes(), Colours::Remove)
             .chars()

@@ -42,6 +42,42 @@ fn control_characters_are_replaced() {
 }
 
 #[test]
+fn direction_controls_cannot_disguise_a_line() {
+    for control in
+        "\u{202a}\u{202b}\u{202c}\u{202d}\u{202e}\u{2066}\u{2067}\u{2068}\u{2069}".chars()
+    {
+        let text = format!("a{control}b");
+        let (mut output, out, err) = captured(OutputFormat::Table, false);
+        output.error_columns = Some(80);
+        output.line(&text);
+        output.table(&["A"], &[vec![text.clone()]]);
+        output.record(&[("name", text.clone())]);
+        output.block(&text);
+        output.note(&text);
+        output.failure(&Failure::other(&text));
+        output.redraw(&text);
+        let printed = out.text() + &err.text();
+        assert_eq!(printed.matches("a\u{fffd}b").count(), 7, "{printed:?}");
+
+        let (output, out, _) = captured(OutputFormat::Json, false);
+        let values = [text, format!("\\{control}")];
+        output.json(&values);
+        assert!(out.text().is_ascii(), "{:?}", out.text());
+        let parsed: [String; 2] = serde_json::from_str(&out.text()).unwrap();
+        assert_eq!(parsed, values);
+    }
+}
+
+#[test]
+fn arabic_and_hebrew_are_printed_unchanged() {
+    let text = "שלום\u{200f} مرحبا\u{61c} می\u{200c}خواهم\u{200e}";
+    let (output, out, _) = captured(OutputFormat::Table, false);
+    output.line(text);
+    output.json(text);
+    assert_eq!(out.text(), format!("{text}\n\"{text}\"\n"));
+}
+
+#[test]
 fn colours_are_added_to_states_only_when_wanted() {
     let (output, out, _) = captured(OutputFormat::Table, true);
     output.line("e1  succeeded  x");
