@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::reply::Reply;
 use crate::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_base::framing::bincode;
 use punctual_base::width;
 use punctual_state::reader::lists::PageLimits;
@@ -49,7 +50,7 @@ impl ListQuery {
             None | Some("basic") => false,
             Some("full") => true,
             Some(other) => {
-                let detail = format!("{other:?} is not valid; use basic or full");
+                let detail = format!("{:?} is not valid; use basic or full", excerpt(other));
                 return Err(Error::parameter("query:view", detail));
             }
         };

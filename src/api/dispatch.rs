@@ -21,6 +21,7 @@ use crate::offload::{Caller, is_expensive};
 use crate::reply::Reply;
 use crate::request::{Call, Request};
 use crate::routes::{RepeatWith, Route, RouteMatch, ServedBy};
+use punctual_base::excerpt::excerpt;
 use punctual_base::time::Millis;
 use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
@@ -71,7 +72,7 @@ impl ReadFreshness {
             }
             Some("stale") => Consistency::Stale,
             Some(other) => {
-                let detail = format!("{other:?} is neither linearizable nor stale");
+                let detail = format!("{:?} is neither linearizable nor stale", excerpt(other));
                 return Err(Error::parameter("query:consistency", detail));
             }
         };
@@ -176,7 +177,7 @@ impl Api {
                 let list = methods.into_iter().collect::<Vec<_>>().join(", ");
                 let detail = format!(
                     "this endpoint does not support {}; use {list}",
-                    request.method
+                    excerpt(&request.method)
                 );
                 return Err(Error {
                     allow: Some(list),
@@ -198,7 +199,7 @@ impl Api {
                     true => "is unknown; this endpoint has no parameters".to_owned(),
                     false => format!("is unknown; the valid parameters are {}", known.join(", ")),
                 };
-                return Err(Error::parameter(format!("query:{name}"), detail));
+                return Err(Error::parameter(format!("query:{}", excerpt(name)), detail));
             }
         }
         if route.body.is_none() && !request.body.is_empty() && route.method != "GET" {

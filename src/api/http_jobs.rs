@@ -13,6 +13,7 @@ use punctual_base::ids::{ChannelId, TenantId};
 use punctual_base::{feature, http_job};
 use punctual_model::notification::Notify;
 use punctual_model::schedule::JobTemplate;
+use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::convert::{http_call, notify};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
@@ -20,8 +21,6 @@ use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 /// Maximum number of items in one batch request or set of manifests whose HTTP requests are checked. Each check may
 /// read secret files.
 const CHECKED_ITEMS_MAX: usize = 100;
-/// Manifests larger than this are not parsed for warnings, because validation rejects them anyway.
-const SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of a submission or schedule that describe HTTP requests, and its command.
 #[derive(serde::Deserialize)]
@@ -241,7 +240,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
                 .name
                 .split_once('/')
                 .map_or("default", |(tenant, _)| tenant);
-            let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
+            let spec = Some(&manifest.spec).filter(|spec| is_small_enough_to_parse(spec))?;
             let requests = JobTargets {
                 command: spec.parse().ok(),
                 ..spec.parse().ok()?

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::{CallerPermissions, Credential};
+use punctual_base::excerpt::excerpt;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
@@ -96,7 +97,10 @@ fn number(query: &[(String, String)], name: &str, bound: &Bound) -> Result<Optio
         Some(value) => Ok(Some(value)),
         None => {
             let (min, max) = (bound.min, bound.max);
-            let detail = format!("{text:?} is not a whole number from {min} to {max}");
+            let detail = format!(
+                "{:?} is not a whole number from {min} to {max}",
+                excerpt(text)
+            );
             Err(Error::parameter(format!("query:{name}"), detail))
         }
     }
@@ -239,7 +243,7 @@ impl Call {
             Some("true" | "") => Ok(true),
             Some(other) => Err(Error::parameter(
                 format!("query:{name}"),
-                format!("{other:?} is neither true nor false"),
+                format!("{:?} is neither true nor false", excerpt(other)),
             )),
         }
     }
@@ -375,7 +379,10 @@ fn revision_tag(text: &str) -> Result<Revision, Error> {
         .ok_or_else(|| {
             Error::parameter(
                 "header:if-match",
-                format!("{text:?} is not a single ETag from this API, such as \"8123.0\""),
+                format!(
+                    "{:?} is not a single ETag from this API, such as \"8123.0\"",
+                    excerpt(text)
+                ),
             )
         })
 }
@@ -384,7 +391,7 @@ fn body_revision(text: &str) -> Result<Revision, Error> {
     text.parse().map_err(|why| {
         let mut issues = ValidationErrors::default();
         let root = FieldPath::Root;
-        let detail = format!("{text:?} is {why}");
+        let detail = format!("{:?} is {why}", excerpt(text));
         issues.add(&root.key("revision"), "invalid", detail);
         issues
             .finish()

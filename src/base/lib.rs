@@ -14,6 +14,7 @@
 
 pub mod canary;
 pub mod command_job;
+pub mod excerpt;
 pub mod fault;
 pub mod feature;
 pub mod framing;

@@ -51,6 +51,8 @@ bounds! {
     RESULT_BYTES: 0 ..= 65_536 "bytes", "Result of an execution, as JSON text.";
     PROGRESS_BYTES: 0 ..= 16_384 "bytes", "Progress of an attempt, as JSON text.";
     ERROR_BYTES: 0 ..= 16_384 "bytes", "Error of an attempt, as JSON text; longer errors are truncated and marked.";
+    QUOTE_CHARACTERS: 0 ..= 256 "characters", "Input that an error response quotes, and each name in its pointers; longer text is shortened.";
+    MESSAGE_BYTES: 0 ..= 4_096 "bytes", "Each message and pointer in an error response; longer ones lose their middle.";
     JSON_DEPTH: 0 ..= 64 "levels", "Nesting depth of arrays and objects in a payload, result, progress or error.";
     BATCH_ITEMS: 1 ..= 1_000 "items", "Items in a batch request, and leases in one worker request.";
     PAGE_SIZE: 1 ..= 1_000 "items", "Maximum number of items in a page.";

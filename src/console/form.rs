@@ -10,6 +10,7 @@ mod outdated_runs;
 mod redirect;
 mod request;
 mod selection;
+pub(crate) mod size;
 pub(crate) mod subscription;
 
 use std::collections::BTreeSet;
@@ -24,8 +25,10 @@ use crate::pages::{redirect_to, render};
 use crate::session;
 use crate::visitor::{ActionEndpoint, PageError, RequestContext, read};
 use punctual_api::reply::Reply;
+use punctual_base::excerpt::excerpt;
 use punctual_validate::declared;
 use punctual_validate::query::parse_query;
+use punctual_wire::limits::JSON_DEPTH;
 use punctual_wire::v1::{Operation, Schedule};
 use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
 
@@ -268,11 +271,10 @@ impl<'a> ActionContext<'a> {
         let action = Action::named(call).ok_or_else(PageError::no_page)?;
         let named = |name: &str| match (call, name) {
             // A new channel's name comes from the form.
-            ("putChannel", "channel") => Some(plain(
-                FormValues::of(visitor.body())
-                    .get("/channel")
-                    .unwrap_or_default(),
-            )),
+            ("putChannel", "channel") => {
+                let sent = FormValues::of(visitor.body());
+                Some(excerpt(&plain(sent.get("/channel").unwrap_or_default())).into_owned())
+            }
             _ => visitor.param(name).map(str::to_owned),
         };
         let target = visitor
@@ -352,7 +354,10 @@ impl<'a> ActionContext<'a> {
     /// The values for the API request's body that are preset in the form's URL, each with its JSON pointer.
     fn given(&self) -> Vec<(&'a str, &'a str)> {
         let query: &'a [(String, String)] = &self.visitor.query;
-        let given = query.iter().filter(|(name, _)| name.starts_with('/'));
+        // Setting a pointer recurses once for each of its levels.
+        let is_pointer =
+            |name: &str| name.starts_with('/') && name.matches('/').count() <= JSON_DEPTH.longest();
+        let given = query.iter().filter(|(name, _)| is_pointer(name));
         given
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect()
@@ -537,9 +542,11 @@ pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError>
     }
     let doing = ActionContext::new(visitor).await?;
     let sent = FormValues::of(visitor.body());
+    doing.check_entered(&sent)?;
     let is_trial = sent.get(TRY).is_some();
     let told = match doing.send(&sent, is_trial).await {
         Ok(reply) if !is_trial => return Ok(redirect_to(&doing.next(&reply))),
+        Ok(_) if !doing.action.is_tried => Ok(None),
         Ok(reply) => Ok(Some(DryRunPreview::read(&reply)?)),
         Err(problem) if problem.status == 401 => return Err(PageError::Problem(Box::new(problem))),
         Err(problem) => Err(problem),

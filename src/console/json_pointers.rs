@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use punctual_base::excerpt::excerpt;
 use punctual_wire::Json;
+use punctual_wire::limits::JSON_DEPTH;
 use serde::Serialize;
 
 use crate::actions::{FieldKind, FormField};
@@ -139,7 +141,7 @@ fn pairs(text: &str, separator: &str, has_quotes: bool) -> Result<Json, String> 
             .filter(|_| has_quotes);
         let value = quoted.unwrap_or_else(|| value.trim().to_owned());
         if pairs.insert(name.trim(), value).is_some() {
-            return Err(format!("{} is given twice.", name.trim()));
+            return Err(format!("{} is given twice.", excerpt(name.trim())));
         }
     }
     Json::from_value(&pairs).map_err(|error| error.to_string())
@@ -147,7 +149,14 @@ fn pairs(text: &str, separator: &str, has_quotes: bool) -> Result<Json, String> 
 
 /// The merge patch that turns `old` into `new`. Objects merge, so fields that `new` lacks are removed explicitly.
 pub(crate) fn replacement(old: &Json, new: &Json) -> Result<Json, String> {
-    let Ok(fields) = new.parse::<BTreeMap<String, Json>>() else {
+    replacement_within(old, new, JSON_DEPTH.max)
+}
+
+/// [`replacement`] for the first `depth` levels. The API rejects a value that has more.
+fn replacement_within(old: &Json, new: &Json, depth: u64) -> Result<Json, String> {
+    let is_object = depth > 0 && new.text().starts_with('{');
+    let fields = is_object.then(|| new.parse::<BTreeMap<String, Json>>());
+    let Some(Ok(fields)) = fields else {
         return Ok(new.clone());
     };
     let mut patch: BTreeMap<String, Json> = old.parse().unwrap_or_default();
@@ -158,11 +167,12 @@ pub(crate) fn replacement(old: &Json, new: &Json) -> Result<Json, String> {
     for (name, value) in fields {
         if value.is_null() {
             return Err(format!(
-                "This form cannot set {name} to null. Use `punctual schedule put`."
+                "This form cannot set {} to null. Use `punctual schedule put`.",
+                excerpt(&name)
             ));
         }
         let before = old.get(&name).cloned().unwrap_or_default();
-        patch.insert(name, replacement(&before, &value)?);
+        patch.insert(name, replacement_within(&before, &value, depth - 1)?);
     }
     Json::from_value(&patch).map_err(|error| error.to_string())
 }

@@ -107,9 +107,10 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
         _ => {}
     }
     let visitor = RequestContext::new(api, visit);
-    let answered = match visitor.method() {
-        "GET" | "HEAD" => render_cached(&visitor, &recent).await,
-        "POST" if visitor.is_from_here() => form::posted(&visitor).await,
+    let answered = match (form::size::check_body(&visitor), visitor.method()) {
+        (Err(too_large), _) => Err(too_large),
+        (_, "GET" | "HEAD") => render_cached(&visitor, &recent).await,
+        (_, "POST") if visitor.is_from_here() => form::posted(&visitor).await,
         _ => Err(PageError::cross_origin()),
     };
     let mut reply = match answered {

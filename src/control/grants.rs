@@ -10,6 +10,7 @@ use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, covers};
 use punctual_api::request::Call;
 use punctual_api::routes::Route;
+use punctual_base::excerpt::excerpt;
 use punctual_model::access::TokenSpec;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
@@ -130,7 +131,8 @@ pub(super) fn check_collection(rights: &CallerPermissions, collection: &str) -> 
         return Ok(());
     }
     let detail = format!(
-        "the token was not granted the collection {collection:?}; use a token with --for-collection"
+        "the token was not granted the collection {:?}; use a token with --for-collection",
+        excerpt(collection)
     );
     Err(Error::new(Code::Forbidden, detail))
 }

@@ -25,6 +25,7 @@ use punctual_model::provider::{ObservedJob, Reconciliation, SendOutcome, StepKin
 use punctual_state::desired_state::steps;
 use punctual_state::reader::StateReader;
 use punctual_validate::convert::execution_name;
+use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Json, limits, system, v1};
@@ -39,7 +40,9 @@ pub(super) fn observed(
     job: v1::ProviderJob,
 ) -> ObservedJob {
     // Report an invalid `spec` as a problem of this job, so that it does not fail the whole scan.
-    let spec = external_jobs::canonical(&job.spec.parse().unwrap_or_default())
+    let spec = is_small_enough_to_parse(&job.spec)
+        .then(|| external_jobs::canonical(&job.spec.parse().ok()?))
+        .flatten()
         .filter(|spec| spec.len() <= limits::JOB_BYTES.longest());
     ObservedJob {
         problem: truncate_text(job.problem).or_else(|| {

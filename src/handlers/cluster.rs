@@ -11,6 +11,7 @@ use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, RepeatWith, Route, handler};
+use punctual_base::excerpt::excerpt;
 use punctual_base::width;
 use punctual_leader::clock::has_begun;
 use punctual_model::command::admin::{AdvanceWatermarks, PauseScope};
@@ -390,9 +391,12 @@ fn is_leader_that_can_leave(api: &Api, node: u64) -> bool {
 
 async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let text = call.part("node");
-    let node: u64 = text
-        .parse()
-        .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
+    let node: u64 = text.parse().map_err(|_| {
+        Error::parameter(
+            "path:node",
+            format!("{:?} is not a valid node id", excerpt(text)),
+        )
+    })?;
     if call.dry_run.is_none() {
         let change = change_members(&api, &call).await;
         if is_leader_that_can_leave(&api, node) {

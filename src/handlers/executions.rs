@@ -17,6 +17,7 @@ use punctual_api::reads::{ExecutionDetail, read_execution, show_execution, tenan
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{EarlyRepeat, Route, handler};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -260,7 +261,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         None | Some("full") => true,
         Some("basic") => false,
         Some(other) => {
-            let detail = format!("{other:?} is not valid; use basic or full");
+            let detail = format!("{:?} is not valid; use basic or full", excerpt(other));
             return Err(Error::parameter("query:view", detail));
         }
     };

@@ -71,6 +71,7 @@ use punctual_api::cursor::ListQuery;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::Route;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::Revision;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -201,7 +202,7 @@ fn words<T>(
         read(word).ok_or_else(|| {
             Error::parameter(
                 format!("query:{name}"),
-                format!("{word:?} is not one of {known}"),
+                format!("{:?} is not one of {known}", excerpt(word)),
             )
         })
     });

@@ -12,6 +12,7 @@ use punctual_api::locks::ObjectLockGuard;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{EarlyRepeat, Route, handler};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenGrant, TokenSecret, TokenSpec};
@@ -154,7 +155,10 @@ fn names(
     for (i, name) in names.iter().enumerate() {
         let bare = name.strip_suffix('*').unwrap_or(name);
         if let Err(why) = TokenId::new(bare) {
-            let detail = format!("{name:?} is not a valid name or a prefix ending in *: it {why}");
+            let detail = format!(
+                "{:?} is not a valid name or a prefix ending in *: it {why}",
+                excerpt(name)
+            );
             issues.add(&at.index(i), "invalid_name", detail);
         }
     }

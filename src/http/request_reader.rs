@@ -18,6 +18,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
 use punctual_api::routes::{Cost, Route};
 use punctual_api::{Api, ApiConfig};
+use punctual_base::excerpt::excerpt;
 use punctual_base::time::Timestamp;
 use punctual_budget::thresholds::SMALL_BODY;
 use punctual_budget::{MemoryBudget, Share};
@@ -102,7 +103,10 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
         None => {}
         Some(coding) if coding.eq_ignore_ascii_case("chunked") => {}
         Some(coding) => {
-            let detail = format!("the transfer coding {coding:?} is not supported; use chunked");
+            let detail = format!(
+                "the transfer coding {:?} is not supported; use chunked",
+                excerpt(coding)
+            );
             return Err(Error::new(Code::NotImplemented, detail));
         }
     }
@@ -148,8 +152,9 @@ fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Er
         && !console().is_some_and(|it| it.eq_ignore_ascii_case(name))
     {
         let detail = format!(
-            "{name:?} is not known as a name of this node; use its IP address, or add the name to api_hosts in its \
-             configuration"
+            "{:?} is not known as a name of this node; use its IP address, or add the name to api_hosts in its \
+             configuration",
+            excerpt(name)
         );
         return Err(Error::new(Code::OriginRefused, detail));
     }
@@ -158,6 +163,7 @@ fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Er
             .strip_prefix("http://")
             .or_else(|| origin.strip_prefix("https://"));
         if !same.is_some_and(|origin| origin.eq_ignore_ascii_case(host)) {
+            let origin = excerpt(origin);
             let detail = format!("a web page from {origin} may not send requests to this node");
             return Err(Error::new(Code::OriginRefused, detail));
         }

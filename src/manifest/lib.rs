@@ -30,6 +30,7 @@ use punctual_model::tenant::TenantSpec;
 use punctual_state::desired_state::document::strip;
 use punctual_validate::body;
 use punctual_validate::convert::calendar;
+use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use punctual_validate::convert::rule::RuleContext;
 use punctual_validate::convert::schedule::{ValidatedSchedule, definition, spec_out};
@@ -94,9 +95,9 @@ pub fn converted<W: DeserializeOwned, T>(
 /// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
 /// canonical form, which has no whitespace or defaults.
 fn parsed(spec: &wire::Json) -> Result<Value, Error> {
-    let (mut issues, length) = (ValidationErrors::default(), spec.text().len());
-    if length > 8 * limits::SPEC_BYTES.longest() {
-        issues.length(&FieldPath::Root, length, &limits::SPEC_BYTES);
+    let mut issues = ValidationErrors::default();
+    if !is_small_enough_to_parse(spec) {
+        issues.length(&FieldPath::Root, spec.text().len(), &limits::SPEC_BYTES);
     }
     issues.finish()?;
     spec.parse()

@@ -4,6 +4,7 @@
 //!
 //! Invariants: nothing recurses deeper than [`DEPTH_MAX`], and raw values keep their original text.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -29,7 +30,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(Error::new(Code::MalformedJson, "a JSON body is required"));
     }
-    let notes = ParseErrors::default();
+    let notes = ParseErrors::for_body(bytes);
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let read = T::deserialize(StrictDeserializer::new(&mut reader, &notes));
     let value = match read.and_then(|value| reader.end().map(|()| value)) {
@@ -97,7 +98,32 @@ fn without_position(text: &str) -> String {
     }
 }
 
-type JsonMembers<'a> = BTreeMap<String, &'a RawValue>;
+type JsonMembers<'a> = BTreeMap<MemberName<'a>, &'a RawValue>;
+
+/// The name of an object's member. It is borrowed unless it has escapes, which saves an allocation for each.
+#[derive(serde::Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+struct MemberName<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// Finds the last member with this name, without keeping the others.
+struct MemberFinder<'a>(&'a str);
+
+impl<'de> Visitor<'de> for MemberFinder<'_> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some((MemberName(name), value)) = map.next_entry()? {
+            if name == self.0 {
+                found = Some(value);
+            }
+        }
+        Ok(found)
+    }
+}
 
 /// The members of a JSON object in their original order, including duplicate names.
 struct MemberList<'a>(Vec<(String, &'a RawValue)>);
@@ -181,10 +207,10 @@ fn reject_duplicates(
 pub fn removals(patch: &[u8], objects: &[&str]) -> Vec<u8> {
     let top: Option<&RawValue> = serde_json::from_slice(patch).ok();
     let mut out = String::from("{");
-    for (name, member) in top.and_then(members).unwrap_or_default() {
+    for (MemberName(name), member) in top.and_then(members).unwrap_or_default() {
         let is_null = member.get() == "null";
-        let inner = members(member).filter(|_| objects.contains(&name.as_str()));
-        if (!is_null || objects.contains(&name.as_str())) && inner.is_none() {
+        let inner = members(member).filter(|_| objects.contains(&&*name));
+        if (!is_null || objects.contains(&&*name)) && inner.is_none() {
             continue;
         }
         if out.len() > 1 {
@@ -196,7 +222,9 @@ pub fn removals(patch: &[u8], objects: &[&str]) -> Vec<u8> {
             continue;
         };
         let nulls = inner.into_iter().filter(|(_, v)| v.get() == "null");
-        let nulls: Vec<String> = nulls.map(|(n, _)| format!("{}:null", quoted(&n))).collect();
+        let nulls: Vec<String> = nulls
+            .map(|(n, _)| format!("{}:null", quoted(&n.0)))
+            .collect();
         out.push_str(&format!("{{{}}}", nulls.join(",")));
     }
     out.push('}');
@@ -209,7 +237,7 @@ fn merge(target: Option<&RawValue>, patch: &RawValue, depth: usize, out: &mut St
         return;
     };
     let kept = target.and_then(members).unwrap_or_default();
-    let names: std::collections::BTreeSet<&String> = kept.keys().chain(changes.keys()).collect();
+    let names: BTreeSet<_> = kept.keys().chain(changes.keys()).collect();
     out.push('{');
     let mut first = true;
     for name in names {
@@ -221,7 +249,7 @@ fn merge(target: Option<&RawValue>, patch: &RawValue, depth: usize, out: &mut St
             out.push(',');
         }
         first = false;
-        push_name(name, out);
+        push_name(&name.0, out);
         match (old, new) {
             (_, Some(new)) => merge(old, new, depth - 1, out),
             (Some(old), None) => out.push_str(old.get()),
@@ -235,8 +263,11 @@ fn merge(target: Option<&RawValue>, patch: &RawValue, depth: usize, out: &mut St
 #[must_use]
 pub fn member(bytes: &[u8], name: &str) -> Option<String> {
     let object: &RawValue = serde_json::from_slice(bytes).ok()?;
-    let member = members(object)?.get(name)?.get().to_owned();
-    (member != "null").then_some(member)
+    if !is_object(object) {
+        return None;
+    }
+    let member = object.deserialize_map(MemberFinder(name)).ok()??.get();
+    (member != "null").then(|| member.to_owned())
 }
 
 /// The canonical text of JSON: members sorted by name, no blanks. Numbers keep their text.
@@ -255,13 +286,13 @@ pub fn canonical_of(value: &RawValue) -> Vec<u8> {
     out.into_bytes()
 }
 
-fn write_object<N: AsRef<str>>(members: &BTreeMap<N, &RawValue>, depth: usize, out: &mut String) {
+fn write_object(members: &JsonMembers<'_>, depth: usize, out: &mut String) {
     out.push('{');
     for (at, (name, member)) in members.iter().enumerate() {
         if at > 0 {
             out.push(',');
         }
-        push_name(name.as_ref(), out);
+        push_name(&name.0, out);
         write_canonical(member, depth - 1, out);
     }
     out.push('}');
@@ -269,12 +300,6 @@ fn write_object<N: AsRef<str>>(members: &BTreeMap<N, &RawValue>, depth: usize, o
 
 fn write_canonical(value: &RawValue, depth: usize, out: &mut String) {
     if depth > 0 {
-        // Names without escapes can be borrowed, which saves an allocation for each.
-        if is_object(value)
-            && let Ok(members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(value.get())
-        {
-            return write_object(&members, depth, out);
-        }
         if let Some(members) = members(value) {
             return write_object(&members, depth, out);
         }

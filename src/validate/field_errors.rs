@@ -3,6 +3,7 @@
 //! Invariant: a converter's result is used only if [`ValidationErrors::finish`] returns `Ok`.
 
 use crate::problem::{Code, Error};
+use punctual_base::excerpt::{excerpt, short_message};
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_wire::limits::Bound;
@@ -51,10 +52,10 @@ impl<'a> FieldPath<'a> {
     }
 }
 
-/// Escapes a field name for use in a JSON pointer.
+/// Shortens and escapes a field name for use in an error's JSON pointer.
 #[must_use]
 pub fn escape(name: &str) -> String {
-    name.replace('~', "~0").replace('/', "~1")
+    excerpt(name).replace('~', "~0").replace('/', "~1")
 }
 
 #[derive(Debug, Default)]
@@ -65,16 +66,18 @@ pub struct ValidationErrors {
 impl ValidationErrors {
     /// Records an error for the field at `at`.
     pub fn add(&mut self, at: &FieldPath<'_>, code: &str, detail: impl Into<String>) {
-        self.add_at(at.pointer(), code, detail);
+        if self.errors.len() < ISSUES_MAX {
+            self.add_at(at.pointer(), code, detail);
+        }
     }
 
     /// Records an error for the field at a JSON pointer.
     pub fn add_at(&mut self, pointer: String, code: &str, detail: impl Into<String>) {
         if self.errors.len() < ISSUES_MAX {
             self.errors.push(FieldError {
-                pointer,
+                pointer: short_message(pointer),
                 code: code.to_owned(),
-                detail: detail.into(),
+                detail: short_message(detail.into()),
             });
         }
     }

@@ -3,9 +3,11 @@
 //! Invariant: every response with status 400 or above has a code from [`Code::ALL`]. The OpenAPI document and the docs
 //! page publish this list.
 
+pub mod batches;
 pub mod plans;
 mod rejections;
 
+use punctual_base::excerpt::short_message;
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::time::Millis;
@@ -180,11 +182,21 @@ pub struct ReachedLimit {
     pub scope: &'static str,
 }
 
+/// Applies the limit on messages, in case a message quotes input without
+/// [`excerpt`](punctual_base::excerpt::excerpt).
+fn short_field_error(error: FieldError) -> FieldError {
+    FieldError {
+        pointer: short_message(error.pointer),
+        code: error.code,
+        detail: short_message(error.detail),
+    }
+}
+
 impl Error {
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
             code,
-            detail: detail.into(),
+            detail: short_message(detail.into()),
             errors: Vec::new(),
             retry_after: None,
             current_revision: None,
@@ -197,6 +209,7 @@ impl Error {
     /// Creates an error that lists invalid fields.
     #[must_use]
     pub fn fields(errors: Vec<FieldError>) -> Self {
+        let errors: Vec<_> = errors.into_iter().map(short_field_error).collect();
         let only_unsupported = errors.iter().all(|e| e.code == "not_supported");
         let only_size = errors.iter().all(|e| e.code == "too_large");
         let code = match errors.is_empty() {
@@ -220,11 +233,11 @@ impl Error {
     /// Creates an error for an invalid query parameter, header or path segment. An example of `pointer` is
     /// `query:count`.
     pub fn parameter(pointer: impl Into<String>, detail: impl Into<String>) -> Self {
-        let error = FieldError {
+        let error = short_field_error(FieldError {
             pointer: pointer.into(),
             code: "invalid".into(),
             detail: detail.into(),
-        };
+        });
         let detail = format!("{}: {}", error.pointer, error.detail);
         Self {
             errors: vec![error],

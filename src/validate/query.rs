@@ -1,6 +1,7 @@
 //! Decodes query strings and percent-encoded text.
 
 use crate::problem::Error;
+use punctual_base::excerpt::excerpt;
 
 /// Splits and decodes a query string.
 ///
@@ -12,7 +13,10 @@ pub fn parse_query(text: &str) -> Result<Vec<(String, String)>, Error> {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let decode = |t: &str| {
             percent_decode(&t.replace('+', " ")).ok_or_else(|| {
-                Error::parameter("query", format!("{part:?} is not percent-encoded UTF-8"))
+                Error::parameter(
+                    "query",
+                    format!("{:?} is not percent-encoded UTF-8", excerpt(part)),
+                )
             })
         };
         out.push((decode(name)?, decode(value)?));

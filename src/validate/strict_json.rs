@@ -7,26 +7,31 @@
 //! 1. The first recorded error is the innermost one.
 //! 2. Raw JSON values pass through unchanged.
 //! 3. Parsing stops at a list's limit, because a body of a few megabytes may contain a million items.
+//! 4. Input is shortened before an error quotes it.
 
 mod key;
+mod long_strings;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use serde::de::value::{BorrowedStrDeserializer, StringDeserializer};
+use serde::de::value::{BorrowedStrDeserializer, StrDeserializer};
 use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, IntoDeserializer as _, MapAccess,
-    SeqAccess, Visitor,
+    DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 
 use crate::field_errors::escape;
 use crate::strict_json::key::{ObjectKey, ObjectKeyVisitor};
+use crate::strict_json::long_strings::{OnlyArray, OnlyObject, OnlyScalar, ShortVariant};
+use punctual_base::excerpt::excerpt;
 use punctual_wire::FieldError;
 use punctual_wire::limits::{self, Bound};
 
 /// Maximum number of unknown fields that are reported.
 const UNKNOWN_MAX: usize = 20;
+/// Above this size, a body can hold a string that takes too much memory to escape.
+const LARGE_BODY_BYTES: usize = 512 << 10;
 
 /// The errors that were found during deserialization.
 #[derive(Debug, Default)]
@@ -34,9 +39,17 @@ pub(crate) struct ParseErrors {
     unknown: RefCell<Vec<FieldError>>,
     too_long: RefCell<Option<FieldError>>,
     failed_at: RefCell<Option<String>>,
+    is_body_large: bool,
 }
 
 impl ParseErrors {
+    pub(crate) fn for_body(bytes: &[u8]) -> Self {
+        Self {
+            is_body_large: bytes.len() > LARGE_BODY_BYTES,
+            ..Self::default()
+        }
+    }
+
     /// Returns one error for each unknown field.
     pub(crate) fn into_unknown(self) -> Vec<FieldError> {
         self.unknown.into_inner()
@@ -83,6 +96,7 @@ impl ParseErrors {
             JsonPath::Member { name, known, .. } => (*name, *known),
             _ => ("", &[][..]),
         };
+        let name = excerpt(name);
         let detail = match known.is_empty() {
             true => format!("unknown field {name:?}"),
             false => format!(
@@ -169,22 +183,38 @@ macro_rules! forward {
     )*};
 }
 
+/// As `forward!`, for types that are never read from a string.
+macro_rules! forward_only {
+    ($only:ident: $($method:ident($($type:ty),*);)*) => {$(
+        fn $method<V: Visitor<'de>>(self, $(_: $type,)* visitor: V) -> Result<V::Value, D::Error> {
+            let wrap = StrictVisitor { inner: visitor, place: self.place, known: &[], owner: "", notes: self.notes };
+            self.inner.deserialize_any($only(wrap))
+        }
+    )*};
+}
+
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> {
     type Error = D::Error;
 
     forward! {
-        deserialize_any(); deserialize_bool();
-        deserialize_i8(); deserialize_i16(); deserialize_i32(); deserialize_i64();
-        deserialize_u8(); deserialize_u16(); deserialize_u32(); deserialize_u64();
-        deserialize_f32(); deserialize_f64(); deserialize_char();
+        deserialize_any(); deserialize_option(); deserialize_char(); deserialize_identifier();
         deserialize_str(); deserialize_string(); deserialize_bytes(); deserialize_byte_buf();
-        deserialize_option(); deserialize_unit(); deserialize_seq(); deserialize_map();
-        deserialize_identifier();
-        deserialize_unit_struct(name: &'static str);
-        deserialize_tuple(len: usize);
-        deserialize_tuple_struct(name: &'static str, len: usize);
         deserialize_enum(name: &'static str, variants: &'static [&'static str]);
     }
+
+    forward_only! {
+        OnlyScalar:
+        deserialize_bool(); deserialize_f32(); deserialize_f64();
+        deserialize_i8(); deserialize_i16(); deserialize_i32(); deserialize_i64();
+        deserialize_u8(); deserialize_u16(); deserialize_u32(); deserialize_u64();
+        deserialize_unit(); deserialize_unit_struct(&'static str);
+    }
+
+    forward_only! {
+        OnlyArray: deserialize_seq(); deserialize_tuple(usize); deserialize_tuple_struct(&'static str, usize);
+    }
+
+    forward_only! { OnlyObject: deserialize_map(); }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
@@ -218,7 +248,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
             owner: name,
             notes: self.notes,
         };
-        self.inner.deserialize_map(wrap)
+        self.inner.deserialize_any(OnlyObject(wrap))
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -300,7 +330,10 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for StrictVisitor<'_, V> {
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_enum(inner)
+        self.inner.visit_enum(ShortVariant {
+            inner,
+            checks_value: self.notes.is_body_large,
+        })
     }
 }
 
@@ -382,10 +415,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for StrictMapAccess<'_, 'de, A> {
         }
         let value = match &name {
             ObjectKey::Borrowed(text) => seed.deserialize(BorrowedStrDeserializer::new(text)),
-            ObjectKey::Owned(text) => {
-                let key: StringDeserializer<A::Error> = text.clone().into_deserializer();
-                seed.deserialize(key)
-            }
+            ObjectKey::Owned(text) => seed.deserialize(StrDeserializer::<A::Error>::new(text)),
         };
         self.name = name;
         value.map(Some)

@@ -10,6 +10,7 @@ use utoipa::openapi::schema::{ObjectBuilder, SchemaFormat, SchemaType, Type};
 use utoipa::openapi::{KnownFormat, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
+use punctual_base::excerpt::{excerpt, shorten};
 use punctual_base::time::{Millis, Timestamp, duration, instant};
 
 /// An instant: RFC 3339 with any offset when read, UTC with milliseconds when written.
@@ -37,12 +38,12 @@ impl FromStr for Instant {
         let Some(written) = instant::read(text).filter(|written| written.offset.is_some()) else {
             return Err(format!(
                 "{:?} is not a valid timestamp: write RFC 3339 with an offset and a year from 1900 to 9999, such as \"2026-03-01T09:00:00Z\"",
-                shortened(text)
+                shorten(text, 60)
             ));
         };
         written.instant().map(Self).ok_or_else(|| {
             let (min, max) = (Timestamp::MIN, Timestamp::MAX);
-            format!("{text:?} is out of range: {min} to {max}")
+            format!("{:?} is out of range: {min} to {max}", excerpt(text))
         })
     }
 }
@@ -243,15 +244,6 @@ impl PartialSchema for Json {
 }
 
 impl ToSchema for Json {}
-
-/// Truncates text to 60 characters for an error message.
-fn shortened(text: &str) -> String {
-    let mut short: String = text.chars().take(60).collect();
-    if short.len() < text.len() {
-        short.push('…');
-    }
-    short
-}
 
 #[cfg(test)]
 mod tests {

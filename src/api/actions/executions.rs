@@ -22,6 +22,7 @@ use punctual_validate::body::canonical;
 use punctual_validate::convert;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
+use punctual_validate::problem::batches::BatchErrors;
 use punctual_wire as wire;
 
 /// Validates a submission and builds its command.
@@ -151,6 +152,7 @@ pub async fn submit_executions(
     let mut results: Vec<Result<Option<WriteResult>, Error>> = Vec::with_capacity(items.len());
     let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
     let mut places = Vec::with_capacity(items.len());
+    let mut errors = BatchErrors::default();
     for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
         match submission_to(
             api,
@@ -176,7 +178,7 @@ pub async fn submit_executions(
             // A retried item may have become invalid since it succeeded, so look for a stored outcome.
             Err(error) => results.push(match api.stored_outcome(purpose.key, tenant.as_str()) {
                 Ok(Some(answer)) => WriteResult::of(answer).map(Some).map_err(Error::from),
-                Ok(None) => Err(error),
+                Ok(None) => Err(errors.fit(error)),
                 Err(conflict) => Err(conflict),
             }),
         }

@@ -13,11 +13,13 @@ use crate::actions::{WriteContext, WriteResult, unexpected};
 use crate::reply::outcome_name;
 use crate::request::Call;
 use crate::write_epochs::WriteEpoch;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::problem::batches::BatchErrors;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -91,6 +93,7 @@ async fn put_remaining(
     let mut fresh: Vec<(usize, PutRequest)> = Vec::with_capacity(items.len());
     let mut envelopes = Vec::with_capacity(items.len());
     let mut single: Vec<(usize, PutRequest)> = Vec::new();
+    let mut errors = BatchErrors::default();
     let (mut names, mut replaced_bytes) = (BTreeSet::new(), 0);
     for (i, item) in items.into_iter().enumerate() {
         if matches!(results.get(i), Some(Some(_))) {
@@ -99,7 +102,7 @@ async fn put_remaining(
         let put = match put_of_item(batch, i, item, &together) {
             Ok(put) => put,
             Err(error) => {
-                set(results, i, Err(error));
+                set(results, i, Err(errors.fit(error)));
                 continue;
             }
         };
@@ -121,7 +124,7 @@ async fn put_remaining(
                 fresh.push((i, put));
             }
             Ok(None) => single.push((i, put)),
-            Err(error) => set(results, i, Err(error)),
+            Err(error) => set(results, i, Err(errors.fit(error))),
         }
     }
     // The request's own memory covers old payloads that are as large as the new ones.
@@ -130,7 +133,7 @@ async fn put_remaining(
     let again = create_together(api, batch.call, fresh, envelopes, results);
     single.extend(again.await?);
     single.sort_by_key(|(i, _)| *i);
-    put_singly(api, batch, single, results).await
+    put_singly(api, batch, single, results, errors).await
 }
 
 fn put_of_item(
@@ -202,6 +205,7 @@ async fn put_singly(
     batch: &BatchContext<'_>,
     single: Vec<(usize, PutRequest)>,
     results: &mut [Option<ItemResult>],
+    mut errors: BatchErrors,
 ) -> Result<(), Error> {
     let mut done = stream::iter(single.into_iter().map(|(i, put)| async move {
         let done = put_schedule(api, batch.call, put).await;
@@ -209,7 +213,7 @@ async fn put_singly(
     }))
     .buffered(REPLACED_AT_ONCE);
     while let Some((i, result)) = done.next().await {
-        set(results, i, result);
+        set(results, i, result.map_err(|error| errors.fit(error)));
     }
     Ok(())
 }
@@ -246,7 +250,7 @@ fn shown_result(id: Option<String>, result: Option<ItemResult>) -> wire::Schedul
             },
         },
         Err(error) => wire::ScheduleResult {
-            schedule_id: id,
+            schedule_id: id.map(|id| excerpt(&id).into_owned()),
             outcome: None,
             revision: None,
             result: wire::ItemStatus {

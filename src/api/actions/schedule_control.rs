@@ -9,6 +9,7 @@ use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
 use crate::actions::{ROUNDS, WriteContext, WriteResult, forced};
 use crate::request::Call;
 use crate::{Api, reads};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner::{self, CatchUp, FiringDecision};
@@ -22,6 +23,7 @@ use punctual_model::command::{Command, Expect};
 use punctual_model::schedule::ScheduleState;
 use punctual_state::cost::rows;
 use punctual_state::overlap;
+use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::convert::payload;
 use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -44,7 +46,7 @@ pub async fn delete_schedule(
         Some("request") => Some(wire::CancelMode::Request),
         Some("now") => Some(wire::CancelMode::Now),
         Some(other) => {
-            let detail = format!("{other:?} is not valid; use request or now");
+            let detail = format!("{:?} is not valid; use request or now", excerpt(other));
             return Err(Error::parameter("query:cancel_open", detail));
         }
     };
@@ -227,9 +229,11 @@ pub async fn trigger_schedule(
         takes_types = body.command.is_none()
             && !row.spec.has_command_field
             && !row.spec.template.is_http_job();
-        requires = prepare_trigger(call, &row.spec, &queue, &mut body)?;
-        let inherit = |json| crate::http_jobs::with_secret_list(&row.spec.template, json);
-        body.payload = body.payload.map(inherit).transpose()?;
+        if body.payload.as_ref().is_none_or(is_small_enough_to_parse) {
+            requires = prepare_trigger(call, &row.spec, &queue, &mut body)?;
+            let inherit = |json| crate::http_jobs::with_secret_list(&row.spec.template, json);
+            body.payload = body.payload.map(inherit).transpose()?;
+        }
     }
     let types = body.payload_types.as_ref();
     if types.is_some() && !takes_types {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::Api;
 use crate::reads::tenant_no;
 use crate::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, CleanOptions, Colours};
 use punctual_base::width::to_u64;
@@ -82,7 +83,10 @@ impl LogReader {
                 AttemptFilter::Only(text.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
                     Error::parameter(
                         "query:attempt",
-                        format!("{text:?} is neither an attempt number (from 1) nor \"all\""),
+                        format!(
+                            "{:?} is neither an attempt number (from 1) nor \"all\"",
+                            excerpt(text)
+                        ),
                     )
                 })?)
             }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::nearest::Vocabulary;
 use crate::routes::Route;
+use punctual_base::excerpt::excerpt;
 use punctual_validate::query::percent_decode;
 
 /// One segment of a path pattern.
@@ -152,6 +153,7 @@ impl Routes {
             true => ". The built-in tenant is named default",
             false => "",
         };
+        let (method, path) = (excerpt(method), excerpt(path));
         format!("there is no endpoint {method} {path}; {advice}see /docs{tenant}")
     }
 

@@ -8,7 +8,7 @@ use punctual_base::ids::ChannelId;
 use punctual_wire::{FieldError, Json, Problem};
 
 use super::job_type::{self, JOB_TYPE};
-use super::{ActionContext, BEFORE, FormValues, KEY, REVISION, plain};
+use super::{ActionContext, FormValues, KEY, REVISION};
 use crate::actions::{FormField, RedirectTarget};
 use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
@@ -103,10 +103,7 @@ impl ActionContext<'_> {
                 continue;
             }
             let text = sent.text(field).unwrap_or_default();
-            let before = match self.target.method {
-                "PUT" => Some(field.text_of(&self.begin)),
-                _ => sent.get(&format!("{BEFORE}{}", field.place)).map(plain),
-            };
+            let before = self.text_before(field, sent);
             if without.iter().any(|other| other.place == field.place) {
                 // Use a placeholder rule, because the API does not check the time zone without one.
                 if field.is_rule() && self.target.method == "POST" {

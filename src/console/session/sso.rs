@@ -9,6 +9,7 @@ use crate::pages::redirect_to;
 use crate::visitor::{PageError, RequestContext, problem, read};
 use punctual_api::access::Credential;
 use punctual_api::reply::Reply;
+use punctual_base::excerpt::excerpt;
 use punctual_oidc::{SignInAttempt, loopback_port};
 use punctual_validate::query::percent_decode;
 use punctual_wire::v1::NewToken;
@@ -98,7 +99,7 @@ async fn finish(
             to,
             &format!(
                 "the identity provider reported {:?}",
-                why.unwrap_or_default()
+                excerpt(why.unwrap_or_default())
             ),
         );
     };

@@ -19,6 +19,7 @@ use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
 use punctual_model::control::ResourceKind;
 use punctual_state::control::ResourceRegistry;
+use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::convert::rule_warnings;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
@@ -154,7 +155,9 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     warnings.extend(rule_warnings::of_manifests(&body.manifests, &zones, now));
     let mut obstacles = DowngradeObstacles::default();
     for manifest in &body.manifests {
-        if manifest.kind == Some(wire::ResourceKind::Schedule) {
+        if manifest.kind == Some(wire::ResourceKind::Schedule)
+            && is_small_enough_to_parse(&manifest.spec)
+        {
             obstacles.check_spec(&manifest.name, manifest.spec.text());
         }
     }

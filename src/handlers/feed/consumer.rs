@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
 use punctual_budget::{Permit, thresholds::SMALL_PAGE};
@@ -47,7 +48,11 @@ impl EventFilter {
         let is_known =
             |action: &str| OBJECTS.contains(&action.split('.').next().unwrap_or_default());
         if let Some(action) = actions.iter().find(|action| !is_known(action)) {
-            let detail = format!("{action:?} must begin with one of {}", OBJECTS.join(", "));
+            let detail = format!(
+                "{:?} must begin with one of {}",
+                excerpt(action),
+                OBJECTS.join(", ")
+            );
             return Err(Error::parameter("query:action", detail));
         }
         let tenant = text("tenant")?;
@@ -104,8 +109,10 @@ impl FeedConsumer {
             None | Some("now") => FeedPosition::after(api.replica.read().log_index()),
             Some("oldest") => FeedPosition::after(feed::horizon(&api.replica.memory())),
             Some(text) => text.parse().map_err(|_| {
-                let detail =
-                    format!("{text:?} is not a valid position; write 8123, 8123.4, oldest or now");
+                let detail = format!(
+                    "{:?} is not a valid position; write 8123, 8123.4, oldest or now",
+                    excerpt(text)
+                );
                 Error::parameter(pointer, detail)
             })?,
         };

@@ -9,6 +9,7 @@ use punctual_api::actions::{WriteContext, WriteResult};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::ScheduleId;
 use punctual_base::limits::PROBLEMS_LISTED;
 use punctual_base::{feature, width};
@@ -80,7 +81,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let missing = || {
                 Error::new(
                     Code::TenantNotFound,
-                    format!("tenant {name:?} does not exist"),
+                    format!("tenant {:?} does not exist", excerpt(name)),
                 )
             };
             tenant = Some(*finder.tenants.keys().next().ok_or_else(missing)?);
@@ -153,7 +154,8 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.submit_or_fail(&call, &unkeyed, command.into()).await?;
     }
     let detail = format!(
-        "no open problem has the id {id:?}; it may have ended, and `punctual problem list` shows the others"
+        "no open problem has the id {:?}; it may have ended, and `punctual problem list` shows the others",
+        excerpt(id)
     );
     Err(Error::new(Code::ProblemNotFound, detail))
 }

@@ -15,6 +15,7 @@ use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::reads::{read_schedule_of, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -36,7 +37,7 @@ fn put_of(
         None | Some("keep") => false,
         Some("drop") => true,
         Some(other) => {
-            let detail = format!("{other:?} is not valid; use keep or drop");
+            let detail = format!("{:?} is not valid; use keep or drop", excerpt(other));
             return Err(Error::parameter("query:pending", detail));
         }
     };
@@ -67,7 +68,7 @@ pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         None | Some("merge") => false,
         Some("replace") => true,
         Some(other) => {
-            let detail = format!("{other:?} is not valid; use merge or replace");
+            let detail = format!("{:?} is not valid; use merge or replace", excerpt(other));
             return Err(Error::parameter("query:payload", detail));
         }
     };

@@ -57,6 +57,105 @@ fn wrong_types_unknown_fields_and_bad_durations_have_pointers() {
 }
 
 #[test]
+fn input_is_quoted_whole_up_to_the_limit_and_shortened_beyond_it() {
+    let longest = "x".repeat(256);
+    let shortened = format!("{longest}…");
+    for (body, pointer, detail) in [
+        (r#""?""#, "", r#"invalid type: string "?", expected struct"#),
+        (r#"{"?":1}"#, "/?", r#"unknown field "?"; the valid"#),
+        (
+            r#"{"priority":"?"}"#,
+            "/priority",
+            r#"invalid type: string "?", expected u"#,
+        ),
+        (
+            r#"{"labels":"?"}"#,
+            "/labels",
+            r#"invalid type: string "?", expected a map"#,
+        ),
+        (
+            r#"{"labels":{"?":1}}"#,
+            "/labels/?",
+            "invalid type: integer `1`",
+        ),
+        (
+            r#"{"labels":{"?":"","?":""}}"#,
+            "/labels/?",
+            "appears twice",
+        ),
+        (
+            r#"{"after_schedules":"?"}"#,
+            "/after_schedules",
+            r#"invalid type: string "?", expected a sequence"#,
+        ),
+        (
+            r#"{"misfire":{"policy":"?"}}"#,
+            "/misfire/policy",
+            "unknown variant `?`, expected",
+        ),
+        (
+            r#"{"misfire":{"policy":{"?":null}}}"#,
+            "/misfire/policy",
+            "unknown variant `?`, expected",
+        ),
+    ] {
+        for (input, shown) in [
+            (longest.clone(), &longest),
+            ("x".repeat(2 << 20), &shortened),
+        ] {
+            let error = parse_error(&body.replace('?', &input)).errors.remove(0);
+            assert_eq!(error.pointer, pointer.replace('?', shown), "{body}");
+            assert!(
+                error.detail.starts_with(&detail.replace('?', shown)),
+                "{body}: {error:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_large_body_reads_enums_as_a_small_one_does() {
+    for policy in [
+        r#""fire_latest""#,
+        r#"{"fire_latest":null}"#,
+        r#"{"fire_latest":"x"}"#,
+        r#"{"fire_latest":[]}"#,
+    ] {
+        let [small, large] = [0, 2 << 20].map(|blanks| {
+            let body = format!(
+                r#"{{"misfire":{{"policy":{policy}}}}}{}"#,
+                " ".repeat(blanks)
+            );
+            read::<v1::Schedule>(body.as_bytes())
+                .map(|it| it.misfire)
+                .map_err(|it| it.detail)
+        });
+        assert_eq!(small, large, "{policy}");
+    }
+    let value = "x".repeat(2 << 20);
+    let error = parse_error(&format!(
+        r#"{{"misfire":{{"policy":{{"fire_latest":"{value}"}}}}}}"#
+    ));
+    assert!(error.detail.ends_with(r#"x…", expected unit"#) && error.detail.len() < 400);
+}
+
+#[test]
+fn a_member_is_found_by_its_decoded_name_and_the_last_one_counts() {
+    assert_eq!(
+        member(br#"{"a":1,"\u0061":[2],"b":3}"#, "a").as_deref(),
+        Some("[2]")
+    );
+    for json in [
+        r#"{"a":1,"a":null}"#,
+        r#"{"b":{"a":1}}"#,
+        r#"["a"]"#,
+        r#"{"a":1"#,
+    ] {
+        assert_eq!(member(json.as_bytes(), "a"), None, "{json}");
+    }
+}
+
+#[test]
 fn parsing_stops_at_the_limit_of_a_list() {
     // The text after the limit is invalid JSON, which proves that parsing stops at the limit.
     let items = "{\"kind\":\"a\"},".repeat(1_001);

@@ -2,6 +2,7 @@
 
 use crate::convert::schedule_name;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::ScheduleId;
 use punctual_base::rule::When;
 use punctual_model::host::{self, EachHost};
@@ -108,7 +109,8 @@ pub fn each(
     let label = body.each.as_deref()?;
     if label != host::LABEL {
         let detail = format!(
-            "{label:?} is not supported; use \"host\", and start each worker with the label host=NAME"
+            "{:?} is not supported; use \"host\", and start each worker with the label host=NAME",
+            excerpt(label)
         );
         issues.add(&at.key("each"), "invalid", detail);
     }

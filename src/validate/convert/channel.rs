@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::convert::{http_call, same_as_path};
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::{Error, serialisation_error};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::ChannelId;
 use punctual_wire::{self as wire, ChannelType, HttpCall, Json, limits};
 
@@ -222,7 +223,8 @@ fn check_request(issues: &mut ValidationErrors, kind: ChannelType, body: &wire::
         Some(Err(why)) => format!("is not a valid template: {why}"),
         Some(Ok(template)) => match unknown_placeholder(&template.to_string()) {
             Some(name) => format!(
-                "has the unknown placeholder {{{{{name}}}}}; use one of {}",
+                "has the unknown placeholder {{{{{}}}}}; use one of {}",
+                excerpt(name),
                 PLACEHOLDERS.join(", ")
             ),
             None => return,

@@ -1,5 +1,6 @@
 //! Parses the filters that lists, bulk operations and the CLI share.
 
+use punctual_base::excerpt::excerpt;
 use punctual_base::time::Timestamp;
 use punctual_model::execution::ExecutionState;
 
@@ -45,7 +46,7 @@ pub fn group_of(text: &str) -> Result<u64, String> {
         .filter(|group| group_name(*group) == text)
         .ok_or_else(|| {
             format!(
-                "{text:?} is not a valid group name; use the 16 digits that dead-letters/groups returns"
+                "{:?} is not a valid group name; use the 16 digits that dead-letters/groups returns", excerpt(text)
             )
         })
 }

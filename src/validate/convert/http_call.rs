@@ -9,8 +9,10 @@ use hyper::http::uri::Authority;
 use hyper::{Method, Uri};
 
 use crate::body;
+use crate::convert::json::is_small_enough_to_parse;
 use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::excerpt::excerpt;
 use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
 use punctual_wire::http_call::{EXTENDED_LABEL, KIND, LABEL, is_own_header, is_secret_name};
@@ -95,6 +97,7 @@ pub fn is_request(payload: &Json) -> bool {
     }
     let is_object = |json: &Json| json.text().starts_with('{');
     is_object(payload)
+        && is_small_enough_to_parse(payload)
         && payload
             .parse::<HttpOnlyPayload>()
             .is_ok_and(|only| is_object(&only.http))
@@ -119,7 +122,7 @@ pub fn check(issues: &mut ValidationErrors, at: &FieldPath<'_>, call: &HttpCall)
         issues.add(
             &at.key("method"),
             "invalid",
-            format!("{method:?} is not an HTTP method"),
+            format!("{:?} is not an HTTP method", excerpt(method)),
         );
     }
     let headers = at.key("headers");

@@ -40,6 +40,13 @@ pub fn stored_json(
     text.as_bytes().to_vec()
 }
 
+/// Whether `json` is small enough to parse before its limit is checked. Parsing, or the error of a parser, takes many
+/// times the memory of the text. The exact limits apply later, to a form without whitespace.
+#[must_use]
+pub fn is_small_enough_to_parse(json: &Json) -> bool {
+    json.text().len() <= 2 * limits::PAYLOAD_BYTES.longest()
+}
+
 /// Whether common JSON parsers accept `json`.
 #[must_use]
 pub fn is_readable(json: &Json) -> bool {

@@ -31,6 +31,7 @@ pub mod trace;
 use std::collections::BTreeMap;
 
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ExecutionId, InvalidName, Kind, QueueId, ScheduleId, TenantId, WorkerId};
 use punctual_model::policy::PauseInfo;
 use punctual_wire as wire;
@@ -122,7 +123,7 @@ pub fn same_as_path(
     path: &str,
 ) {
     if let Some(body) = body.filter(|b| *b != path) {
-        let detail = format!("is {body:?}, but the path says {path:?}");
+        let detail = format!("is {:?}, but the path says {path:?}", excerpt(body));
         issues.add(at, "contradicts_path", detail);
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::convert::{http_call, kind, queue_name};
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, duration};
 use punctual_model::channel;
@@ -264,7 +265,7 @@ fn events(
             Some((event, span, bound)) => match duration::parse(span) {
                 Ok(span) => Some((event, Some(issues.span(&place, Span(span), bound)))),
                 Err(why) => {
-                    issues.add(&place, "invalid", format!("{span:?}: {why}"));
+                    issues.add(&place, "invalid", format!("{:?}: {why}", excerpt(span)));
                     continue;
                 }
             },
@@ -278,7 +279,8 @@ fn events(
             }
             _ => {
                 let detail = format!(
-                    "{word:?} is not a valid event here; use one of {}",
+                    "{:?} is not a valid event here; use one of {}",
+                    excerpt(word),
                     source.event_names()
                 );
                 issues.add(&place, "invalid", detail);

@@ -5,6 +5,7 @@ use crate::convert::{paused, policy, queue_name, schedule_name};
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::Error;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{OperationId, Revision, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::Refusal;
@@ -19,7 +20,12 @@ use punctual_wire::{self as wire, limits, v1};
 /// A message that says why the text is invalid.
 pub fn operation_of(text: &str) -> Result<OperationId, String> {
     let id = text.parse::<Revision>().map(OperationId);
-    id.map_err(|_| format!("{text:?} is not the name of an operation, such as 8123.0"))
+    id.map_err(|_| {
+        format!(
+            "{:?} is not the name of an operation, such as 8123.0",
+            excerpt(text)
+        )
+    })
 }
 
 /// The rate and safety limits in a request for a bulk operation.

@@ -2,6 +2,7 @@
 
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::excerpt::excerpt;
 use punctual_base::time::{Millis, duration};
 use punctual_model::policy::{
     Misfire, MisfirePolicy, Overlap, OverlapPolicy, RateLimit, RetryPolicy, Timeouts,
@@ -195,7 +196,10 @@ fn rate_text(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> (
         Some((count.parse::<u32>().ok()?, per))
     });
     let Some((count, per)) = parts else {
-        let detail = format!("{text:?} is not a rate: write \"10/s\", \"600/m\" or \"1000/h\"");
+        let detail = format!(
+            "{:?} is not a rate: write \"10/s\", \"600/m\" or \"1000/h\"",
+            excerpt(text)
+        );
         issues.add(at, "invalid", detail);
         return (1, Millis::secs(1));
     };

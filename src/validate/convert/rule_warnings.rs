@@ -7,6 +7,7 @@ use std::fmt::Display;
 
 use serde::Deserialize;
 
+use crate::convert::json::is_small_enough_to_parse;
 use crate::convert::rule::{self, RuleContext};
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::time::Timestamp;
@@ -33,9 +34,10 @@ pub fn of_manifests(manifests: &[Manifest], zones: &ZoneData, now: Timestamp) ->
     });
     grouped(schedules.filter_map(|it| {
         let provider = it.provider.as_deref().unwrap_or(NATIVE);
+        let spec = is_small_enough_to_parse(&it.spec).then(|| it.spec.text())?;
         Some((
             it.name.as_str(),
-            of_spec(it.spec.text(), provider, &it.name, zones, now)?,
+            of_spec(spec, provider, &it.name, zones, now)?,
         ))
     }))
 }

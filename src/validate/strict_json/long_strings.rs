@@ -1,0 +1,160 @@
+//! Shortens a string that has the wrong type or names no enum variant, before serde formats its error.
+//!
+//! `serde_json` quotes and escapes such a string in full, without showing it to the visitor. So a value that must not be
+//! a string is read with `deserialize_any`, through one of the visitors here.
+//!
+//! Invariant: for a string within the limit on quoted input, the error is the same as that of `serde_json`.
+
+use std::cell::Cell;
+use std::fmt;
+
+use serde::de::value::StrDeserializer;
+use serde::de::{
+    DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, Unexpected,
+    VariantAccess, Visitor,
+};
+
+use super::key::ObjectKeyVisitor;
+use punctual_base::excerpt::excerpt;
+
+macro_rules! only {
+    ($(#[$about:meta] $name:ident { $($methods:tt)* })*) => {$(
+        #[$about]
+        pub(super) struct $name<V>(pub(super) V);
+
+        impl<'de, V: Visitor<'de>> Visitor<'de> for $name<V> {
+            type Value = V::Value;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.expecting(f)
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
+                Err(E::invalid_type(Unexpected::Str(&excerpt(text)), &self))
+            }
+
+            $($methods)*
+        }
+    )*};
+}
+
+only! {
+    /// Accepts only an object.
+    OnlyObject {
+        fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
+            self.0.visit_map(map)
+        }
+    }
+    /// Accepts only an array.
+    OnlyArray {
+        fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
+            self.0.visit_seq(items)
+        }
+    }
+    /// Accepts only a number, a boolean or `null`.
+    OnlyScalar {
+        fn visit_bool<E: Error>(self, value: bool) -> Result<V::Value, E> {
+            self.0.visit_bool(value)
+        }
+
+        fn visit_i64<E: Error>(self, value: i64) -> Result<V::Value, E> {
+            self.0.visit_i64(value)
+        }
+
+        fn visit_u64<E: Error>(self, value: u64) -> Result<V::Value, E> {
+            self.0.visit_u64(value)
+        }
+
+        fn visit_f64<E: Error>(self, value: f64) -> Result<V::Value, E> {
+            self.0.visit_f64(value)
+        }
+
+        fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
+            self.0.visit_unit()
+        }
+    }
+}
+
+/// Wraps the access to an enum. No variant has a name as long as the limit on quoted input.
+pub(super) struct ShortVariant<A> {
+    pub(super) inner: A,
+    /// Whether to look for a string in `{"variant": "..."}`. This costs an allocation for every enum, so small bodies
+    /// skip it.
+    pub(super) checks_value: bool,
+}
+
+impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for ShortVariant<A> {
+    type Error = A::Error;
+    type Variant = ShortVariant<A::Variant>;
+
+    fn variant_seed<T: DeserializeSeed<'de>>(
+        self,
+        seed: T,
+    ) -> Result<(T::Value, Self::Variant), A::Error> {
+        let checks_value = self.checks_value;
+        let (name, inner) = self.inner.variant_seed(ObjectKeyVisitor)?;
+        let name = excerpt(name.as_str());
+        let variant = seed.deserialize(StrDeserializer::<A::Error>::new(&name))?;
+        Ok((
+            variant,
+            ShortVariant {
+                inner,
+                checks_value,
+            },
+        ))
+    }
+}
+
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for ShortVariant<A> {
+    type Error = A::Error;
+
+    fn unit_variant(self) -> Result<(), A::Error> {
+        if !self.checks_value {
+            return self.inner.unit_variant();
+        }
+        // The usual form, `"variant"`, has no value. It fails here without calling the seed.
+        let has_value = Cell::new(false);
+        let read = self.inner.newtype_variant_seed(Null(&has_value));
+        if has_value.get() { read } else { Ok(()) }
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, A::Error> {
+        self.inner.newtype_variant_seed(seed)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
+        self.inner.tuple_variant(len, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, A::Error> {
+        self.inner.struct_variant(fields, visitor)
+    }
+}
+
+/// Reads `null`, and records that there was a value to read.
+struct Null<'a>(&'a Cell<bool>);
+
+impl<'de> DeserializeSeed<'de> for Null<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<(), D::Error> {
+        self.0.set(true);
+        inner.deserialize_any(OnlyScalar(self))
+    }
+}
+
+impl Visitor<'_> for Null<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("unit")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+}
