@@ -28,3 +28,7 @@ mod release_05482e69 {
 mod release_b818e4c4 {
     include!("compatibility/b818e4c4/library.in");
 }
+
+mod release_42daf5b7 {
+    include!("compatibility/42daf5b7/library.in");
+}
