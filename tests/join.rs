@@ -248,3 +248,26 @@ fn data_and_edited_files_are_never_overwritten() {
     machine.fails(INIT, "already has data");
     assert!(!machine.has("authority.pem"));
 }
+
+#[test]
+fn the_conffiles_that_init_and_join_rewrite_stay_as_released() {
+    for (name, shipped, released) in [
+        (
+            "punctual.toml",
+            include_str!("../config/package/punctual.toml"),
+            include_str!("compatibility/42daf5b7/punctual.toml"),
+        ),
+        (
+            "cron.env",
+            include_str!("../config/package/cron.env"),
+            include_str!("compatibility/42daf5b7/cron.env"),
+        ),
+    ] {
+        assert_eq!(
+            shipped, released,
+            "config/package/{name} must not change, not even a comment. `init` and `join` rewrite this conffile, so \
+             dpkg would ask on each such machine which version to keep. Unattended upgrades would hold the package \
+             back, and taking the new version would erase the machine's settings. Put the text in the manual instead."
+        );
+    }
+}
