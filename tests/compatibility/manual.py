@@ -80,7 +80,8 @@ def play(binary: str, data: Path, lines: Collection[str]) -> dict[str, Outcome]:
                 if "setup" in step:
                     sandbox.prepare(step["setup"])
                 if "start" in step:
-                    stack.enter_context(sandbox.started(step["start"], "background"))
+                    started = stack.enter_context(sandbox.started(step["start"], "background"))
+                    sandbox.environment["STARTED"] = str(started.pid)
                 outcomes |= {line: outcome(sandbox, step, line) for line, own in assigned.items() if own is step}
         return outcomes
 

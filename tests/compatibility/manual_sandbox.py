@@ -34,6 +34,9 @@ class Sandbox:
         self.environment = {
             "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
             "HOME": str(self.folder),
+            # Otherwise, `init` and `join` would set up an installed package's services.
+            "PUNCTUAL_HOME": str(self.folder / "machine"),
+            "PORTS": f"--port {free_port()} --peer-port {free_port()}",
             "TMPDIR": str(self.folder),
             "TZ": "UTC",
             "CHECKOUT": str(CHECKOUT),
@@ -73,12 +76,16 @@ class Sandbox:
                 word = self.node.url
             elif found[-1] == "--listen":
                 word = self.environment["LISTEN"] = f"127.0.0.1:{free_port()}"
+            elif found[-1] in ("--port", "--peer-port"):
+                word = str(free_port())
+            elif found[-1] == "--address":
+                word = "127.0.0.1"
             elif found[-1] == "--peer":
                 word = self.web
             elif word.startswith("/") and word != "/dev/null":
                 word = f".{word}"
             else:
-                assert not re.search(r"\.\./|^--(server|listen|peer)=|^--[\w-]+=/", word), (
+                assert not re.search(r"\.\./|^--(server|listen|peer|address|port|peer-port)=|^--[\w-]+=/", word), (
                     f"cannot confine {word} in: {line}"
                 )
                 word = re.sub(r"://[^/\s]+", f"://{self.web}", word).replace("https://", "http://")

@@ -15,7 +15,7 @@ START_SECONDS_MAX = 120
 
 class Node:
     def __init__(self, process, port, token):
-        self.process = process
+        self.process, self.port = process, port
         self.authorization = {"Authorization": f"Bearer {token}"} if token else {}
         self.url = f"http://127.0.0.1:{port}"
 

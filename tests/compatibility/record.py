@@ -1,6 +1,6 @@
 """Records what a release promises, in the folder of that release: python3 record.py BINARY CHECKOUT FOLDER.
 
-BINARY is built from CHECKOUT. With --data-only, only the data directory is recorded.
+BINARY is built from CHECKOUT. With --data-only, only the data directories are recorded.
 """
 
 import argparse
@@ -9,9 +9,11 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+import invited_host
 import manual
 import names
 import open_alerts
+import open_changes
 import open_problems
 import open_work
 import openapi
@@ -62,6 +64,10 @@ def populate(node):
     has_alerts = "/v1/activity" in routes
     if has_alerts:
         begun_paths += open_alerts.begin(node)
+    operation = None
+    if "/v1/invitations" in routes:
+        operation, changed_paths = open_changes.begin(node)
+        begun_paths += changed_paths
     node.request("PUT", TENANT, {"weight": 3, "max_leased": 50})
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
@@ -107,6 +113,7 @@ def populate(node):
         "open_work": begun,
         "open_problems": has_problems,
         "open_alerts": has_alerts,
+        "open_changes": operation,
         "responses": {path: node.get(path) for path in paths + begun_paths},
     }
 
@@ -133,6 +140,12 @@ def archive_data(directory: str, path: Path) -> None:
         archive.add(directory, "data", filter=without_traces)
 
 
+def record_invited_host(binary: str, folder: Path) -> None:
+    with tempfile.TemporaryDirectory() as scratch:
+        write_json(folder / "invited.json", invited_host.begin(binary, Path(scratch)))
+        archive_data(f"{scratch}/node/data", folder / "invited.tar.xz")
+
+
 def record_manual(binary: str, checkout: Path, folder: Path) -> None:
     # A manual clock resumes at the time in its data directory, so the dates in the examples never pass.
     with tempfile.TemporaryDirectory() as scratch:
@@ -155,6 +168,8 @@ def main():
             document = node.get("/openapi.json")
             write_json(args.folder / "data.json", populate(node))
         archive_data(scratch, args.folder / "data.tar.xz")
+    if "/v1/invitations" in document["paths"]:
+        record_invited_host(args.binary, args.folder)
     if not args.data_only:
         write_json(args.folder / "openapi.json", openapi.without_prose(document))
         (metrics,) = args.checkout.glob("docs/**/metrics.md")

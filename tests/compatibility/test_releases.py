@@ -1,5 +1,6 @@
 """This build keeps the interface and opens the data of every release that has a folder here."""
 
+import contextlib
 import copy
 import itertools
 import json
@@ -9,8 +10,10 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import invited_host
 import names
 import open_alerts
+import open_changes
 import open_problems
 import open_work
 import openapi
@@ -96,12 +99,22 @@ class Data(unittest.TestCase):
 
     def test_data_directories_open_whole_and_their_work_goes_on(self):
         for path in recorded("data.json"):
-            with self.subTest(path.parent.name), tempfile.TemporaryDirectory() as scratch:
-                subprocess.run(["tar", "-xf", path.with_name("data.tar.xz"), "--no-same-owner", "-C", scratch], check=True)
-                with running(BINARY, f"{scratch}/data") as node:
-                    self.check(node, json.loads(path.read_text()))
-                verified = names.run(BINARY, "store", "verify", "--data-dir", f"{scratch}/data")
-                self.assertEqual(verified.returncode, 0, verified.stdout + verified.stderr)
+            with self.subTest(path.parent.name), self.unpacked(path) as data, running(BINARY, data) as node:
+                self.check(node, json.loads(path.read_text()))
+
+    def test_an_invited_host_keeps_its_token_and_its_restricted_queue(self) -> None:
+        for path in recorded("invited.json"):
+            with self.subTest(path.parent.name), self.unpacked(path) as data:
+                invited_host.finish(BINARY, data, json.loads(path.read_text()))
+
+    @contextlib.contextmanager
+    def unpacked(self, path):
+        """Yields the data directory that belongs to a JSON file, and verifies it afterwards."""
+        with tempfile.TemporaryDirectory() as scratch:
+            subprocess.run(["tar", "-xf", path.with_suffix(".tar.xz"), "--no-same-owner", "-C", scratch], check=True)
+            yield f"{scratch}/data"
+            verified = names.run(BINARY, "store", "verify", "--data-dir", f"{scratch}/data")
+            self.assertEqual(verified.returncode, 0, verified.stdout + verified.stderr)
 
     def check(self, node, stored):
         changed = [line for path, old in stored["responses"].items() for line in differences(old, node.get(path), path)]
@@ -120,6 +133,8 @@ class Data(unittest.TestCase):
             node.advance("1m")
         self.assertEqual(len(node.get(ticks)["items"]), before + 3)
 
+        if stored.get("open_changes"):
+            open_changes.finish(node, stored["open_changes"])
         if stored.get("open_alerts"):
             open_alerts.finish(node)
         if stored.get("open_problems"):
