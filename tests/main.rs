@@ -11,6 +11,7 @@ mod docs;
 mod http_jobs;
 mod https;
 mod import;
+mod interrupted_writes;
 mod join;
 mod killed_worker;
 mod licences;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use crate::access::{audit, login, tenant, token};
+use crate::epoch_directory;
 use crate::everyday::{channel, execution, preview, queue, schedule};
 use crate::exit;
 use crate::failure::Failure;
@@ -254,6 +255,7 @@ impl Connection {
         // Contact only the nodes in `--server`. Being forwarded to the leader costs little compared with starting the
         // CLI.
         let client = Client::connect(&self.server, options)?.without_leader_discovery();
+        let client = client.with_epoch_directory(Some(Box::new(epoch_directory::find)));
         Ok(client.with_long_retries().forcing(self.force_managed))
     }
 }

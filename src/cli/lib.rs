@@ -29,6 +29,7 @@ mod access;
 mod args;
 mod control;
 mod display;
+mod epoch_directory;
 mod everyday;
 mod flags;
 mod help;
@@ -268,7 +269,10 @@ async fn run_with_client(
         CliCommand::Tenant(verb) => tenant::run(verb, &client, output).await,
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
-        CliCommand::Bench(bench) => bench::run(&bench, &client, output).await,
+        // Sharing the write epoch costs file operations, which would distort the measurement.
+        CliCommand::Bench(bench) => {
+            bench::run(&bench, &client.with_epoch_directory(None), output).await
+        }
         CliCommand::Invite(verb) => {
             punctual_join::invite(verb, &client, output).await?;
             if let Some(saved) = connection.saved() {

@@ -5,9 +5,10 @@
 //!    others wait for the next free slot and share one request.
 //! 2. An item keeps its idempotency key whether it is sent alone or in a batch, so it is never stored twice.
 //! 3. If a batch response has no clear result for an item, the item is sent again alone.
+//! 4. A caller that stops waiting ends the epoch of the request that has its item, and no later request has that item.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,7 +16,8 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::repeat::mentions;
+use super::epoch::Attempt;
+use super::repeat::is_stale;
 use super::request::RequestOutcome;
 use super::{Call, Client, Response, TransportError};
 use punctual_wire::{Json, Problem};
@@ -41,13 +43,46 @@ struct BatcherState {
 
 struct QueuedSubmission {
     /// A weak reference, so that the request's memory is freed if its caller gives up.
-    call: std::sync::Weak<Call>,
+    call: Weak<Call>,
+    progress: Arc<Mutex<Progress>>,
     /// Sends the waiting caller the outcome, with the position of the responding server in the server list. Dropping
     /// the sender tells the caller to submit its item alone.
     result: oneshot::Sender<(usize, RequestOutcome)>,
 }
 
-type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, RequestOutcome)>)>;
+enum Progress {
+    Queued,
+    Sent(Weak<Attempt>),
+    Abandoned,
+}
+
+/// Held by a caller while it waits for a queued submission. Another task sends that, so it continues without the caller.
+struct Waiter(Arc<Mutex<Progress>>);
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let progress = std::mem::replace(&mut *self.0.lock(), Progress::Abandoned);
+        if let Progress::Sent(attempt) = progress
+            && let Some(attempt) = attempt.upgrade()
+        {
+            attempt.abandon();
+        }
+    }
+}
+
+impl QueuedSubmission {
+    /// Adds the item to the request of `attempt`. Returns `false` if its caller has given up.
+    fn joins(&self, attempt: &Arc<Attempt>) -> bool {
+        let mut progress = self.progress.lock();
+        let is_wanted = !matches!(*progress, Progress::Abandoned);
+        if is_wanted {
+            *progress = Progress::Sent(Arc::downgrade(attempt));
+        }
+        is_wanted
+    }
+}
+
+type Batch = Vec<(Arc<Call>, QueuedSubmission)>;
 
 /// A permit for one request in flight. When dropped, it passes to the waiting items, even if its holder was cancelled.
 struct RequestPermit {
@@ -103,14 +138,16 @@ impl Client {
                 if state.waiting.len() == state.waiting.capacity() {
                     state.waiting.retain(|item| !item.result.is_closed());
                 }
+                let progress = Arc::new(Mutex::new(Progress::Queued));
                 state.waiting.push_back(QueuedSubmission {
                     call: Arc::downgrade(call),
+                    progress: Arc::clone(&progress),
                     result,
                 });
-                queued = Some(receiver);
+                queued = Some((receiver, Waiter(progress)));
             }
         }
-        if let Some(receiver) = queued {
+        if let Some((receiver, _waiter)) = queued {
             match tokio::time::timeout_at(deadline, receiver).await {
                 Ok(Ok(result)) => return result,
                 Ok(Err(_send_it_alone)) => {}
@@ -128,28 +165,36 @@ impl Client {
 impl RequestPermit {
     async fn send_waiting(mut self) {
         self.has_started = true;
-        let batch = self.take();
-        if batch.is_empty() {
-            return;
-        }
+        let mut batch = self.take();
         let client = &self.client;
-        let request = request(client, &batch);
-        let (at, server, sent) = client
-            .exchange(&request, Instant::now() + client.options.try_timeout)
-            .await;
+        let mut rejection = None;
+        let (at, server, sent) = loop {
+            if batch.is_empty() {
+                return;
+            }
+            let deadline = Instant::now() + client.options.try_timeout;
+            let attempt = Arc::new(client.epoch.begin(rejection.as_ref(), deadline).await);
+            batch.retain(|(_, item)| item.joins(&attempt));
+            if batch.is_empty() {
+                return attempt.settle();
+            }
+            let request = request(client, &batch);
+            let (at, server, sent) = client.exchange(&request, Some(&attempt), deadline).await;
+            match attempt.observe(&sent) {
+                Some(first) if rejection.is_none() => rejection = Some(first),
+                _ => break (at, server, sent),
+            }
+        };
         match sent {
             Ok(response) if response.status == 200 => distribute(batch, &response, at, &server),
-            Ok(response)
-                if !matches!(response.status, 429 | 502..=504)
-                    && !mentions(&response, "\"stale_epoch\"") =>
-            {
+            Ok(response) if !matches!(response.status, 429 | 502..=504) && !is_stale(&response) => {
                 if lacks_item_keys(&response) {
                     self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
                 }
             }
             // The server is unreachable or busy. Each caller retries as it would without batching.
             failed => {
-                for (call, result) in batch {
+                for (call, item) in batch {
                     let verdict = call.classify(&server, failed.clone());
                     if matches!(
                         verdict,
@@ -161,7 +206,7 @@ impl RequestPermit {
                         // Switch servers now, so that the next batch does not go to the failed one.
                         client.servers.leave(at);
                     }
-                    let _caller_gone = result.send((at, verdict));
+                    let _caller_gone = item.result.send((at, verdict));
                 }
             }
         }
@@ -179,7 +224,7 @@ impl RequestPermit {
         {
             if let Some(call) = item.call.upgrade() {
                 bytes += call.body.as_ref().map_or(0, Vec::len);
-                batch.push((call, item.result));
+                batch.push((call, item));
             }
         }
         batch
@@ -245,9 +290,9 @@ fn distribute(batch: Batch, response: &Response, at: usize, server: &str) {
     let Some(results) = results.filter(|results| results.items.len() == batch.len()) else {
         return;
     };
-    for ((call, result), item) in batch.into_iter().zip(results.items) {
+    for ((call, queued), item) in batch.into_iter().zip(results.items) {
         if let Some(alone) = single_response(&call, item, response) {
-            let _caller_gone = result.send((at, call.classify(server, Ok(alone))));
+            let _caller_gone = queued.result.send((at, call.classify(server, Ok(alone))));
         }
     }
 }

@@ -56,6 +56,7 @@ mod cluster;
 mod compat;
 mod drift;
 mod environment;
+mod epoch;
 mod error;
 mod executions;
 mod failover;
@@ -164,7 +165,7 @@ pub struct Client {
     batcher: Option<Arc<batching::Batcher>>,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::LeaderTracker>>,
-    epoch: Arc<repeat::WriteEpoch>,
+    epoch: Arc<epoch::WriteEpoch>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
     /// Whether the token comes from a file that is read again after a 401.
     rereads_token: bool,
@@ -224,7 +225,7 @@ impl Client {
             forces: false,
             batcher: Some(Arc::default()),
             leader: None,
-            epoch: Arc::new(repeat::WriteEpoch::new()),
+            epoch: epoch::WriteEpoch::new(None),
             unknown: Arc::default(),
         }
     }
@@ -268,6 +269,18 @@ impl Client {
         }
     }
 
+    /// For the CLI: returns a clone whose write epoch is shared by all processes that use the directory that `find`
+    /// returns. Only the current user may have access to it. With `None`, the clone has an epoch of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_epoch_directory(&self, find: Option<epoch::FindDirectory>) -> Self {
+        Self {
+            epoch: epoch::WriteEpoch::new(find),
+            batcher: self.batcher.as_ref().map(|_| Arc::default()),
+            ..self.clone()
+        }
+    }
+
     /// Returns a clone that calls `hook` with the id and submission of each new job that a task enqueues through it, or that
     /// it adds to a batch. The hook is not called if a unique key or an id returned an existing job.
     #[must_use]
@@ -301,6 +314,9 @@ impl Client {
     }
 
     /// Sends a request, retrying until the deadline, and parses the response.
+    ///
+    /// You can drop the future at any time. A write may then still take effect, but not after a later write of this client
+    /// or its clones.
     ///
     /// # Errors
     /// [`Error::Problem`] when the server rejects the request; [`Error::Unavailable`] when no server responded in time,
@@ -357,7 +373,7 @@ impl Client {
     }
 
     /// Sends a request once, and leaves retries to the caller. If the server is unreachable, the next request goes to
-    /// another server.
+    /// another server. A write that the server rejects with `stale_epoch` is sent a second time.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -401,15 +417,27 @@ impl Client {
         Some(Box::new(client))
     }
 
+    /// Sends a request, and repeats it once if a write of a later epoch has overtaken it.
     async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, RequestOutcome) {
-        let (at, server, answer) = self.exchange(call, deadline).await;
-        (at, call.classify(&server, answer))
+        let mut rejection = None;
+        loop {
+            let attempt = match call.has_key {
+                true => Some(self.epoch.begin(rejection.as_ref(), deadline).await),
+                false => None,
+            };
+            let (at, server, answer) = self.exchange(call, attempt.as_ref(), deadline).await;
+            match attempt.and_then(|it| it.observe(&answer)) {
+                Some(first) if rejection.is_none() => rejection = Some(first),
+                _ => return (at, call.classify(&server, answer)),
+            }
+        }
     }
 
     /// Sends one request to the leader or else the current server, and returns that server's position and URL with the response.
     async fn exchange(
         &self,
         call: &Call,
+        attempt: Option<&epoch::Attempt>,
         deadline: Instant,
     ) -> (usize, String, Result<Response, TransportError>) {
         let leader = self.leader.as_ref().filter(|_| call.is_for_leader());
@@ -425,19 +453,14 @@ impl Client {
         let limit = call.limit.unwrap_or(self.options.try_timeout);
         let timeout = (self.options.try_timeout.min(limit) + call.wait).min(left);
         let mut request = self.request(call, &server, timeout);
-        let epoch = call.has_key.then(|| self.epoch.header());
-        request
-            .headers
-            .extend(epoch.clone().map(|it| ("x-write-epoch", it)));
+        let epoch = attempt.map(|it| ("x-write-epoch", it.header()));
+        request.headers.extend(epoch);
         let answer = match tokio::time::timeout(timeout, self.transport.send(request)).await {
             Ok(answer) => answer,
             Err(_) => Err(TransportError::TimedOut(timeout)),
         };
         if let Some(warning) = answer.as_ref().ok().and_then(|it| it.header("x-warning")) {
             tracing::warn!(path = call.path, "{warning}");
-        }
-        if let Some(sent) = epoch {
-            self.epoch.observe(&sent, &answer);
         }
         if let Some(leader) = leader {
             leader.observe(&server, &answer);

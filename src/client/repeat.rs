@@ -1,8 +1,6 @@
 //! Makes requests safe to repeat, as the server's route table prescribes. `docs/reference/http-api.md` has the protocol.
 
-use parking_lot::Mutex;
-
-use super::{Method, Response, TransportError, random_id};
+use super::{Method, Response};
 
 mod table;
 
@@ -56,41 +54,14 @@ fn matches(pattern: &str, path: &str) -> bool {
     pattern.split('/').all(fits) && parts.next().is_none()
 }
 
-/// The value of `X-Write-Epoch`. Once a write of a later epoch has arrived, the server rejects those of earlier ones.
-pub(super) struct WriteEpoch(Mutex<(String, u64)>);
-
-impl WriteEpoch {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new((random_id(), 0)))
-    }
-
-    pub(super) fn header(&self) -> String {
-        let (client, number) = &*self.0.lock();
-        format!("{client}.{number}")
-    }
-
-    /// Ends the epoch `sent` if its write may still be on its way.
-    pub(super) fn observe(&self, sent: &str, result: &Result<Response, TransportError>) {
-        let is_stale = match result {
-            Ok(it) if it.status == 409 && mentions(it, "\"stale_epoch\"") => true,
-            Ok(it) if it.status < 500 && it.status != 408 => return,
-            _ => false,
-        };
-        let (client, number) = &mut *self.0.lock();
-        if sent != format!("{client}.{number}") {
-            return;
-        }
-        match is_stale {
-            // A copy of this process, restored from the same snapshot, uses the id too.
-            true => (*client, *number) = (random_id(), 0),
-            false => *number += 1,
-        }
-    }
+/// Whether a write was rejected because a later epoch has begun. The server rejects all of its copies too.
+pub(super) fn is_stale(response: &Response) -> bool {
+    response.status == 409 && mentions(response, "\"stale_epoch\"")
 }
 
-/// Whether a write, or an item of it, was rejected. The server stores no error, so a copy of the write could still succeed.
+/// Whether a write, or an item of it, was rejected although a copy of it could still succeed. The server stores no error.
 pub(super) fn is_rejection(response: &Response) -> bool {
-    response.status >= 300 || mentions(response, "\"problem\":{")
+    !is_stale(response) && (response.status >= 300 || mentions(response, "\"problem\":{"))
 }
 
 pub(super) fn mentions(response: &Response, text: &str) -> bool {
@@ -123,23 +94,5 @@ mod tests {
                 "{target}"
             );
         }
-    }
-
-    #[test]
-    fn an_epoch_ends_once_and_a_shared_id_is_replaced() {
-        let epoch = WriteEpoch::new();
-        let first = epoch.header();
-        let lost = Err(TransportError::Broken(String::new()));
-        let stale = Ok(Response {
-            status: 409,
-            body: br#"{"code":"stale_epoch"}"#.to_vec(),
-            ..Response::default()
-        });
-        for result in [&lost, &lost, &stale] {
-            epoch.observe(&first, result);
-            assert_eq!(epoch.header(), first.replace(".0", ".1"));
-        }
-        epoch.observe(&epoch.header(), &stale);
-        assert_ne!(epoch.header()[..32], first[..32]);
     }
 }

@@ -1,0 +1,240 @@
+//! Chooses the `X-Write-Epoch` of each attempt at a write. Once a write of a later epoch has arrived, the server rejects
+//! those of earlier ones. `docs/reference/http-api.md` has the protocol.
+//!
+//! Invariants:
+//! 1. An [`Attempt`] ends its epoch when it is dropped, unless it got a response with a definite outcome.
+//! 2. A write that was rejected for its epoch is repeated with priority: writes of later epochs wait for the repeat, for a
+//!    limited time. Otherwise, callers that keep giving up could overtake it for ever.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::repeat::is_stale;
+use super::{Response, TransportError, random_id};
+
+mod directory;
+
+pub(super) use directory::FindDirectory;
+use directory::Marker;
+
+/// A repeat has priority for this long, plus twice the time that its rejected attempt took.
+const PRIORITY_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Epoch {
+    client: u128,
+    number: u64,
+}
+
+impl Epoch {
+    fn of_new_client() -> Self {
+        Self {
+            client: u128::from_str_radix(&random_id(), 16).unwrap_or_default(),
+            number: 0,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (client, number) = text.split_once('.').filter(|(id, _)| id.len() == 32)?;
+        Some(Self {
+            client: u128::from_str_radix(client, 16).ok()?,
+            number: number.parse().ok()?,
+        })
+    }
+
+    /// Moves to the next epoch, unless `ended` is already over.
+    fn end(&mut self, ended: &Self) {
+        if self == ended {
+            match self.number.checked_add(1) {
+                Some(next) => self.number = next,
+                None => *self = Self::of_new_client(),
+            }
+        }
+    }
+
+    /// If the server rejected the current epoch, a copy of this client, restored from the same snapshot, uses the id too.
+    fn replace_if_rejected(&mut self, rejection: Option<&Rejection>) {
+        if rejection.is_some_and(|it| it.epoch == *self) {
+            *self = Self::of_new_client();
+        }
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}.{}", self.client, self.number)
+    }
+}
+
+/// The response `stale_epoch` to an attempt.
+pub(super) struct Rejection {
+    epoch: Epoch,
+    /// How long later epochs wait for the repeat.
+    priority: Duration,
+}
+
+/// The repeats with priority that were sent in one epoch.
+struct Repeats {
+    epoch: Epoch,
+    until: Instant,
+    /// Each repeat holds a receiver.
+    in_flight: watch::Sender<()>,
+}
+
+struct State {
+    current: Epoch,
+    repeats: Option<Repeats>,
+}
+
+/// The write epoch of a client and its clones.
+pub(super) struct WriteEpoch {
+    state: Mutex<State>,
+    directory: Option<FindDirectory>,
+}
+
+impl WriteEpoch {
+    pub(super) fn new(directory: Option<FindDirectory>) -> Arc<Self> {
+        let state = Mutex::new(State {
+            current: Epoch::of_new_client(),
+            repeats: None,
+        });
+        Arc::new(Self { state, directory })
+    }
+
+    /// Starts an attempt, which is a repeat with priority if it follows a `rejection`. Waiting for other repeats takes at
+    /// most half of the time until `deadline`.
+    pub(super) async fn begin(
+        self: &Arc<Self>,
+        rejection: Option<&Rejection>,
+        deadline: Instant,
+    ) -> Attempt {
+        let now = Instant::now();
+        let limit = now + deadline.saturating_duration_since(now) / 2;
+        if let Some(find) = &self.directory {
+            let known = self.state.lock().current.clone();
+            match directory::begin(find, &known, rejection, limit).await {
+                Ok((epoch, marker)) => {
+                    self.state.lock().current = epoch.clone();
+                    return self.attempt(epoch, None, Some(marker));
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "the write epoch cannot be shared with other processes");
+                }
+            }
+        }
+        loop {
+            match self.try_begin(rejection, limit) {
+                Ok(attempt) => return attempt,
+                Err((in_flight, until)) => drop(timeout_at(until, in_flight.closed()).await),
+            }
+        }
+    }
+
+    /// Fails with the repeats that the attempt would overtake, and the time until which it must wait for them.
+    fn try_begin(
+        self: &Arc<Self>,
+        rejection: Option<&Rejection>,
+        limit: Instant,
+    ) -> Result<Attempt, (watch::Sender<()>, Instant)> {
+        let now = Instant::now();
+        let State { current, repeats } = &mut *self.state.lock();
+        current.replace_if_rejected(rejection);
+        if let Some(earlier) = repeats.as_ref().filter(|it| it.epoch != *current) {
+            let until = earlier.until.min(limit);
+            if now < until && !earlier.in_flight.is_closed() {
+                return Err((earlier.in_flight.clone(), until));
+            }
+            *repeats = None;
+        }
+        let priority = rejection.map(|rejection| {
+            let repeats = repeats.get_or_insert_with(|| Repeats {
+                epoch: current.clone(),
+                until: now,
+                in_flight: watch::Sender::new(()),
+            });
+            repeats.until = repeats.until.max(now + rejection.priority);
+            repeats.in_flight.subscribe()
+        });
+        Ok(self.attempt(current.clone(), priority, None))
+    }
+
+    fn attempt(
+        self: &Arc<Self>,
+        epoch: Epoch,
+        priority: Option<watch::Receiver<()>>,
+        marker: Option<Marker>,
+    ) -> Attempt {
+        Attempt {
+            client: Arc::clone(self),
+            epoch,
+            began: Instant::now(),
+            is_settled: AtomicBool::new(false),
+            _priority: priority,
+            marker,
+        }
+    }
+}
+
+/// One request of a write, from before it is sent until it has a response or is given up.
+pub(super) struct Attempt {
+    client: Arc<WriteEpoch>,
+    epoch: Epoch,
+    began: Instant,
+    /// Whether the request can no longer arrive late.
+    is_settled: AtomicBool,
+    _priority: Option<watch::Receiver<()>>,
+    marker: Option<Marker>,
+}
+
+impl Attempt {
+    pub(super) fn header(&self) -> String {
+        self.epoch.to_string()
+    }
+
+    /// Ends the epoch if the request may still be on its way. Returns a rejection if the write needs a repeat.
+    pub(super) fn observe(&self, result: &Result<Response, TransportError>) -> Option<Rejection> {
+        let is_definite = |it: &&Response| it.status < 500 && it.status != 408;
+        let Some(response) = result.as_ref().ok().filter(is_definite) else {
+            self.abandon();
+            return None;
+        };
+        self.settle();
+        is_stale(response).then(|| Rejection {
+            epoch: self.epoch.clone(),
+            priority: PRIORITY_MIN + self.began.elapsed() * 2,
+        })
+    }
+
+    /// Keeps the epoch, because the request got its response or was never sent.
+    pub(super) fn settle(&self) {
+        if let Some(marker) = &self.marker {
+            marker.remove();
+        }
+        self.is_settled.store(true, Ordering::Release);
+    }
+
+    /// Ends the epoch, unless the request is settled.
+    pub(super) fn abandon(&self) {
+        if !self.is_settled.load(Ordering::Acquire) {
+            self.client.state.lock().current.end(&self.epoch);
+            if let Some(marker) = &self.marker {
+                marker.abandon();
+            }
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.abandon();
+    }
+}
+
+#[cfg(test)]
+mod tests;
