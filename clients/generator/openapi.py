@@ -78,7 +78,7 @@ class Operation:
         parameters = item.get("parameters", [])
         self.inside = re.findall(r"{(\w+)}", path)
         self.query = {p["name"]: p["schema"] for p in parameters if p["in"] == "query"}
-        self.headers = {snake(p["name"]): p["name"] for p in parameters if p["in"] == "header"}
+        self.headers = {snake(p["name"]): p["name"] for p in parameters if p["in"] == "header" and not p.get("x-automatic")}
         body = item.get("requestBody")
         self.body = body and body["content"]["application/json"]["schema"]
         self.needs_body = bool(body and body.get("required"))

@@ -27,7 +27,7 @@ use crate::openapi::schemas::SchemaUsage;
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::reply::PROBLEM;
-use punctual_api::routes::{BodySchema, QueryParam, Route, Routes, ServedBy};
+use punctual_api::routes::{BodySchema, QueryParam, RepeatWith, Route, Routes, ServedBy};
 use punctual_validate::defaults;
 use punctual_validate::problem::Code;
 use punctual_wire::Problem;
@@ -36,7 +36,20 @@ const ABOUT: &str = "Requests and responses are UTF-8 JSON with snake_case names
  location; clients must ignore unknown response fields. In a request, `null` or a missing field means the default. Timestamps are \
  RFC 3339: requests can use any offset, and responses use UTC with milliseconds. Durations are text such as `1h30m`; integer \
  fields in milliseconds end in `_ms`. Errors are RFC 9457 problems with a `code` from the fixed list below. Any node accepts any \
- request.";
+ request.\n\n\
+ An operation's `x-repeat.with` says what makes it safe to repeat: `nothing`, the `request_id` in its body, or `key`. For `key`, \
+ send `Idempotency-Key` and `X-Write-Epoch`. A request that you gave up on can still arrive after your later ones. So raise the \
+ epoch whenever a write may have been sent and got no response, whatever ended it, including your own timeout or cancellation, \
+ and after status 408 or 5xx. Once a write with the new epoch has arrived, the server rejects the abandoned one. \
+ `x-repeat.early` says whether you may repeat a request before it times out: `hedged` allows a copy beside the original, `poll` \
+ a repeat in its place, `other` a repeat only if the node is silent, and `secret` none.";
+
+const WRITE_EPOCH: &str = "32 random hexadecimal digits that identify your client, a dot, and a number that starts at 0. Add 1 to \
+ the number whenever a write gets no response, for any reason, or status 408 or 5xx. After a write with the higher number, the \
+ server rejects lower ones with 409 `stale_epoch`. If you still want such a write, send it again with the current number.";
+
+const KEY_WITH_EPOCH: &str = "Makes a repeat of this request safe, together with `X-Write-Epoch`. Use a new key for each write, and \
+ the same key in all of its attempts.";
 
 /// Name of the security scheme.
 const BEARER: &str = "bearer";
@@ -207,14 +220,15 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
         builder = builder.parameter(query_parameter(*param));
     }
     for (name, about) in headers(route) {
-        builder = builder.parameter(
-            ParameterBuilder::new()
-                .name(name)
-                .parameter_in(ParameterIn::Header)
-                .description(Some(about))
-                .schema(Some(text(name)))
-                .build(),
-        );
+        builder = builder.parameter(header_parameter(name, about));
+    }
+    if route.repeat.with == RepeatWith::Key {
+        let key = (!route.keyed).then_some(("Idempotency-Key", KEY_WITH_EPOCH));
+        for (name, about) in key.into_iter().chain([("X-Write-Epoch", WRITE_EPOCH)]) {
+            // Punctual's libraries set these themselves, so `clients/generate` gives their calls no argument for them.
+            let automatic = Extensions::from_iter([("x-automatic", serde_json::json!(true))]);
+            builder = builder.parameter(header_parameter(name, about).extensions(Some(automatic)));
+        }
     }
     if let Some(((_, is_required), name)) = route.body.as_ref().zip(body_name(route)) {
         let schema = Ref::from_schema_name(name);
@@ -311,6 +325,15 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
         }
     }
     out
+}
+
+fn header_parameter(name: &str, about: &str) -> ParameterBuilder {
+    ParameterBuilder::new()
+        .name(name)
+        .parameter_in(ParameterIn::Header)
+        .required(Required::False)
+        .description(Some(about))
+        .schema(Some(text(name)))
 }
 
 fn path_parameter(name: &str) -> Parameter {

@@ -26,6 +26,7 @@ pub(crate) const PATTERNS: &[(&str, &str)] = &[
     ("Idempotency-Key", "^[!-~]{1,256}$"),
     ("If-Match", r#"^(\*|"[0-9]+\.[0-9]+")$"#),
     ("If-None-Match", r"^\*$"),
+    ("X-Write-Epoch", r"^[0-9a-fA-F]{32}\.[0-9]{1,19}$"),
     ("execution", NAME),
     ("kind", "^[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}$"),
     ("queue", NAME),

@@ -251,7 +251,7 @@ async fn names_in_paths_that_do_not_match_their_pattern_are_rejected() {
             seen.insert(name);
         }
     }
-    assert_eq!(seen.len(), PATTERNS.len() - 3, "{seen:?}");
+    assert_eq!(seen.len(), PATTERNS.len() - 4, "{seen:?}");
 }
 
 /// The names of the schemas that request bodies use, ignoring read-only fields.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::testing::TestNode;
+use punctual_api::routes::RepeatWith;
 
 async fn document() -> Value {
     TestNode::leading()
@@ -35,6 +36,27 @@ async fn every_route_is_in_the_document_and_nothing_else() {
         .collect();
     assert_eq!(described, routed);
     assert!(routed.len() > 60, "{}", routed.len());
+}
+
+#[tokio::test]
+async fn the_headers_for_repeats_are_optional_parameters_exactly_where_they_apply() {
+    let node = TestNode::leading();
+    let document = document().await;
+    let about = document["info"]["description"].as_str().unwrap();
+    assert!(about.contains("`x-repeat.with`") && about.contains("`X-Write-Epoch`"));
+    for route in node.api.routes().iter() {
+        let operation = &document["paths"][route.pattern][route.method.to_lowercase()];
+        let is_write = route.repeat.with == RepeatWith::Key;
+        for (name, is_automatic) in [("Idempotency-Key", !route.keyed), ("X-Write-Epoch", true)] {
+            let all = operation["parameters"].as_array().into_iter().flatten();
+            let found: Vec<_> = all.filter(|it| it["name"] == name).collect();
+            assert_eq!(found.len(), usize::from(is_write), "{} {name}", route.id);
+            for header in found {
+                assert!(header["in"] == "header" && header["required"] == false);
+                assert_eq!(header["x-automatic"] == true, is_automatic, "{}", route.id);
+            }
+        }
+    }
 }
 
 fn references(value: &Value, into: &mut BTreeSet<String>) {
