@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"os"
@@ -48,7 +49,7 @@ func submit(client *punctual.Client, name string) {
 }
 
 // request makes one request for src/chaos/reorder, and returns its outcome.
-func request(client *punctual.Client, method, path, body, ifNoneMatch string) any {
+func request(ctx context.Context, client *punctual.Client, method, path, body, ifNoneMatch string) any {
 	given := api.Request{Method: method, Path: path}
 	if body != "null" {
 		given.Body = json.RawMessage(body)
@@ -57,7 +58,7 @@ func request(client *punctual.Client, method, path, body, ifNoneMatch string) an
 		given.Header = http.Header{"If-None-Match": {ifNoneMatch}}
 	}
 	var refused *punctual.RefusedError
-	if err := client.Call(context.Background(), given, nil); errors.As(err, &refused) {
+	if err := client.Call(ctx, given, nil); errors.As(err, &refused) {
 		return refused.Status
 	} else if err != nil {
 		return err
@@ -71,7 +72,15 @@ func main() {
 		log.Fatal(err)
 	}
 	if len(os.Args) > 2 {
-		fmt.Println(request(client, os.Args[1], os.Args[2], os.Args[3], os.Args[4]))
+		if method := os.Getenv("ABANDONED_METHOD"); method != "" {
+			ctx, cancel := context.WithCancel(context.Background())
+			go func() {
+				_, _ = io.Copy(io.Discard, os.Stdin)
+				cancel()
+			}()
+			request(ctx, client, method, os.Args[2], os.Getenv("ABANDONED_BODY"), "")
+		}
+		fmt.Println(request(context.Background(), client, os.Args[1], os.Args[2], os.Args[3], os.Args[4]))
 		return
 	}
 	go func() {

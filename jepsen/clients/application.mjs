@@ -9,7 +9,15 @@ import { App, Client } from "punctual";
 if (process.argv.length > 3) {
   const [method, path, body, ifNoneMatch] = process.argv.slice(2);
   const parts = { body: JSON.parse(body) ?? undefined, headers: { "if-none-match": ifNoneMatch } };
-  await new Client().call(method, path, parts).then(
+  const client = new Client();
+  const { ABANDONED_METHOD, ABANDONED_BODY } = process.env;
+  if (ABANDONED_METHOD) {
+    const caller = new AbortController();
+    process.stdin.on("end", () => caller.abort()).resume();
+    const abandoned = { body: JSON.parse(ABANDONED_BODY) ?? undefined, signal: caller.signal };
+    await client.call(ABANDONED_METHOD, path, abandoned).catch(() => {});
+  }
+  await client.call(method, path, parts).then(
     () => console.log("ok"),
     (error) => console.log(error.status ?? error.message),
   );

@@ -1,18 +1,49 @@
 """The Python application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol."""
 
+import asyncio
+import contextlib
 import json
 import os
+import signal
 import sys
 import threading
 import time
 
 import punctual
 
-# With more arguments, it makes one request for src/chaos/reorder.
+
+async def cancel_then_send(method: str, path: str, body: str) -> None:
+    client = punctual.AsyncClient()
+    abandoned = asyncio.ensure_future(client.call(os.environ["ABANDONED_METHOD"], path))
+    await asyncio.to_thread(sys.stdin.read)
+    abandoned.cancel()
+    await asyncio.gather(abandoned, return_exceptions=True)
+    await client.call(method, path, json.loads(body))
+
+
+def interrupt_at_end_of_input() -> None:
+    sys.stdin.read()
+    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+
+
+def request(method: str, path: str, body: str, if_none_match: str) -> None:
+    """Makes one request for src/chaos/reorder."""
+    abandoned = os.environ.get("ABANDONED_METHOD")
+    if abandoned == "DELETE":
+        asyncio.run(cancel_then_send(method, path, body))
+        return
+    client = punctual.Client()
+    if abandoned:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        with contextlib.suppress(KeyboardInterrupt):
+            threading.Thread(target=interrupt_at_end_of_input, daemon=True).start()
+            client.call(abandoned, path, json.loads(os.environ["ABANDONED_BODY"]))
+    client.call(method, path, json.loads(body), headers={"If-None-Match": if_none_match or None})
+
+
 if sys.argv[2:]:
-    method, path, body, if_none_match = sys.argv[1:]
     try:
-        punctual.Client().call(method, path, json.loads(body), headers={"If-None-Match": if_none_match or None})
+        request(*sys.argv[1:])
         sys.stdout.write("ok")
     except punctual.Error as failure:
         sys.stdout.write(str(failure.status if isinstance(failure, punctual.Refused) else failure))

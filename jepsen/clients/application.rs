@@ -60,6 +60,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let queue: &str = std::env::args().nth(1).ok_or("name a queue")?.leak();
     let client = Client::from_env()?;
     if let Some(arguments) = std::env::args().collect::<Vec<_>>().last_chunk() {
+        if let Ok(method) = std::env::var("ABANDONED_METHOD") {
+            let body = std::env::var("ABANDONED_BODY")?;
+            let [_, path, _, _]: &[String; 4] = arguments;
+            let abandoned = [method, path.clone(), body, String::new()];
+            let closed = tokio::task::spawn_blocking(|| std::io::stdin().lines().count());
+            tokio::select! {
+                _ = request(&client, &abandoned) => {}
+                _ = closed => {}
+            }
+        }
         println!("{}", request(&client, arguments).await?);
         return Ok(());
     }

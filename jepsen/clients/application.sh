@@ -1,16 +1,28 @@
 #!/usr/bin/env bash
 # The CLI's application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol.
 
-# With more arguments, it makes one request for src/chaos/reorder.
-if [ $# -gt 1 ]; then
-  noun=schedule
+# become_request METHOD PATH BODY IF_NONE_MATCH
+become_request() {
+  local noun=schedule verb
   [[ $2 != /v1/queues/* ]] || noun=queue
   case $1 in
     PUT) verb=(put --file - ${4:+--create-only}) ;;
     PATCH) verb=(set --file -) ;;
     *) verb=(delete) ;;
   esac
-  said=$("$PUNCTUAL_BIN" $noun "${verb[@]}" "${2##*/}" --output json <<<"$3" 2>&1) && said=ok
+  exec "$PUNCTUAL_BIN" $noun "${verb[@]}" "${2##*/}" --output json <<<"$3" 2>&1
+}
+
+# With more arguments, it makes one request for src/chaos/reorder.
+if [ $# -gt 1 ]; then
+  if [ -n "${ABANDONED_METHOD:-}" ]; then
+    become_request "$ABANDONED_METHOD" "$2" "${ABANDONED_BODY:-}" >/dev/null &
+    read -r _
+    signal=KILL
+    [ "$ABANDONED_METHOD" != DELETE ] || signal=TERM
+    { kill -s $signal $! && wait $!; } 2>/dev/null
+  fi
+  said=$(become_request "$@") && said=ok
   [[ ! $said =~ \"status\":\ ?(4[0-9]+) ]] || said=${BASH_REMATCH[1]}
   echo "$said"
   exit 0

@@ -15,6 +15,8 @@ use crate::chaos::{ChaosResult, WAIT_TIMEOUT, require};
 pub(super) enum Held {
     Requests,
     Responses,
+    /// Only one request. The client then has no other reason to end its write epoch than giving up on that one.
+    FirstWrite,
 }
 
 #[derive(Default)]
@@ -48,6 +50,11 @@ impl Links {
 
     pub(super) fn hold(&self, held: Held) {
         self.state.send_modify(|state| state.held = Some(held));
+    }
+
+    /// Waits until a link holds a write.
+    pub(super) async fn until_held(&self) {
+        self.until(|state| state.link.is_some()).await;
     }
 
     /// Delivers the held data, and waits until the nodes have handled it.
@@ -89,12 +96,16 @@ impl Links {
         loop {
             let request = read_message(&mut client).await?;
             let writes = usize::from(!request.starts_with("GET "));
+            let mut is_first = false;
             self.state.send_modify(|state| {
                 state.unanswered += writes;
-                if writes > 0 && state.held.is_some() {
-                    state.link.get_or_insert(link);
+                if writes > 0 && state.held.is_some() && state.link.is_none() {
+                    (state.link, is_first) = (Some(link), true);
                 }
             });
+            if is_first {
+                self.passes(link, Held::FirstWrite).await;
+            }
             self.passes(link, Held::Requests).await;
             let exchange = async {
                 let mut node = TcpStream::connect(node).await?;

@@ -2,24 +2,28 @@
 //!
 //! With the arguments `METHOD PATH BODY IF_NONE_MATCH`, an application in `jepsen/clients` makes that one request. It
 //! prints `ok` or the status of the rejection. Anything else means that the outcome is unknown.
+//!
+//! If `ABANDONED_METHOD` and `ABANDONED_BODY` are set, it first starts that request to the same path with the same client.
+//! It gives up on that request when its standard input closes, as a program does on its own timeout.
 
 mod links;
 
 use std::path::PathBuf;
+use std::process::Stdio;
 
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 use self::Edit::{Create, Delete, Patch, Put};
-use self::links::Held::{self, Requests, Responses};
+use self::links::Held::{self, FirstWrite, Requests, Responses};
 use self::links::Links;
 use super::check::PRESENT;
 use super::client::Request;
 use super::deployed::{CLIENTS, site};
 use super::history::{HistoryOp, Outcome};
 use super::run::ChaosRun;
-use super::{ChaosResult, JsonFields, execute, require};
+use super::{ChaosResult, JsonFields, WAIT_TIMEOUT, execute, require};
 use crate::cluster::{TOKEN, binary};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +57,27 @@ const CASES: [(&str, bool, Edit, Held, Edit); 13] = [
     (QUEUES, true, Delete, Responses, Put),
 ];
 
+/// The collection, and the edit of an existing object that the caller gives up on before its next PUT. An application with
+/// two ways of giving up chooses by the method.
+const ABANDONED: [(&str, Edit); 3] = [(SCHEDULES, Delete), (SCHEDULES, Put), (QUEUES, Put)];
+
+/// Runs an application, and makes it give up once `links` hold its first write.
+async fn execute_giving_up(command: &mut Command, links: &Links) -> ChaosResult<String> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.kill_on_drop(true).spawn()?;
+    let ended = async {
+        let input = child.stdin.take();
+        tokio::select! {
+            () = links.until_held() => {}
+            _ = child.wait() => {}
+        }
+        drop(input);
+        child.wait_with_output().await
+    };
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, ended).await??;
+    Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
+}
+
 /// A schedule or a queue, used as a register by one client.
 struct Register<'a> {
     run: &'a ChaosRun,
@@ -67,8 +92,28 @@ impl Register<'_> {
         self.run.history.begin(call)
     }
 
+    fn body(&self, edit: Edit, value: i64) -> Value {
+        match edit {
+            Delete => Value::Null,
+            _ if self.path.starts_with(QUEUES) => json!({"max_pending": value}),
+            _ => json!({"rule": {"at": "2100-01-01T00:00:00Z"}, "payload": value}),
+        }
+    }
+
     /// Each edit is a new process, so that only the delayed edit's own repeat can protect the later one.
     async fn edit(&self, servers: &[String], edit: Edit, value: i64) -> ChaosResult {
+        self.edit_after(None, servers, edit, value).await.map(drop)
+    }
+
+    /// The `abandoned` edit is not in the history. It may take effect only before the PUT that follows it, so no read may
+    /// see it. Returns whether `edit` succeeded.
+    async fn edit_after(
+        &self,
+        abandoned: Option<(Edit, &Links)>,
+        servers: &[String],
+        edit: Edit,
+        value: i64,
+    ) -> ChaosResult<bool> {
         // The value that the edit needs, and the status and value that explain its rejection.
         let (method, old, rejection) = match edit {
             Put => ("PUT", None, None),
@@ -76,14 +121,8 @@ impl Register<'_> {
             Patch => ("PATCH", Some(PRESENT), Some(("404", 0))),
             Delete => ("DELETE", Some(PRESENT), Some(("404", 0))),
         };
-        let (body, new) = match edit {
-            Delete => (Value::Null, 0),
-            _ if self.path.starts_with(QUEUES) => (json!({"max_pending": value}), value),
-            _ => (
-                json!({"rule": {"at": "2100-01-01T00:00:00Z"}, "payload": value}),
-                value,
-            ),
-        };
+        let body = self.body(edit, value);
+        let new = if edit == Delete { 0 } else { value };
         let cli = std::env::var_os("CHAOS_CLI").map_or_else(binary, PathBuf::from);
         let mut command = Command::new(&self.program);
         command
@@ -99,7 +138,17 @@ impl Register<'_> {
             .env("PUNCTUAL_TOKEN", TOKEN)
             .env("PUNCTUAL_BIN", cli);
         let mut call = self.begin("client-edit", json!({"old": old, "new": new}));
-        match (execute(&mut command).await?.trim(), rejection) {
+        let said = match abandoned {
+            Some((abandoned, links)) => {
+                let method = if abandoned == Delete { "DELETE" } else { "PUT" };
+                command
+                    .env("ABANDONED_METHOD", method)
+                    .env("ABANDONED_BODY", self.body(abandoned, 2).to_string());
+                execute_giving_up(&mut command, links).await?
+            }
+            None => execute(&mut command).await?,
+        };
+        match (said.trim(), rejection) {
             ("ok", _) => call.outcome = Outcome::Ok,
             (said, Some((status, found))) if said == status => {
                 (call.outcome, call.response) = (Outcome::Fail, json!({"found": found}));
@@ -111,7 +160,8 @@ impl Register<'_> {
         require(
             call.error.is_empty() || may_be_unknown,
             &format!("{method} {} {}", self.path, call.error),
-        )
+        )?;
+        Ok(call.is_ok())
     }
 
     async fn read(&self) -> ChaosResult {
@@ -151,6 +201,23 @@ async fn play(run: &ChaosRun, client: &str, links: &Links) -> ChaosResult {
         links.release().await?;
         register.read().await?;
         // The held link leads to the leader and to followers in turn.
+        servers.rotate_left(1);
+    }
+    for (number, (collection, abandoned)) in ABANDONED.into_iter().enumerate() {
+        let register = Register {
+            run,
+            program: program.clone(),
+            path: format!("{collection}/{client}-abandoned-{number}"),
+        };
+        register.edit(&servers, Put, 1).await?;
+        links.hold(FirstWrite);
+        let abandoned = Some((abandoned, links));
+        let is_acknowledged = register.edit_after(abandoned, &servers, Put, 3).await?;
+        links.release().await?;
+        // Under other faults, the PUT may never have arrived. The abandoned edit may then take effect.
+        if is_acknowledged {
+            register.read().await?;
+        }
         servers.rotate_left(1);
     }
     run.say(&format!("{client}: every held edit was delivered"));
