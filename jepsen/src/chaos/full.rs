@@ -15,7 +15,7 @@ pub struct FullOptions {
     /// How long to inject faults in each run
     #[arg(long, default_value = "60s", value_parser = seconds)]
     time: i64,
-    /// Decides the faults and the clients' choices
+    /// The first run's seed. Each further run takes the next number
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Number of runs to perform in parallel
@@ -44,7 +44,9 @@ pub async fn full(options: &FullOptions) -> ChaosResult<(Verdict, String)> {
     let mut runs = workload_runs();
     let has_clients = site::programs().is_ok();
     runs.extend(has_clients.then(|| "--reorder".to_owned()));
-    for words in &mut runs {
+    // With one seed, all runs would get the same few faults.
+    for (number, words) in (0..).zip(&mut runs) {
+        let seed = seed.wrapping_add(number);
         *words += &format!(" --time {time} --seed {seed}");
     }
     match site::missing_support() {
