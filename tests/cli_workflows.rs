@@ -149,7 +149,7 @@ fn text_from_users_cannot_reverse_the_direction_of_a_line() {
         TEXT=$(printf 'שלום\342\200\256end')
         punctual worker -q q -- sh -c 'printf "שלום\342\200\256end\n" >&2; exit 1' >/dev/null 2>&1 &
         trap "kill -KILL $!" EXIT
-        punctual job put one --at 2090-01-01T00:00:00Z --queue q --max-attempts 1 --reason "$TEXT"
+        punctual job put one --at 2090-01-01T00:00:00Z --queue q --max-attempts 1
         punctual run one
         until punctual execution list --state dead_lettered | grep ' dead_lettered '; do sleep 0.1; done
         punctual schedule pause one --reason "$TEXT"

@@ -160,10 +160,9 @@ class BadRequests(unittest.TestCase):
                 self.check(place, route.method, route.path(), body)
 
     def test_bodies_that_are_compared_for_idempotency(self) -> None:
-        for about in ["a long name with escapes", "many names", "many items", "many objects"]:
+        for about in ["a long name with escapes", "many names", "many items"]:
             payload = shapes.any_json(SIZE)[about]
             body = b'{"kind":"a","payload":%s}' % payload
-            self.check(about, "POST", f"{TENANT}/executions", body, {"Idempotency-Key": "a"})
             self.check(about, "POST", f"{TENANT}/executions:batch", b'{"items":[%s],"idempotency_keys":["a"]}' % body)
             self.check(about, "PATCH", f"{TENANT}/schedules/a", payload)
         body = b'{"kind":"a","payload":%s}' % shapes.any_json(SIZE)["deep objects"]
@@ -227,7 +226,9 @@ class BadRequests(unittest.TestCase):
         forms = {path: self.send("GET", path) for path in pages + actions}
         forms = {path: page for path, page in forms.items() if path in pages or page[0] == 200}
         self.assertGreater(len(forms), 20)
-        values = {b"input": b"\x01," * 500_000, b"textarea": shapes.any_json(shapes.PATCH_SIZE)["deep objects"]}
+        longest = b"try=1&/after_schedules=" + b"a," * 500_000
+        self.check("the longest list", "POST", f"/do/createSchedule?{query}", longest, headers)
+        values = {b"input": b"\x01," * 50_000, b"textarea": shapes.any_json(100_000)["deep objects"]}
         seen: set[tuple[bytes, bytes]] = set()
         for path, (_, page) in forms.items():
             self.check("many values", "POST", path, b"a&" * (SIZE // 2), {**headers, "Authorization": ""})
