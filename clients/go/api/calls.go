@@ -7950,6 +7950,8 @@ type ListSchedulesOptions struct {
 
 	Command string `query:"command"`
 
+	Host string `query:"host"`
+
 	Queue string `query:"queue"`
 
 	Kind string `query:"kind"`

@@ -6547,6 +6547,7 @@ export abstract class Calls {
       prefix?: string | null;
       contains?: string | null;
       command?: string | null;
+      host?: string | null;
       queue?: string | null;
       kind?: string | null;
       label?: string | null;
