@@ -2,7 +2,8 @@
 //! key: …"), and both are kept in the history.
 //!
 //! Invariant: a secret is found behind up to [`LAYERS_MAX`] layers of JSON, URL and HTML escaping, in any mixture of
-//! escaped and plain characters, in a shell's quotes, and in Base64 or hexadecimal.
+//! escaped and plain characters, in a shell's quotes, and in Base64 or hexadecimal. Letter case is ignored, except that a
+//! short secret in a command's output must match exactly.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,6 +22,9 @@ const GROWTH: usize = 12;
 const ENCODED_MIN: usize = 6;
 /// The lines of a secret are also masked on their own, from this length. Shorter ones would match ordinary text.
 const LINE_BYTES_MIN: usize = 8;
+/// From this length, a secret in a command's output is masked in any letter case. A shorter one may be an ordinary word, such
+/// as a user name.
+const ANY_CASE_CHARACTERS_MIN: usize = 16;
 /// The length of the longest escape sequence, a UTF-16 surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
 /// A stream keeps this much of the text that it has shown, because a chunk can end inside nested escape sequences.
@@ -71,11 +75,27 @@ const ENTITIES: [(&str, char); 33] = [
     ("vert", '|'),
 ];
 
+/// One form in which a secret may appear in unescaped text.
+#[derive(PartialEq, Eq)]
+struct Needle {
+    folded: Vec<u8>,
+    /// The form as it was written, if the case of its letters must match.
+    exact: Option<Vec<u8>>,
+}
+
+impl Needle {
+    /// Whether the letters at the start of `text` have the right case, given that the text matches once it is [`folded`].
+    fn has_case_of(&self, text: &[u8]) -> bool {
+        let mut pairs = self.exact.iter().flatten().zip(text);
+        pairs.all(|(own, other)| own == other || !own.is_ascii_alphabetic())
+    }
+}
+
 /// Removes the secrets of one job from text.
 #[derive(Default)]
 pub(super) struct Redactor {
     /// Every form in which a secret may appear in unescaped text, by its first byte.
-    needles: BTreeMap<u8, Vec<Vec<u8>>>,
+    needles: BTreeMap<u8, Vec<Needle>>,
     /// For each first byte, the [`bit`] of each byte that follows it in a needle. This rules out most positions quickly.
     second_bytes: Vec<u64>,
     longest: usize,
@@ -87,26 +107,41 @@ fn bit(byte: Option<&u8>) -> u64 {
 }
 
 impl Redactor {
+    /// Adds a secret that is masked in any letter case.
     pub(super) fn add(&mut self, secret: &str) {
+        self.add_with_case(secret, |_| false);
+    }
+
+    /// Adds a secret. `is_exact` says whether the secret, or a line of it, is masked only in its own letter case.
+    fn add_with_case(&mut self, secret: &str, is_exact: impl Fn(&str) -> bool) {
         self.longest = self.longest.max(secret.len());
         self.second_bytes.resize(256, 0);
         let unescaped = views(secret.as_bytes(), true)
             .into_iter()
             .map(|view| view.bytes);
         let quoted = QUOTINGS.map(|(quote, written)| secret.replace(quote, written).into_bytes());
-        let lines = secret.lines().map(|line| line.trim().as_bytes().to_vec());
+        let lines = secret.lines().map(str::trim);
+        let lines = lines.filter(|line| line.len() >= LINE_BYTES_MIN);
+        let encoded = encodings(secret.as_bytes()).into_iter();
         let forms = unescaped
             .chain(quoted)
-            .chain(lines.filter(|line| line.len() >= LINE_BYTES_MIN))
-            .chain(encodings(secret.as_bytes()));
-        for form in forms.map(|form| folded(&form)) {
-            let Some(&first) = form.first() else { continue };
+            .map(|form| (form, is_exact(secret)))
+            .chain(lines.map(|line| (line.as_bytes().to_vec(), is_exact(line))))
+            .chain(encoded.map(|form| (form, false)));
+        for (form, is_exact) in forms {
+            let needle = Needle {
+                folded: folded(&form),
+                exact: is_exact.then_some(form),
+            };
+            let Some(&first) = needle.folded.first() else {
+                continue;
+            };
             if let Some(set) = self.second_bytes.get_mut(usize::from(first)) {
-                *set |= bit(form.get(1));
+                *set |= bit(needle.folded.get(1));
             }
             let similar = self.needles.entry(first).or_default();
-            if !similar.contains(&form) {
-                similar.push(form);
+            if !similar.contains(&needle) {
+                similar.push(needle);
             }
         }
     }
@@ -145,10 +180,12 @@ impl Redactor {
                     continue;
                 }
                 let rest = haystack.get(at..).unwrap_or_default();
+                let written = view.bytes.get(at..).unwrap_or_default();
                 for needle in self.needles.get(first).into_iter().flatten() {
-                    if rest.starts_with(needle) {
-                        found.push(view.origin(at)..view.origin(at + needle.len()));
-                    } else if !is_whole && needle.starts_with(rest) {
+                    let form = &needle.folded;
+                    if rest.starts_with(form) && needle.has_case_of(written) {
+                        found.push(view.origin(at)..view.origin(at + form.len()));
+                    } else if !is_whole && form.starts_with(rest) && needle.has_case_of(written) {
                         undecided = undecided.min(view.origin(at));
                     }
                 }
@@ -187,7 +224,9 @@ pub(super) struct SecretMask {
 impl SecretMask {
     pub(super) fn new<'a>(secrets: impl IntoIterator<Item = &'a str>) -> Self {
         let mut redactor = Redactor::default();
-        secrets.into_iter().for_each(|secret| redactor.add(secret));
+        for secret in secrets {
+            redactor.add_with_case(secret, |it| it.chars().count() < ANY_CASE_CHARACTERS_MIN);
+        }
         Self {
             redactor: Arc::new(redactor),
             recent: Vec::new(),
@@ -432,6 +471,36 @@ mod tests {
     }
 
     #[test]
+    fn a_command_masks_a_short_secret_only_in_its_own_case() {
+        let text = "orders ORDERS-2027.csv Orders %4Frders %6Frders %6frders 6F7264657273";
+        let wanted = "[secret] ORDERS-2027.csv Orders %4Frders [secret] [secret] [secret]";
+        assert_streams_as(&["orders"], text, wanted);
+        assert_eq!(SecretMask::new(["orders"]).push(b"ORD"), b"ORD");
+        for (secret, text, wanted) in [
+            ("fifteen-letterß", "FIFTEEN-LETTERß", "FIFTEEN-LETTERß"),
+            ("sixteen-letters!", "SIXTEEN-Letters%21", "[secret]"),
+            (
+                "database\nand a much longer line",
+                "DATABASE\nAND A MUCH LONGER LINE",
+                "[secret]",
+            ),
+            (
+                "database\nand a much longer line",
+                "DATABASE, database, AND A MUCH LONGER LINE",
+                "DATABASE, [secret], [secret]",
+            ),
+        ] {
+            assert_streams_as(&[secret], text, wanted);
+        }
+    }
+
+    #[test]
+    fn an_http_job_masks_a_short_secret_in_any_case() {
+        assert_eq!(hiding("orders").hide("ORDERS.csv"), "[secret].csv");
+        assert_eq!(hiding("s3+cr/et=&TAIL").hide("s3 cr/et=&tail"), "[secret]");
+    }
+
+    #[test]
     fn a_secret_is_found_in_the_quotes_of_shells_and_sql() {
         for form in [
             r"it'\''s ä",
@@ -465,7 +534,7 @@ mod tests {
             "s3%252bcr%252fet%253d%2526TAIL",
             "s3+cr/et=^u0026amp;TAIL",
             "s3^^u002Bcr/et=^x26TAIL",
-            "s3 cr/et=&tail",
+            "s3 cr/et=&TAIL",
             "73332b63722f65743d265441494c",
         ] {
             let text = format!("100% no {} &here;", form.replace('^', "\\"));
