@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use crate::killed_worker::until;
 use crate::processes::{Process, free_address, punctual};
 
+mod finished;
+
 struct Site {
     node: Process,
     url: String,

@@ -411,3 +411,81 @@ fn on_a_low_disk_only_new_replicas_run_an_edited_command() {
     machine.printing("job(s) from new", || machine.write("new", &line("old")));
     assert!(requires()["crontab-version"].is_null());
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_run_that_finished_before_a_crash_counts_as_succeeded() {
+    let machine = Machine::new();
+    machine.write(
+        "tab",
+        &job(
+            "a",
+            "echo x >> runs; until [ -e go ]; do sleep 0.1; done; echo farewell",
+        ),
+    );
+    let mut killed = machine.embedded("");
+    let run = machine.ask("schedule trigger a")["execution_id"].clone();
+    machine.until("run", || machine.read("runs") == "x\n");
+    let marker = format!("embedded-node\0--\0{}\0", machine.listen);
+    let node = fs::read_dir("/proc")
+        .expect("a directory")
+        .flatten()
+        .find_map(|it| {
+            fs::read_to_string(it.path().join("cmdline"))
+                .ok()?
+                .find(&marker)?;
+            it.file_name().to_str()?.parse().ok()
+        });
+    let node = Pid::from_raw(node.expect("the node's process"));
+    kill(node, Signal::SIGSTOP).expect("a signal");
+    machine.write("go", "");
+    machine.until("saved outcome", || {
+        let files = fs::read_dir(machine.directory.path().join("data/leases"));
+        let mut files = files.into_iter().flatten().flatten();
+        files.any(|it| fs::read_to_string(it.path()).is_ok_and(|text| text.contains("exit_code")))
+    });
+    killed.0.kill().expect("a signal");
+    killed.0.wait().expect("an exit");
+    kill(node, Signal::SIGKILL).expect("a signal");
+    let _cron = machine.embedded("");
+    let get = format!("execution get {}", run.as_str().expect("an id"));
+    machine.until("end", || !machine.ask(&get)["finished_at"].is_null());
+    assert_eq!(machine.ask(&get)["state"], "succeeded");
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn jobs_run_when_the_dynamic_loader_starts_the_program() {
+    let maps = fs::read_to_string("/proc/self/maps").expect("a file");
+    let loader = maps.split_whitespace().find(|it| it.contains("/ld-"));
+    let machine = Machine::new();
+    let program = machine.directory.path().join("punctual");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_punctual"), program).expect("a link");
+    // As root, the worker starts this program once more to switch to the job's user.
+    let user = match nix::unistd::geteuid().is_root() {
+        true => "nobody".to_owned(),
+        false => {
+            nix::unistd::User::from_uid(nix::unistd::geteuid())
+                .ok()
+                .flatten()
+                .expect("a user")
+                .name
+        }
+    };
+    machine.write(
+        "tab",
+        &format!("* * * * * * * {user} cd / && echo ran as $(id -un)\n"),
+    );
+    let log = File::create(machine.directory.path().join("log")).expect("a file");
+    let mut command = Command::new(loader.expect("a loader"));
+    command
+        .args("--library-path lib ./punctual cron tab --user-column yes --time-zone UTC --data-dir data --listen".split(' '))
+        .arg(&machine.listen)
+        .current_dir(&machine.directory)
+        .stdout(log.try_clone().expect("a file"))
+        .stderr(log);
+    let _cron = Process(command.spawn().expect("the loader starts"));
+    machine.until("run", || {
+        machine.read("log").contains(&format!("ran as {user}"))
+    });
+}

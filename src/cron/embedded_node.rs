@@ -113,9 +113,9 @@ impl EmbeddedNode {
     }
 
     fn command(&self, runner: &Runner<'_>) -> Result<Command, Failure> {
-        let program = node::platform::running_program()
+        let program = node::platform::running_command()
             .map_err(|why| Failure::other(format!("cannot find this program's file: {why}")))?;
-        let mut command = Command::new(program);
+        let mut command = Command::from(program);
         command
             .arg0("punctual")
             .arg("embedded-node")

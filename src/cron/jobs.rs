@@ -92,6 +92,12 @@ impl LocalJobs {
 }
 
 impl Handler for LocalJobs {
+    fn command_identity(&self, work: &Work) -> Option<String> {
+        let loaded = self.loaded.lock();
+        let job = loaded.jobs.get(work.lease().schedule_id.as_ref()?)?;
+        Some(job.payload().to_string())
+    }
+
     async fn run(&self, work: Work) -> Outcome {
         let lease = work.lease();
         let Some(schedule) = lease

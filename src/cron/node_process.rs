@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, raise};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use punctual_client::worker::saved_outcomes;
 use punctual_config::{Loaded, Overrides, variable_of};
 use punctual_node as node;
 use punctual_node::embedded::{Embedding, RunnerState};
@@ -20,6 +21,7 @@ use punctual_terminal::output::Output;
 
 pub(super) const READY: &str = "ready";
 pub(super) const TOKEN_FILE: &str = "admin-token";
+pub(super) const LEASE_DIRECTORY: &str = "leases";
 const MIB: u64 = 1 << 20;
 /// The default `disk_reserve`, and the free space with which the node resumes after a full disk.
 pub(super) const DISK_RESERVE: u64 = 8 * MIB;
@@ -114,6 +116,7 @@ fn serve(args: NodeArgs, output: &Output) -> Result<(), Failure> {
     let output = output.for_worker();
     let embedding = Embedding {
         only_worker: (super::GROUP, &*args.worker_id.leak()),
+        saved_outcomes: saved_outcomes(&args.data_dir.join(LEASE_DIRECTORY)),
         follows_clock: args.follow_clock,
         // Logs must leave room for a compaction, or a talkative job would fill the disk for good.
         log_reserve: match is_set("disk_reserve") {

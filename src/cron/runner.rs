@@ -83,7 +83,8 @@ impl Runner<'_> {
         };
         let mut worker = Worker::new(self.settings(client), calls, handler).without_prefetch();
         if let Some(directory) = data_dir {
-            worker = worker.survive_outage(OUTAGE, directory.join("leases"));
+            worker =
+                worker.survive_outage(OUTAGE, directory.join(super::node_process::LEASE_DIRECTORY));
         }
         let mut missed = MissedRuns {
             client,

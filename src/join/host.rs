@@ -176,16 +176,9 @@ pub(crate) async fn join(
         machine::program(),
         machine.path(HOST_TOKEN).display().to_string(),
     );
-    let mut command = vec![
-        "env",
-        &home,
-        &program,
-        "worker",
-        "--token-file",
-        &token_file,
-        "--host",
-        host,
-    ];
+    let mut command = vec!["env", &home];
+    command.extend(program.iter().map(String::as_str));
+    command.extend(["worker", "--token-file", &token_file, "--host", host]);
     command.extend(["--run-payload-commands", "--survive-outage", "30m"]);
     let result = json!({"changed": has_changed, "node": null, "host": host, "console": servers.first(), "token_file": token_file});
     machine.report(result, has_started, &command, output);

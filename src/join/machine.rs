@@ -268,8 +268,8 @@ fn chown_all(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     lchown(path, Some(owner.0), Some(owner.1))
 }
 
-/// The path of this program, for the commands that it prints.
-pub(crate) fn program() -> String {
-    std::env::current_exe()
-        .map_or_else(|_| "punctual".to_owned(), |path| path.display().to_string())
+/// The words that start this program, for the commands that it prints.
+pub(crate) fn program() -> Vec<String> {
+    use punctual_node::platform::{installed_command, words_of};
+    installed_command().map_or_else(|_| vec!["punctual".to_owned()], |it| words_of(&it))
 }

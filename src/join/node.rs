@@ -195,7 +195,8 @@ impl Node {
         };
         let command = [
             as_user,
-            &[program.as_str(), "serve", "--config", path.as_str()],
+            &Vec::from_iter(program.iter().map(String::as_str)),
+            &["serve", "--config", path.as_str()],
         ]
         .concat();
         let result = json!({"changed": has_changed, "node": id, "host": null, "console": url, "token_file": token_file});

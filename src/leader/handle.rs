@@ -80,6 +80,8 @@ pub struct LeaderSettings {
     pub purge_after: Option<Millis>,
     /// A queue, and the id of its only worker. Any other lease of that queue belongs to a process that has died.
     pub only_worker: Option<(&'static str, &'static str)>,
+    /// The outcomes that such processes have saved, which count before their other leases are revoked.
+    pub saved_outcomes: &'static [punctual_model::command::leases::ReportLeases],
 }
 
 impl LeaderSettings {
@@ -102,6 +104,7 @@ impl LeaderSettings {
             paced_weight: rows::rewritten(32 * 1024),
             purge_after: None,
             only_worker: None,
+            saved_outcomes: &[],
         }
     }
 }

@@ -8,6 +8,9 @@ use tokio::time::{sleep, timeout};
 use punctual_api::Api;
 use punctual_api::access::first_token::has_admin;
 pub use punctual_api::embedded::RunnerState;
+use punctual_api::leases::{self, EVERY_QUEUE};
+use punctual_model::command::leases::ReportLeases;
+use punctual_wire::v1::Claim;
 
 /// The runner repeats its state at this interval. After three missed reports, the node is not ready.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(4);
@@ -18,6 +21,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Embedding {
     /// A queue, and the id of its only worker.
     pub only_worker: (&'static str, &'static str),
+    /// The outcomes that the worker's predecessors saved, but may not have reported.
+    pub saved_outcomes: Vec<punctual_wire::ReportLeases>,
     /// Whether to accept every lasting step of the wall clock.
     pub follows_clock: bool,
     /// See [`RunnerState::log_reserve`].
@@ -29,6 +34,23 @@ pub struct Embedding {
 }
 
 impl Embedding {
+    /// Validates the saved outcomes like the reports in a claim, and converts the valid ones to commands.
+    pub(super) fn saved_reports(&self) -> Vec<ReportLeases> {
+        let reports = self.saved_outcomes.iter().filter_map(|saved| {
+            let mut claim = Claim::default();
+            claim.worker_id.clone_from(&saved.worker_id);
+            claim.queues = Some(vec![EVERY_QUEUE.into()]);
+            claim.reports.clone_from(&saved.leases);
+            // The middle of the range means average jitter before a retry.
+            let claim = leases::claim(&mut Default::default(), claim, None, &mut || u32::MAX / 2)?;
+            Some(ReportLeases {
+                worker: claim.worker,
+                items: claim.reports,
+            })
+        });
+        reports.collect()
+    }
+
     /// Applies the runner's reports until it asks the node to stop.
     pub(super) async fn follow(mut self, api: &Api) {
         let announce = async {

@@ -67,6 +67,7 @@ pub(super) async fn serve(
     let reloader = reload::SettingsReloader::listen(reread)?;
     let issuers = issuers(&config)?;
     let only_worker = embedding.as_ref().map(|it| it.only_worker);
+    let saved_outcomes = embedding.as_ref().map(Embedding::saved_reports);
     let signals = StopRequest::listen(embedding)?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let store = memory::store_limits(&config).with_open_files(open_files);
@@ -81,6 +82,7 @@ pub(super) async fn serve(
     unreadable.set_consensus(Arc::downgrade(&raft.node) as _);
     let mut settings = leader_settings(&config);
     settings.only_worker = only_worker;
+    settings.saved_outcomes = saved_outcomes.unwrap_or_default().leak();
     let consensus = Arc::clone(&raft.node) as Arc<dyn Consensus>;
     let peers = MeasuredPeerClocks::new(Arc::clone(&consensus), rt.clock(), settings.clock.skew);
     let leader = Leader::start(LeaderDependencies {

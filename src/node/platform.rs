@@ -3,12 +3,14 @@
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nix::sys::statvfs::Statvfs;
 use nix::unistd::{AccessFlags, access};
 
 #[cfg(target_os = "linux")]
 mod linux;
+mod loader;
 #[cfg(target_os = "macos")]
 mod macos;
 
@@ -22,19 +24,42 @@ pub(crate) fn bytes_of(blocks: impl Into<u64>, disk: &Statvfs) -> u64 {
     blocks.into().saturating_mul(disk.fragment_size())
 }
 
-/// A path that starts this program again. With `/proc`, it still works after an upgrade has replaced the program's file.
+/// A command that starts this program again. With `/proc`, it still works after an upgrade has replaced the program's file,
+/// unless the dynamic loader started it.
 ///
 /// # Errors
 /// The program's file cannot be found.
-pub fn running_program() -> io::Result<PathBuf> {
+pub fn running_command() -> io::Result<Command> {
     match Path::new("/proc/self/exe") {
-        link if link.is_symlink() => Ok(link.to_owned()),
-        _ => program_path(),
+        link if link.is_symlink() => Ok(command(link.to_owned())),
+        _ => installed_command(),
     }
 }
 
+/// Like [`running_command`], but starts the file that is installed now, and also works in another process.
+///
+/// # Errors
+/// The program's file cannot be found.
+pub fn installed_command() -> io::Result<Command> {
+    program_path().map(command)
+}
+
+/// If the dynamic loader started this program, `executable` is the loader.
+fn command(executable: PathBuf) -> Command {
+    let mut command = Command::new(executable);
+    command.args(loader::arguments());
+    command
+}
+
+/// A command's program and arguments.
+#[must_use]
+pub fn words_of(command: &Command) -> Vec<String> {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    words.map(|it| it.to_string_lossy().into_owned()).collect()
+}
+
 /// The path of this program's file. Linux reports it only through `/proc`, which a chroot may lack.
-pub(crate) fn program_path() -> io::Result<PathBuf> {
+fn program_path() -> io::Result<PathBuf> {
     std::env::current_exe().or_else(|error| {
         let name = std::env::args_os().next().unwrap_or_default();
         let search =

@@ -38,7 +38,7 @@ pub(super) fn end_process_on_panic() {
 
 /// Returns the command that started this process, so that the process can re-execute itself.
 pub(super) fn own_command() -> Command {
-    let mut command = Command::new(crate::platform::program_path().unwrap_or_default());
+    let mut command = crate::platform::installed_command().unwrap_or_else(|_| Command::new(""));
     command.args(std::env::args_os().skip(1));
     command
 }

@@ -58,8 +58,8 @@ impl Drop for ChildProcess {
 /// Runs `punctual backup verify`. In a process of its own, a crash on damaged files cannot stop the leader.
 pub(super) async fn verify(backup: &Path, cache_bytes: usize) -> Result<(), String> {
     let cannot_start = |error: io::Error| format!("verification cannot start: {error}");
-    let program = punctual_node::platform::running_program().map_err(cannot_start)?;
-    let mut command = Command::new(program);
+    let program = punctual_node::platform::running_command().map_err(cannot_start)?;
+    let mut command = Command::from(program);
     command.args(["backup", "verify"]);
     command.arg(format!("--cache-bytes={cache_bytes}"));
     command.arg("--").arg(backup);

@@ -18,8 +18,7 @@ use crate::worker::signals::drain_on_hangup;
 pub(crate) use crate::worker::signals::on_signals;
 use crate::worker::token;
 use punctual_base::command_job::{
-    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, SUCCESS_CODES_LABEL, VERSION_LABEL, host_of,
-    host_queue,
+    OWN_USER_LABEL, SECRETS_LABEL, VERSION_LABEL, host_of, host_queue,
 };
 use punctual_base::ids::QueueId;
 use punctual_base::time::Millis;
@@ -197,13 +196,9 @@ fn can_run(program: &str, directory: &Path) -> bool {
 
 /// Returns the command that runs this binary's `exec-as`.
 pub(crate) fn switch_with() -> Vec<String> {
-    let program = punctual_node::platform::running_program();
-    let words = |path: PathBuf| {
-        [&path.to_string_lossy(), "exec-as", "--"]
-            .map(String::from)
-            .into()
-    };
-    program.map(words).unwrap_or_default()
+    use punctual_node::platform::{running_command, words_of};
+    let words = running_command().map(|mut it| words_of(it.args(["exec-as", "--"])));
+    words.unwrap_or_default()
 }
 
 impl RunWorkerArgs {
@@ -275,10 +270,12 @@ impl RunWorkerArgs {
             self.host.as_deref().map(|host| (HOST_LABEL, host)),
             (self.run_payload_commands && self.users.is_empty()).then_some(OWN_USER_LABEL),
             self.command_secrets.as_ref().map(|_| SECRETS_LABEL),
-            self.run_payload_commands.then_some(DIRECTORY_LABEL),
-            self.run_payload_commands.then_some(SUCCESS_CODES_LABEL),
         ];
-        for label in optional.into_iter().flatten() {
+        let built_in = punctual_wire::command_job::OPTIONAL_SETTINGS
+            .iter()
+            .filter(|setting| self.run_payload_commands && !setting.needs_worker_option)
+            .map(|setting| setting.label);
+        for label in optional.into_iter().flatten().chain(built_in) {
             settings.add_optional_label(label);
         }
         if settings.labels.contains_key(HOST_LABEL)
@@ -435,6 +432,7 @@ async fn serve<H: Handler>(
     connection: &Connection,
     output: &Output,
 ) -> Result<Summary, Failure> {
+    worker = worker.state_directory(state_directory());
     if let Some(length) = args.survive_outage {
         worker = worker.survive_outage(length, lease_directory(args, connection));
     }
@@ -454,14 +452,14 @@ async fn serve<H: Handler>(
     }?)
 }
 
-/// Where this worker and its successors list their leases. Other workers' tokens may be unable to end those.
-fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
+/// Where this user's workers keep their lease files.
+fn state_directory() -> PathBuf {
     let variable = |name| {
         std::env::var_os(name)
             .map(PathBuf::from)
             .filter(|it| it.is_absolute())
     };
-    let state = variable("STATE_DIRECTORY").unwrap_or_else(|| {
+    variable("STATE_DIRECTORY").unwrap_or_else(|| {
         let in_home = || {
             std::env::home_dir()
                 .unwrap_or_default()
@@ -470,7 +468,11 @@ fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
         variable("XDG_STATE_HOME")
             .unwrap_or_else(in_home)
             .join("punctual")
-    });
+    })
+}
+
+/// Where this worker lists its leases. A successor of 0.5.0 looks only in the directory with this name.
+fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
     let host = args
         .host
         .clone()
@@ -485,7 +487,7 @@ fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
     let plain = name
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });
-    state.join(String::from_iter(plain.take(200)))
+    state_directory().join(String::from_iter(plain.take(200)))
 }
 
 fn as_json(s: &Summary) -> serde_json::Value {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::health::Health;
 use super::log::LogBuffer;
 pub use super::stop::Stop;
+use super::successes::Successes;
 use punctual_wire::{
     Batch, Instant as ServerTime, Json, Lease, LeaseRef, ParentResult, RenewItem, v1,
 };
@@ -305,6 +306,12 @@ impl ActiveLease {
         at.saturating_duration_since(Instant::now())
     }
 
+    /// Whether the lease and the attempt's time limit still hold, as far as the worker knows.
+    pub(super) fn is_valid(&self) -> bool {
+        let is_lost = matches!(self.state.borrow().stop, Some(Stop::LeaseLost(_)));
+        !is_lost && !self.time_left().is_zero()
+    }
+
     /// Gives the handler longer than usual to stop at a shutdown. That is safe, because the lease is still renewed.
     pub(super) fn set_shutdown_grace(&self, grace: Duration) {
         self.state
@@ -513,6 +520,7 @@ pub(super) struct LeaseTable {
     pub(super) logged: Arc<Notify>,
     /// Wakes the task that writes the lease file.
     pub(super) unrecorded: Notify,
+    pub(super) successes: Arc<Successes>,
     pub(super) health: Arc<Health>,
 }
 

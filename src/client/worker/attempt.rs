@@ -11,6 +11,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use super::active_leases::{ActiveLease, Stop};
 use super::health::Health;
+use super::successes::{EarlierAttempts, command_digest};
 use super::{Handler, Outcome, Work};
 
 /// An aborted handler that still runs after this long is overdue: it blocks its thread, and nothing can stop it.
@@ -27,6 +28,7 @@ pub(super) struct AttemptContext<H> {
     pub(super) starting: Option<Mutex<()>>,
     /// Whether an attempt is reported although its lease is lost, to learn whether it was the last.
     pub(super) reports_lost: bool,
+    pub(super) earlier: EarlierAttempts,
 }
 
 /// The message that tells the worker's main loop that a handler has ended.
@@ -49,7 +51,7 @@ pub(super) async fn run_attempt<H: Handler>(
     }
     let is_confirmed = held.confirmed().await;
     let began = tokio::time::Instant::now();
-    let mut task = is_confirmed.then(|| start(&held, Arc::clone(&context.handler)));
+    let mut task = is_confirmed.then(|| start(&held, Arc::clone(&context)));
     if let Some(_turn) = turn {
         tokio::time::sleep(HEAD_START).await;
     }
@@ -83,19 +85,32 @@ pub(super) async fn run_attempt<H: Handler>(
     }
 }
 
-fn start<H: Handler>(held: &Arc<ActiveLease>, handler: Arc<H>) -> AbortOnDrop {
+fn start<H: Handler>(held: &Arc<ActiveLease>, context: Arc<AttemptContext<H>>) -> AbortOnDrop {
     let work = Work {
         held: Arc::clone(held),
     };
     AbortOnDrop(spawn(work.clone().in_scope(async move {
-        match work.held.renewal_tried().await {
-            true => handler.run(work).await,
-            false => Outcome::Release {
-                delay: Duration::ZERO,
-                reason: "the job was stopped before it started".into(),
-            },
-        }
+        let (handler, earlier) = (context.handler.as_ref(), &context.earlier);
+        let Some(command) = command_digest(handler, &work) else {
+            return run_handler(handler, work).await;
+        };
+        let outcome = match Box::pin(earlier.outcome_for(&work, &command)).await {
+            Some(outcome) => outcome,
+            None => Box::pin(run_handler(handler, work.clone())).await,
+        };
+        earlier.successes.remember(&work, &outcome, command);
+        outcome
     })))
+}
+
+async fn run_handler(handler: &impl Handler, work: Work) -> Outcome {
+    match work.held.renewal_tried().await {
+        true => handler.run(work).await,
+        false => Outcome::Release {
+            delay: Duration::ZERO,
+            reason: "the job was stopped before it started".into(),
+        },
+    }
 }
 
 async fn finish(task: &mut AbortOnDrop, held: &ActiveLease, reports_lost: bool) -> Option<Outcome> {

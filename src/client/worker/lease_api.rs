@@ -66,6 +66,16 @@ pub trait LeaseCalls: Send + Sync + 'static {
         Box::pin(async move { Ok((answer.await?, Vec::new())) })
     }
 
+    /// Asks what [`LeaseCalls::renew`] would return. The default implementation also renews the leases.
+    #[doc(hidden)]
+    fn inspect_leases(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        self.renew(body, limit)
+    }
+
     /// Whether a rejected token may be replaced while the worker runs. The worker then retries for a while after a 401.
     fn rereads_token(&self) -> bool {
         false
@@ -145,6 +155,25 @@ impl LeaseCalls for Client {
             let answer = Self::renew(self, &body, limit).await?;
             let warnings = answer.warnings();
             Ok((require_all_results(answer, body.leases.len())?, warnings))
+        })
+    }
+
+    fn inspect_leases(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(async move {
+            // A dry run extends no lease, and does not make the server list the worker.
+            let call = Call::repeatable_post("/v1/leases:renew").json(&body)?;
+            let call = call.query("dry_run", Some(true)).within(limit);
+            match self.call_once(call).await {
+                // Early servers have no dry run for renewals.
+                Err(error) if matches!(error.status(), Some(400 | 422)) => {
+                    LeaseCalls::renew(self, body, limit).await
+                }
+                answer => require_all_results(answer?, body.leases.len()),
+            }
         })
     }
 

@@ -22,10 +22,12 @@ use super::hooks::{self, Hooks};
 use super::lease_api::LeaseCalls;
 use super::log::send_all;
 use super::outage::{self, Outage};
+use super::predecessors::LeaseDirectories;
 use super::prefetch::PrefetchQueue;
 use super::renew::{renew_all, set_reporting};
 use super::report::{ReportBatch, ReportQueue};
 use super::shutdown::{ShutdownLevel, next_level};
+use super::successes::EarlierAttempts;
 use super::{Drain, Handler, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
 use punctual_wire::command_job::HEARTBEAT_PREFIX;
@@ -119,13 +121,15 @@ pub(super) async fn run<H: Handler>(
             id(),
             path.clone(),
         ));
-        tasks.spawn(outage::end_abandoned_leases(
-            Arc::clone(&calls),
-            id(),
-            it.directory.clone(),
-        ));
         path
     });
+    let directories = LeaseDirectories::of(worker);
+    let earlier = EarlierAttempts {
+        calls: Arc::clone(&calls),
+        worker_id: id(),
+        successes: Arc::clone(&table.successes),
+        directories: directories.clone(),
+    };
     let now = Instant::now();
     let mut it = WorkerLoop {
         settings,
@@ -136,6 +140,7 @@ pub(super) async fn run<H: Handler>(
             health: Arc::clone(&table.health),
             starting: worker.confirms_singly.then(Default::default),
             reports_lost: !worker.hooks.failed.is_empty(),
+            earlier,
         }),
         hooks: worker.hooks.clone(),
         running_hooks: JoinSet::new(),
@@ -179,8 +184,9 @@ pub(super) async fn run<H: Handler>(
         it.start_handlers();
     }
     it.sign_off().await;
-    if let Some(path) = lease_file.filter(|_| it.summary.lost == 0) {
-        let _never_written = std::fs::remove_file(path);
+    if let Some((path, directories)) = lease_file.zip(directories).filter(|_| it.summary.lost == 0)
+    {
+        directories.remove(&path);
     }
     match it.fatal_error {
         Some(error) => Err(error),

@@ -73,7 +73,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Error, random_id};
+use crate::Error;
 use punctual_wire::{Batch, Json, Lease, ParentResult, WorkerError, limits};
 
 mod active_leases;
@@ -81,12 +81,14 @@ mod attempt;
 mod health;
 mod hooks;
 pub mod http;
+mod identity;
 mod lease_api;
 mod log;
 mod main_loop;
 mod outage;
 mod platform;
 mod pools;
+mod predecessors;
 mod prefetch;
 #[cfg(unix)]
 pub mod process;
@@ -95,12 +97,16 @@ mod renew;
 mod report;
 mod shutdown;
 mod stop;
+mod successes;
 
 use active_leases::ActiveLease;
 pub use active_leases::Stop;
 pub use hooks::FailedAttempt;
+pub use identity::{fresh_worker_id, host_name};
 pub use lease_api::LeaseCalls;
 pub use log::{LogWriter, log_writer};
+#[doc(hidden)]
+pub use predecessors::saved_outcomes;
 pub(crate) use report::left_out;
 pub use shutdown::{Drain, Shutdown, drain_on_signals, shutdown};
 
@@ -165,37 +171,6 @@ impl Settings {
     }
 }
 
-/// This machine's host name, for use as the value of [`HOST_LABEL`]. On Windows, it is `COMPUTERNAME`.
-#[must_use]
-pub fn host_name() -> Option<String> {
-    platform::host_name().filter(|name| !name.is_empty())
-}
-
-/// Generates a worker id from the host name, the process id and random bits. It is easy to recognise, and unique for
-/// each process start.
-#[must_use]
-pub fn fresh_worker_id() -> String {
-    let name = host_name().unwrap_or_default();
-    let mut host: String = name
-        .chars()
-        .filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
-        .take(60)
-        .collect();
-    if host.is_empty() {
-        host.push_str("worker");
-    }
-    let random = random_id();
-    // The boot id lets the server tell two machines with one host name apart. Only Linux has it.
-    let boot_id = platform::boot_id().unwrap_or_default();
-    let suffix = boot_id.get(..8).map(|id| format!(".{id}"));
-    format!(
-        "{host}-{}-{}{}",
-        std::process::id(),
-        random.get(..8).unwrap_or(&random),
-        suffix.unwrap_or_default()
-    )
-}
-
 /// The code that a worker runs for each job.
 pub trait Handler: Send + Sync + 'static {
     /// Whether a successful handler ends its lease with its own request, as the workers for external schedulers do. The
@@ -204,6 +179,13 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
     const ROTATES_QUEUES: bool = false;
+
+    /// Describes the command that the handler would run for a job, apart from the job's payload. A success whose report
+    /// came too late then counts for the next attempt, if that has the same description.
+    #[doc(hidden)]
+    fn command_identity(&self, _work: &Work) -> Option<String> {
+        None
+    }
 
     /// Runs one job. If the lease ends first, the future is dropped. [`Work::stopped`] gives a warning shortly before
     /// that.
@@ -428,6 +410,7 @@ pub struct Worker<H> {
     prefetches: bool,
     confirms_singly: bool,
     outage: Option<outage::Outage>,
+    state_directory: Option<std::path::PathBuf>,
     queue_slots: BTreeMap<String, u32>,
     hooks: hooks::Hooks,
     health_listen: Option<String>,
@@ -443,6 +426,7 @@ impl<H: Handler> Worker<H> {
             prefetches: true,
             confirms_singly: false,
             outage: None,
+            state_directory: None,
             queue_slots: BTreeMap::new(),
             hooks: hooks::Hooks::default(),
             health_listen: crate::environment::variable("PUNCTUAL_HEALTH_LISTEN"),
@@ -463,15 +447,6 @@ impl<H: Handler> Worker<H> {
     #[must_use]
     pub fn confirm_singly(mut self) -> Self {
         self.confirms_singly = true;
-        self
-    }
-
-    /// Keeps running jobs going while the server is unreachable for up to `length`, at most 20 hours. Their leases last that
-    /// long, and are renewed at least every 10 seconds. The worker lists them in `directory`, so that its successor can end
-    /// them after a crash or reboot. Only workers with the same machine, server and queues may share a directory.
-    #[must_use]
-    pub fn survive_outage(mut self, length: Duration, directory: std::path::PathBuf) -> Self {
-        self.outage = Some(outage::Outage { length, directory });
         self
     }
 

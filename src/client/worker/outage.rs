@@ -2,23 +2,26 @@
 //!
 //! After a crash or reboot, such a lease would block its schedule for a long time. The server cannot end it early, because
 //! it cannot tell a dead worker from an unreachable one. The worker's machine can: each worker lists its leases in a file
-//! that it keeps locked, and other workers end the leases of files that have lost their lock. They first report the
-//! outcomes in such a file, so that finished jobs do not run again.
+//! that it keeps locked, and other workers settle the files that have lost their lock (see `predecessors`).
+//!
+//! A lease file is a sequence of JSON values: a [`LeaseList`], and then a [`SavedOutcome`] for each finished job.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::active_leases::{ActiveLease, LeaseTable};
-use super::lease_api::LeaseCalls;
 use super::platform::create_private;
-use crate::{Error, random_id};
-use punctual_wire::{LogItem, RenewItem, RenewLeases, ReportItem, ReportLeases};
+use super::report::reference;
+use super::{Handler, Worker};
+use crate::random_id;
+use punctual_wire::{LeaseRef, LogItem, ReportItem};
 
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(20 * 3_600);
 /// Long leases are renewed at least as often as one of this length.
@@ -26,18 +29,30 @@ pub(super) const RENEWED_LIKE: Duration = Duration::from_secs(30);
 /// Covers the time since the last renewal, the backoff after the outage, and the grace period for stopping.
 const MARGIN: Duration = Duration::from_secs(60);
 /// A dead worker's leases get this long, so that its watchdog can kill its commands first.
-const LAST_LEASE_MS: u64 = 2_000;
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-const EXTENSION: &str = "leases";
+pub(super) const LAST_LEASE_MS: u64 = 2_000;
+pub(super) const EXTENSION: &str = "leases";
 /// The file is rewritten often, so it keeps only the end of a job's unsent log: this many pieces of up to 64 KiB.
 const LOG_ITEMS_MAX: usize = 2;
 
-/// The lease file of a worker that has ended.
-struct Abandoned {
-    path: PathBuf,
-    request: RenewLeases,
-    outcomes: Vec<(ReportItem, Vec<LogItem>)>,
+/// The start of a lease file. Workers of 0.5.0 send it to the server as a request for renewals.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LeaseList {
+    pub(super) worker_id: String,
+    pub(super) leases: Vec<ListedLease>,
 }
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ListedLease {
+    #[serde(flatten)]
+    pub(super) lease: LeaseRef,
+    lease_ms: Option<u64>,
+    /// The digest of the job's command, if it succeeded in time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) command: Option<String>,
+}
+
+/// A job's report, and the end of its log.
+pub(super) type SavedOutcome = (ReportItem, Vec<LogItem>);
 
 /// The settings of [`Worker::survive_outage`](super::Worker::survive_outage).
 pub(super) struct Outage {
@@ -56,6 +71,25 @@ impl Outage {
     }
 }
 
+impl<H: Handler> Worker<H> {
+    /// Keeps running jobs going while the server is unreachable for up to `length`, at most 20 hours. Their leases last that
+    /// long, and are renewed at least every 10 seconds. The worker lists them in `directory`, so that its successor can end
+    /// them after a crash or reboot. Only workers on the same machine may share a directory.
+    #[must_use]
+    pub fn survive_outage(mut self, length: Duration, directory: PathBuf) -> Self {
+        self.outage = Some(Outage { length, directory });
+        self
+    }
+
+    /// Also looks for the lease files of dead workers in each subdirectory of `directory`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_directory(mut self, directory: PathBuf) -> Self {
+        self.state_directory = Some(directory);
+        self
+    }
+}
+
 /// Adds a finished job's outcome to the lease file, if the worker has one.
 pub(super) fn record_outcome(held: &ActiveLease, report: &ReportItem, logs: &[LogItem]) {
     if held.is_long()
@@ -68,27 +102,15 @@ pub(super) fn record_outcome(held: &ActiveLease, report: &ReportItem, logs: &[Lo
     }
 }
 
-/// Keeps the request that would end this worker's leases in the file `path`, followed by the outcomes of finished jobs.
-/// Leases that have ended are harmless there.
+/// Keeps this worker's leases, outcomes and unconfirmed successes in the file `path`. Leases that have ended are harmless there.
 pub(super) async fn record_leases(table: Arc<LeaseTable>, worker_id: String, path: PathBuf) {
     let mut file = None;
     loop {
         table.unrecorded.notified().await;
-        let leases = table.all();
-        let items = leases.iter().map(|held| RenewItem {
-            execution_id: held.lease().execution_id.clone(),
-            attempt: held.lease().attempt,
-            fencing_token: held.lease().fencing_token,
-            lease_ms: Some(LAST_LEASE_MS),
-            ..RenewItem::default()
-        });
-        let request = RenewLeases {
-            worker_id: worker_id.clone(),
-            leases: items.collect(),
-        };
-        let path = path.clone();
+        let (table, worker_id, path) = (Arc::clone(&table), worker_id.clone(), path.clone());
         let written = spawn_blocking(move || {
-            if let Err(error) = write(&mut file, &path, &request, &leases) {
+            let text = encode(&table, worker_id);
+            if let Err(error) = text.and_then(|text| write(&mut file, &path, &text)) {
                 tracing::warn!(%error, path = %path.display(), "cannot record the running jobs; after a crash or reboot, they would block their schedules until their leases expire");
             }
             file
@@ -97,94 +119,50 @@ pub(super) async fn record_leases(table: Arc<LeaseTable>, worker_id: String, pat
     }
 }
 
+fn encode(table: &LeaseTable, worker_id: String) -> io::Result<Vec<u8>> {
+    let (mut commands, mut outcomes) = (BTreeMap::new(), BTreeMap::new());
+    for held in table.all() {
+        commands.insert(held.reference().clone(), None);
+        if let Some(outcome) = held.outcome.get() {
+            outcomes.insert(held.reference().clone(), outcome.clone());
+        }
+    }
+    for success in table.successes.all() {
+        let lease = reference(&success.report);
+        if !outcomes.contains_key(&lease) {
+            let outcome: SavedOutcome = (success.report.clone(), Vec::new());
+            outcomes.insert(lease.clone(), serde_json::to_vec(&outcome)?);
+        }
+        commands.insert(lease, Some(success.command.clone()));
+    }
+    let leases = commands.into_iter().map(|(lease, command)| ListedLease {
+        lease,
+        lease_ms: Some(LAST_LEASE_MS),
+        command,
+    });
+    let leases = leases.collect();
+    let mut text = serde_json::to_vec(&LeaseList { worker_id, leases })?;
+    text.extend(outcomes.into_values().flatten());
+    Ok(text)
+}
+
 /// Overwrites the file in place, which keeps its lock and usually works on a full disk.
-fn write(
-    file: &mut Option<File>,
-    path: &Path,
-    request: &RenewLeases,
-    leases: &[Arc<ActiveLease>],
-) -> io::Result<()> {
+fn write(file: &mut Option<File>, path: &Path, text: &[u8]) -> io::Result<()> {
     let file = match file {
         Some(file) => file,
         None => {
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let new = create_private(path)?;
+            let create = || {
+                path.parent().map_or(Ok(()), fs::create_dir_all)?;
+                create_private(path)
+            };
+            // Another worker may remove the directory while it is empty.
+            let new = create().or_else(|_| create())?;
             new.lock()?;
             file.insert(new)
         }
     };
-    let mut text = serde_json::to_vec(request)?;
-    for outcome in leases.iter().filter_map(|held| held.outcome.get()) {
-        text.extend_from_slice(outcome);
-    }
     file.rewind()?;
-    file.write_all(&text)?;
+    file.write_all(text)?;
     file.set_len(text.len() as u64)?;
     file.sync_all()
-}
-
-/// Reads a file whose worker has ended. A new worker's file is empty until it is locked.
-fn read_abandoned(path: PathBuf) -> Option<Abandoned> {
-    if path.extension()? != EXTENSION || !path.is_file() {
-        return None;
-    }
-    let file = File::open(&path).ok()?;
-    file.try_lock_shared().ok()?;
-    let text = fs::read(&path).ok()?;
-    let mut values = serde_json::Deserializer::from_slice(&text);
-    let request = RenewLeases::deserialize(&mut values).ok()?;
-    // After a crash or on a full disk, the file may end with a fragment.
-    let outcomes = values.into_iter().map_while(Result::ok).collect();
-    Some(Abandoned {
-        path,
-        request,
-        outcomes,
-    })
-}
-
-/// Reports a dead worker's outcomes, and ends its other leases. Repeating that is harmless.
-async fn settle(calls: &dyn LeaseCalls, file: Abandoned) -> Result<(), Error> {
-    for (report, logs) in file.outcomes {
-        let body = ReportLeases {
-            worker_id: file.request.worker_id.clone(),
-            leases: vec![report],
-        };
-        // An invalid report must not keep the leases from ending.
-        if let Err(error) = calls.report_with_logs(body, logs).await
-            && !matches!(error.status(), Some(400 | 413 | 422))
-        {
-            return Err(error);
-        }
-    }
-    if !file.request.leases.is_empty() {
-        calls.renew(file.request, CHECK_EVERY).await?;
-    }
-    Ok(())
-}
-
-/// Ends the leases of this machine's dead workers, for ever.
-pub(super) async fn end_abandoned_leases(
-    calls: Arc<dyn LeaseCalls>,
-    own_id: String,
-    directory: PathBuf,
-) {
-    loop {
-        let directory = directory.clone();
-        let found = spawn_blocking(move || {
-            let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-            Vec::from_iter(entries.filter_map(|entry| read_abandoned(entry.path())))
-        });
-        for file in found.await.unwrap_or_default() {
-            let (path, worker) = (file.path.clone(), file.request.worker_id.clone());
-            if settle(calls.as_ref(), file).await.is_err() {
-                continue;
-            }
-            // The renewal made the dead worker look alive. Signing it off would run its jobs again.
-            if worker != own_id {
-                let _unknown = calls.drain(&worker).await;
-            }
-            let _already_removed = fs::remove_file(path);
-        }
-        tokio::time::sleep(CHECK_EVERY).await;
-    }
 }

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use tokio::task::JoinSet;
 
 use super::active_leases::LeaseTable;
+use super::predecessors::{LeaseDirectories, settle_all};
 use super::shutdown::{ShutdownLevel, next_level, shutdown};
 use super::{Drain, Handler, Settings, Summary, Worker, fresh_worker_id, health, main_loop};
 use crate::Error;
@@ -55,10 +56,13 @@ pub(super) async fn run<H: Handler>(
             ended
         });
     }
-    // Dropping the set stops the server.
-    let mut server = JoinSet::new();
+    // Dropping the set stops its tasks. A worker that is replaced leaves them to its successor.
+    let mut background = JoinSet::new();
     if let Some(address) = &worker.health_listen {
-        server.spawn(health::serve(health::listen(address).await?, checks));
+        background.spawn(health::serve(health::listen(address).await?, checks));
+    }
+    if let Some(directories) = LeaseDirectories::of(worker) {
+        background.spawn(settle_all(Arc::clone(&worker.calls), directories));
     }
     let (mut loops, mut level) = (std::pin::pin!(join_all(loops)), ShutdownLevel::Work);
     let summaries = loop {
@@ -69,7 +73,7 @@ pub(super) async fn run<H: Handler>(
         };
         all.raise(level);
         if level == ShutdownLevel::Replaced {
-            server.abort_all();
+            background.abort_all();
         }
     };
     let mut total = Summary::default();

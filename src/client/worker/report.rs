@@ -164,7 +164,7 @@ pub(super) fn reference(item: &ReportItem) -> LeaseRef {
     }
 }
 
-fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
+pub(super) fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
     let blank = ReportItem {
         execution_id: lease.execution_id.clone(),
         attempt: lease.attempt,

@@ -16,6 +16,7 @@ use punctual_wire::{Problem, ReportAction};
 
 mod bulk;
 mod fake_server;
+mod finished_commands;
 mod hooks_and_pools;
 mod isolation;
 mod outages;

@@ -201,6 +201,9 @@ pub(super) fn revoke_abandoned(term: &mut TermContext) {
     let Some((queue, worker)) = term.shared.settings.only_worker else {
         return;
     };
+    for reports in term.shared.settings.saved_outcomes {
+        term.push_urgent(reports.clone().into(), CommandOrigin::Nobody);
+    }
     let abandoned: Vec<LeaseIdentity> = {
         let memory = term.shared.replica.memory();
         let queue = memory.queue_numbers.get(queue);

@@ -6,6 +6,7 @@ use super::WorkerLoop;
 use crate::Error;
 use crate::worker::renew::set_reporting;
 use crate::worker::report::{ReportBatch, reference};
+use crate::worker::successes::is_retried;
 use crate::worker::{Handler, Work};
 use punctual_wire::{ExecutionState, ReportItem, ReportResult, ReportResults, ReportStatus};
 
@@ -51,6 +52,9 @@ impl<H: Handler> WorkerLoop<H> {
     pub(super) fn settle(&mut self, reports: &ReportBatch, results: &[ReportResult]) {
         for (report, result) in reports.iter().zip(results) {
             self.close(report, result);
+            if !is_retried(result) {
+                self.table.successes.forget(report);
+            }
             match (result.status, result.state) {
                 (ReportStatus::LeaseLost, _) => {
                     self.summary.lost += 1;

@@ -325,6 +325,16 @@ impl ProcessHandler {
 }
 
 impl Handler for ProcessHandler {
+    fn command_identity(&self, _: &Work) -> Option<String> {
+        let fixed = match &self.source {
+            Source::Argv(argv) => json!(argv),
+            Source::Shell(text) => json!(text),
+            Source::Payload(_) => json!(null),
+        };
+        let directory = self.directory.as_ref().map(|it| it.to_string_lossy());
+        Some(json!([fixed, directory]).to_string())
+    }
+
     async fn run(&self, work: Work) -> Outcome {
         let lease = work.lease();
         let (command, options) = match command::for_job(self, &work) {

@@ -1,0 +1,265 @@
+//! Settles the lease files of dead workers: reports their outcomes, and ends their other leases.
+//!
+//! Invariants:
+//! 1. A file that is locked belongs to a live worker, and is never read.
+//! 2. Files do not name their cluster. The server is first asked about each lease, and gets an outcome or a log only for a
+//!    lease that it knows. Nothing else about the dead worker's settings matters.
+//! 3. A file is deleted once the server knows all its leases and no retry needs it, and otherwise after [`KEPT_FOR`].
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::identity::{is_generated, may_be_remote};
+use super::lease_api::LeaseCalls;
+use super::outage::{EXTENSION, LAST_LEASE_MS, LeaseList, SavedOutcome};
+use super::report::reference;
+use super::successes::{KEPT_FOR, Success, is_retried, precedes};
+use super::{Handler, Worker};
+use crate::Error;
+use punctual_wire::{
+    LeaseRef, RenewItem, RenewLeases, ReportLeases, ReportResult, ReportStatus, limits,
+};
+
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// How often the server is asked again about a file that had to be kept.
+const RECHECK_EVERY: Duration = Duration::from_secs(60);
+
+/// Where a worker looks for lease files.
+#[derive(Clone)]
+pub(super) struct LeaseDirectories {
+    own: Option<PathBuf>,
+    /// Its subdirectories are searched too.
+    state: Option<PathBuf>,
+}
+
+impl LeaseDirectories {
+    pub(super) fn of<H: Handler>(worker: &Worker<H>) -> Option<Self> {
+        let own = worker.outage.as_ref().map(|it| it.directory.clone());
+        let state = worker.state_directory.clone();
+        (own.is_some() || state.is_some()).then_some(Self { own, state })
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        let others = self.state.iter().flat_map(|state| entries(state));
+        let others = others.filter(|it| Some(it) != self.own.as_ref());
+        let directories = self.own.clone().into_iter().chain(others);
+        directories.flat_map(|it| lease_files(&it)).collect()
+    }
+
+    /// Deletes a lease file. The directories in the state directory are named after settings, so an empty one goes too.
+    pub(super) fn remove(&self, file: &Path) {
+        let _already_removed = fs::remove_file(file);
+        if let Some(directory) = file.parent().filter(|_| self.state.is_some()) {
+            let _not_empty = fs::remove_dir(directory);
+        }
+    }
+
+    /// Finds a dead worker's success of `command` in the attempt before `next`, and that worker's id. It blocks.
+    pub(super) fn success_before(
+        &self,
+        next: &LeaseRef,
+        command: &str,
+    ) -> Option<(String, Arc<Success>)> {
+        let found = self.files().into_iter().filter_map(|path| {
+            let (list, mut outcomes) = read(open_abandoned(&path)?)?;
+            let listed = list
+                .leases
+                .iter()
+                .filter(|it| it.command.as_deref() == Some(command) && precedes(&it.lease, next));
+            let lease = listed.map(|it| &it.lease).max()?;
+            let (report, _) = outcomes.find(|(report, _)| reference(report) == *lease)?;
+            Some((list.worker_id, Success::new(report, command.to_owned())))
+        });
+        found.max_by_key(|(_, success)| success.report.fencing_token)
+    }
+}
+
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect()
+}
+
+fn lease_files(directory: &Path) -> Vec<PathBuf> {
+    let mut paths = entries(directory);
+    paths.retain(|path| path.extension().is_some_and(|it| it == EXTENSION) && path.is_file());
+    paths
+}
+
+fn open_abandoned(path: &Path) -> Option<File> {
+    let file = File::open(path).ok()?;
+    file.try_lock_shared().ok()?;
+    Some(file)
+}
+
+/// Reads the list of leases at once, and the outcomes on demand. A new worker's file is empty until it is locked.
+fn read(file: File) -> Option<(LeaseList, impl Iterator<Item = SavedOutcome>)> {
+    let mut reader = BufReader::new(file);
+    let list = LeaseList::deserialize(&mut serde_json::Deserializer::from_reader(&mut reader));
+    let outcomes = serde_json::Deserializer::from_reader(reader).into_iter();
+    // After a crash or on a full disk, the file may end with a fragment.
+    Some((list.ok()?, outcomes.map_while(Result::ok)))
+}
+
+/// The outcomes that dead workers have left in `directory`, one in each request.
+#[must_use]
+pub fn saved_outcomes(directory: &Path) -> Vec<ReportLeases> {
+    let files = lease_files(directory).into_iter();
+    let files = files.filter_map(|path| read(open_abandoned(&path)?));
+    let requests = files.flat_map(|(list, outcomes)| {
+        outcomes.map(move |(report, _)| ReportLeases {
+            worker_id: list.worker_id.clone(),
+            leases: vec![report],
+        })
+    });
+    requests.collect()
+}
+
+/// The lease file of a worker that has ended.
+struct Abandoned {
+    list: Option<LeaseList>,
+    outcomes: BTreeMap<LeaseRef, SavedOutcome>,
+    is_expired: bool,
+}
+
+impl Abandoned {
+    fn read(path: &Path) -> Option<Self> {
+        let file = open_abandoned(path)?;
+        let written = file.metadata().and_then(|it| it.modified());
+        let age = written.and_then(|at| at.elapsed().map_err(io::Error::other));
+        let (list, outcomes) = read(file).unzip();
+        let outcomes = outcomes.into_iter().flatten();
+        Some(Self {
+            list,
+            outcomes: outcomes.map(|it| (reference(&it.0), it)).collect(),
+            is_expired: age.is_ok_and(|age| age > KEPT_FOR),
+        })
+    }
+}
+
+pub(super) fn renewal<'a>(
+    worker_id: &str,
+    leases: impl IntoIterator<Item = &'a LeaseRef>,
+    lease_ms: Option<u64>,
+) -> RenewLeases {
+    let items = leases.into_iter().map(|lease| RenewItem {
+        execution_id: lease.execution_id.clone(),
+        attempt: lease.attempt,
+        fencing_token: lease.fencing_token,
+        lease_ms,
+        ..RenewItem::default()
+    });
+    RenewLeases {
+        worker_id: worker_id.to_owned(),
+        leases: items.collect(),
+    }
+}
+
+fn is_invalid(error: &Error) -> bool {
+    matches!(error.status(), Some(400 | 413 | 422))
+}
+
+/// Reports a dead worker's outcomes, and ends its other leases unless it `is_remote`. Repeating that is harmless. Returns
+/// whether the file is still needed.
+async fn settle(
+    calls: &dyn LeaseCalls,
+    list: &LeaseList,
+    mut outcomes: BTreeMap<LeaseRef, SavedOutcome>,
+    is_remote: bool,
+) -> Result<bool, Error> {
+    let worker_id = &list.worker_id;
+    let (mut is_needed, mut looks_alive) = (is_remote, false);
+    for chunk in list.leases.chunks(limits::BATCH_ITEMS.longest()) {
+        let question = renewal(worker_id, chunk.iter().map(|it| &it.lease), None);
+        let states = calls.inspect_leases(question, CHECK_EVERY).await?.results;
+        let mut running = Vec::new();
+        for (listed, mut state) in chunk.iter().zip(states) {
+            if state.status == ReportStatus::Ok
+                && let Some(outcome) = outcomes.remove(&listed.lease)
+            {
+                looks_alive = true;
+                state = report(calls, worker_id, outcome).await?.unwrap_or(state);
+            }
+            // A lease that was shortened already must not be extended again.
+            if state.expires_in_ms > Some(LAST_LEASE_MS) && !is_remote {
+                running.push(&listed.lease);
+            }
+            is_needed |= state.reason.as_deref() == Some("unknown")
+                || (listed.command.is_some() && is_retried(&state));
+        }
+        if !running.is_empty() {
+            looks_alive = true;
+            let last = renewal(worker_id, running, Some(LAST_LEASE_MS));
+            calls.renew(last, CHECK_EVERY).await?;
+        }
+    }
+    // Signing the worker off would run its jobs again. A live worker may have the same id, unless that was generated.
+    if looks_alive && !is_remote && is_generated(worker_id) {
+        let _unknown = calls.drain(worker_id).await;
+    }
+    Ok(is_needed)
+}
+
+async fn report(
+    calls: &dyn LeaseCalls,
+    worker_id: &str,
+    (report, logs): SavedOutcome,
+) -> Result<Option<ReportResult>, Error> {
+    let body = ReportLeases {
+        worker_id: worker_id.to_owned(),
+        leases: vec![report],
+    };
+    match calls.report_with_logs(body, logs).await {
+        Ok(mut answer) => Ok(answer.results.pop()),
+        // An invalid report must not keep the lease from ending.
+        Err(error) if is_invalid(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Settles one file. Returns `true` if it was kept although there is nothing more to do now.
+async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Path) -> bool {
+    let owned = path.to_owned();
+    let Ok(Some(file)) = spawn_blocking(move || Abandoned::read(&owned)).await else {
+        return false;
+    };
+    let mut is_needed = true;
+    if let Some(list) = &file.list {
+        // Machines can share a home directory whose locks do not reach each other, so that a live worker looks dead.
+        let is_remote =
+            path.parent() != directories.own.as_deref() && may_be_remote(&list.worker_id);
+        match settle(calls, list, file.outcomes, is_remote).await {
+            Ok(needed) => is_needed = needed,
+            Err(error) if is_invalid(&error) => {}
+            Err(_) => return false,
+        }
+    }
+    if is_needed && !file.is_expired {
+        return file.list.is_some();
+    }
+    directories.remove(path);
+    false
+}
+
+/// Settles the files of this machine's dead workers, for ever.
+pub(super) async fn settle_all(calls: Arc<dyn LeaseCalls>, directories: LeaseDirectories) {
+    let mut postponed = BTreeMap::new();
+    loop {
+        postponed.retain(|_, until| Instant::now() < *until);
+        let searched = directories.clone();
+        let files = spawn_blocking(move || searched.files()).await;
+        for path in files.unwrap_or_default() {
+            if !postponed.contains_key(&path) && check(calls.as_ref(), &directories, &path).await {
+                postponed.insert(path, Instant::now() + RECHECK_EVERY);
+            }
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}

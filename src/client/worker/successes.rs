@@ -1,0 +1,169 @@
+//! Keeps a command from running twice because its report arrived after the attempt's timeout or lease.
+//!
+//! A worker remembers each success until the server has recorded it. That success counts for a later lease only if all of
+//! this holds; in doubt, the command runs:
+//! 1. The lease is for the very next attempt, with the same payload and command.
+//! 2. The server says that the successful attempt timed out or that its lease expired. It says `revoked` after a
+//!    revocation, and `unknown` if this is another cluster or a new execution, such as a replay or a reused id.
+//! 3. The fencing tokens are close. A restore also lets leases expire, but skips a day's worth of tokens.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::lease_api::LeaseCalls;
+use super::predecessors::{LeaseDirectories, renewal};
+use super::report::{item, reference};
+use super::{Handler, Outcome, Work};
+use punctual_wire::{LeaseRef, ReportItem, ReportResult};
+
+/// How long a success is remembered, and how long a lease file that nobody settles is kept.
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
+/// One success for each slot of the largest pool. A result has at most 64 KiB.
+const KEPT_MAX: usize = 1_000;
+/// A restore skips about 80 times as many tokens.
+const TOKEN_GAP_MAX: u64 = 1 << 30;
+/// The network has just returned, so the question about the earlier attempt may need several tries.
+const QUESTION_TRIES: usize = 3;
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
+const QUESTION_PAUSE: Duration = Duration::from_millis(300);
+
+/// An attempt that succeeded in time.
+pub(super) struct Success {
+    pub(super) report: ReportItem,
+    /// The result of [`command_digest`].
+    pub(super) command: String,
+    at: Instant,
+}
+
+impl Success {
+    pub(super) fn new(report: ReportItem, command: String) -> Arc<Self> {
+        let at = Instant::now();
+        Arc::new(Self {
+            report,
+            command,
+            at,
+        })
+    }
+}
+
+/// The successes that the server has not recorded, oldest first.
+#[derive(Default)]
+pub(super) struct Successes(Mutex<VecDeque<Arc<Success>>>);
+
+impl Successes {
+    /// Remembers the outcome of a job that has just ended, if it is a success in time.
+    pub(super) fn remember(&self, work: &Work, outcome: &Outcome, command: String) {
+        if !matches!(outcome, Outcome::Success { .. }) || !work.held.is_valid() {
+            return;
+        }
+        let mut kept = self.0.lock();
+        if kept.len() >= KEPT_MAX {
+            kept.pop_front();
+        }
+        let report = item(work.held.reference(), outcome.clone());
+        kept.push_back(Success::new(report, command));
+    }
+
+    pub(super) fn forget(&self, report: &ReportItem) {
+        self.0.lock().retain(|it| {
+            it.report.fencing_token != report.fencing_token
+                || it.report.execution_id != report.execution_id
+        });
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Success>> {
+        let mut kept = self.0.lock();
+        kept.retain(|it| it.at.elapsed() <= KEPT_FOR);
+        kept.iter().cloned().collect()
+    }
+}
+
+/// Identifies what the handler would run for this job, if it runs commands.
+pub(super) fn command_digest(handler: &impl Handler, work: &Work) -> Option<String> {
+    let (command, lease) = (handler.command_identity(work)?, work.lease());
+    let user = &work.held.links.required_user;
+    let parts = (command, &lease.tenant, &lease.kind, &lease.payload, user);
+    let digest = Sha256::digest(serde_json::to_vec(&parts).ok()?);
+    Some(base64::engine::general_purpose::STANDARD.encode(digest))
+}
+
+/// Whether `next` can be the attempt that follows `earlier`, without a restore between them. An attempt that a circuit
+/// breaker spares does not count, so the next one has the same number.
+pub(super) fn precedes(earlier: &LeaseRef, next: &LeaseRef) -> bool {
+    let gap = next.fencing_token.saturating_sub(earlier.fencing_token);
+    earlier.execution_id == next.execution_id
+        && matches!(next.attempt.checked_sub(earlier.attempt), Some(0 | 1))
+        && (1..TOKEN_GAP_MAX).contains(&gap)
+}
+
+/// Whether the server's result says that an attempt timed out or lost its lease, and that the execution went on.
+pub(super) fn is_retried(result: &ReportResult) -> bool {
+    let reason = result.reason.as_deref();
+    matches!(reason, Some("attempt_timeout" | "lease_expired")) && result.state.is_none()
+}
+
+/// Finds the success of the attempt before a job's, among this worker's and its dead predecessors'.
+pub(super) struct EarlierAttempts {
+    pub(super) calls: Arc<dyn LeaseCalls>,
+    pub(super) worker_id: String,
+    pub(super) successes: Arc<Successes>,
+    pub(super) directories: Option<LeaseDirectories>,
+}
+
+impl EarlierAttempts {
+    /// Returns the outcome to report instead of running `command`, if there is one.
+    pub(super) async fn outcome_for(&self, work: &Work, command: &str) -> Option<Outcome> {
+        // Timeouts and expiries leave no error, so another lease came in between.
+        if !work.lease().previous_error.is_null() {
+            return None;
+        }
+        let (worker_id, success) = self.find(work.held.reference(), command).await?;
+        let state = self.state_of(&worker_id, &success.report).await?;
+        self.successes.forget(&success.report);
+        if !is_retried(&state) {
+            return None;
+        }
+        let note = format!(
+            "attempt {} succeeded, but could not be reported in time; this attempt reports its result instead of running the command again",
+            success.report.attempt
+        );
+        tracing::warn!(execution = work.lease().execution_id, "{note}");
+        work.log(format!("punctual: {note}"));
+        let result = success.report.result.clone();
+        Some(Outcome::Success { result })
+    }
+
+    async fn find(&self, next: &LeaseRef, command: &str) -> Option<(String, Arc<Success>)> {
+        let own = self
+            .successes
+            .all()
+            .into_iter()
+            .rfind(|it| it.command == command && precedes(&reference(&it.report), next));
+        if let Some(success) = own {
+            return Some((self.worker_id.clone(), success));
+        }
+        // Most jobs are first attempts, which should not wait for the disk.
+        let directories = self.directories.clone().filter(|_| next.attempt > 1)?;
+        let (next, command) = (next.clone(), command.to_owned());
+        let found = spawn_blocking(move || directories.success_before(&next, &command));
+        found.await.ok()?
+    }
+
+    async fn state_of(&self, worker_id: &str, report: &ReportItem) -> Option<ReportResult> {
+        for _ in 0..QUESTION_TRIES {
+            let question = renewal(worker_id, [&reference(report)], None);
+            match self.calls.inspect_leases(question, QUESTION_TIMEOUT).await {
+                Ok(mut answer) => return answer.results.pop(),
+                Err(_) => tokio::time::sleep(QUESTION_PAUSE).await,
+            }
+        }
+        None
+    }
+}

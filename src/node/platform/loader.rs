@@ -1,0 +1,102 @@
+//! Finds out whether the dynamic loader started this program, as in `ld-linux-x86-64.so.2 --library-path lib ./punctual`.
+//!
+//! The loader removes itself and its options from the program's arguments, but Linux still shows the whole command line.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
+
+const LIBRARY_PATH: &str = "--library-path";
+
+/// The arguments that make the loader start this program again, or none if the program was started directly.
+pub(super) fn arguments() -> Vec<OsString> {
+    let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
+    let own = Vec::from_iter(std::env::args_os().skip(1));
+    let directory = std::env::current_dir().unwrap_or_default();
+    let library_path = std::env::var_os("LD_LIBRARY_PATH");
+    from_command_line(&line, &own, &directory, library_path.as_deref())
+}
+
+/// A child may have another directory and environment, so paths become absolute, and `library_path` becomes an option.
+fn from_command_line(
+    line: &[u8],
+    own: &[OsString],
+    directory: &Path,
+    library_path: Option<&OsStr>,
+) -> Vec<OsString> {
+    let words = line
+        .strip_suffix(b"\0")
+        .unwrap_or(line)
+        .split(|it| *it == 0);
+    let words = Vec::from_iter(words.map(|it| OsString::from_vec(it.to_vec())));
+    let Some([_loader, options @ .., program]) = words.strip_suffix(own) else {
+        return Vec::new();
+    };
+    // The loader uses the last of several library paths.
+    let inherited = library_path.filter(|it| !it.is_empty());
+    let inherited = inherited.map(|path| [OsStr::new(LIBRARY_PATH), path]);
+    let options = options.iter().map(OsString::as_os_str);
+    let (mut arguments, mut previous) = (Vec::new(), OsStr::new(""));
+    for word in inherited.into_iter().flatten().chain(options) {
+        arguments.push(match previous.to_str() {
+            Some(LIBRARY_PATH) => absolute(word, b":;", directory, |_| true),
+            // A name without a slash is searched for.
+            Some("--preload" | "--audit") => {
+                absolute(word, b": ", directory, |it| it.contains(&b'/'))
+            }
+            _ => word.to_owned(),
+        });
+        previous = word;
+    }
+    let is_path = |it: &[u8]| it.contains(&b'/') || directory.join(program).is_file();
+    arguments.push(absolute(program, b"", directory, is_path));
+    arguments
+}
+
+/// Resolves the paths in a list against `directory`. The loader itself expands entries such as `$ORIGIN/lib`.
+fn absolute(
+    list: &OsStr,
+    separators: &[u8],
+    directory: &Path,
+    is_path: impl Fn(&[u8]) -> bool,
+) -> OsString {
+    let entries = list.as_bytes().split(|it| separators.contains(it));
+    let entries = entries.map(|entry| match is_path(entry) && !entry.starts_with(b"$") {
+        true => directory
+            .join(OsStr::from_bytes(entry))
+            .into_os_string()
+            .into_vec(),
+        false => entry.to_vec(),
+    });
+    OsString::from_vec(Vec::from_iter(entries).join(&b':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(line: &str, library_path: Option<&str>) -> String {
+        let line = format!("{line} cron  x ").replace(' ', "\0");
+        let own = ["cron", "", "x"].map(OsString::from);
+        let path = library_path.map(OsStr::new);
+        let words = from_command_line(line.as_bytes(), &own, Path::new("/in"), path);
+        words.join(OsStr::new(" ")).into_string().unwrap()
+    }
+
+    #[test]
+    fn the_loaders_options_are_repeated_with_absolute_paths() {
+        assert_eq!(found("punctual", Some("lib")), "");
+        assert_eq!(found("ld.so /bin/punctual", None), "/bin/punctual");
+        assert_eq!(
+            found("ld.so --inhibit-cache bin/punctual", Some("lib")),
+            "--library-path /in/lib --inhibit-cache /in/bin/punctual"
+        );
+        assert_eq!(
+            found(
+                "ld.so --library-path a:/b;$ORIGIN --preload c.so:d/e.so --argv0 f/g /p",
+                None
+            ),
+            "--library-path /in/a:/b:$ORIGIN --preload c.so:/in/d/e.so --argv0 f/g /p"
+        );
+    }
+}
