@@ -10,6 +10,7 @@ use punctual_api::access::first_token::has_admin;
 pub use punctual_api::embedded::RunnerState;
 use punctual_api::leases::{self, EVERY_QUEUE};
 use punctual_model::command::leases::ReportLeases;
+use punctual_wire::ReportItem;
 use punctual_wire::v1::Claim;
 
 /// The runner repeats its state at this interval. After three missed reports, the node is not ready.
@@ -21,8 +22,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Embedding {
     /// A queue, and the id of its only worker.
     pub only_worker: (&'static str, &'static str),
-    /// The outcomes that the worker's predecessors saved, but may not have reported.
-    pub saved_outcomes: Vec<punctual_wire::ReportLeases>,
+    /// The outcomes that the worker's predecessors saved, but may not have reported, each with its worker's id.
+    pub saved_outcomes: Vec<(String, ReportItem)>,
     /// Whether to accept every lasting step of the wall clock.
     pub follows_clock: bool,
     /// See [`RunnerState::log_reserve`].
@@ -36,11 +37,11 @@ pub struct Embedding {
 impl Embedding {
     /// Validates the saved outcomes like the reports in a claim, and converts the valid ones to commands.
     pub(super) fn saved_reports(&self) -> Vec<ReportLeases> {
-        let reports = self.saved_outcomes.iter().filter_map(|saved| {
+        let reports = self.saved_outcomes.iter().filter_map(|(worker, report)| {
             let mut claim = Claim::default();
-            claim.worker_id.clone_from(&saved.worker_id);
+            claim.worker_id.clone_from(worker);
             claim.queues = Some(vec![EVERY_QUEUE.into()]);
-            claim.reports.clone_from(&saved.leases);
+            claim.reports = vec![report.clone()];
             // The middle of the range means average jitter before a retry.
             let claim = leases::claim(&mut Default::default(), claim, None, &mut || u32::MAX / 2)?;
             Some(ReportLeases {

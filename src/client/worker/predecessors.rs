@@ -25,7 +25,7 @@ use super::successes::{KEPT_FOR, Success, is_retried, precedes};
 use super::{Handler, Worker};
 use crate::Error;
 use punctual_wire::{
-    LeaseRef, RenewItem, RenewLeases, ReportLeases, ReportResult, ReportStatus, limits,
+    LeaseRef, RenewItem, RenewLeases, ReportItem, ReportLeases, ReportResult, ReportStatus, limits,
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -108,18 +108,15 @@ fn read(file: File) -> Option<(LeaseList, impl Iterator<Item = SavedOutcome>)> {
     Some((list.ok()?, outcomes.map_while(Result::ok)))
 }
 
-/// The outcomes that dead workers have left in `directory`, one in each request.
+/// The outcomes that dead workers have left in `directory`, each with its worker's id.
 #[must_use]
-pub fn saved_outcomes(directory: &Path) -> Vec<ReportLeases> {
+pub fn saved_outcomes(directory: &Path) -> Vec<(String, ReportItem)> {
     let files = lease_files(directory).into_iter();
     let files = files.filter_map(|path| read(open_abandoned(&path)?));
-    let requests = files.flat_map(|(list, outcomes)| {
-        outcomes.map(move |(report, _)| ReportLeases {
-            worker_id: list.worker_id.clone(),
-            leases: vec![report],
-        })
+    let reports = files.flat_map(|(list, outcomes)| {
+        outcomes.map(move |(report, _)| (list.worker_id.clone(), report))
     });
-    requests.collect()
+    reports.collect()
 }
 
 /// The lease file of a worker that has ended.
