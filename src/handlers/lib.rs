@@ -182,7 +182,7 @@ fn range_filter(
     to: &str,
 ) -> Result<(Option<Timestamp>, Option<Timestamp>), Error> {
     let range = (instant_filter(query, from)?, instant_filter(query, to)?);
-    match reversed(range.0, range.1) {
+    match reversed(range.0.map(Timestamp::shown), range.1.map(Timestamp::shown)) {
         Some(detail) => Err(Error::parameter(format!("query:{from}"), detail)),
         None => Ok(range),
     }

@@ -369,7 +369,7 @@ impl ManifestChecker {
         let (tenant, id) = schedule_id(name)?;
         let context = RuleContext {
             zones: &self.zones,
-            now: self.now,
+            now: self.now.shown(),
             previous: None,
             calendars: &|_| self.calendar.clone(),
             identity: &name.name,

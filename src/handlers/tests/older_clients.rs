@@ -21,7 +21,7 @@ fn example(route: &str) -> (&'static str, Value) {
     match route {
         "putQueue" => (
             "/v1/queues/q",
-            json!({"fair_keys": true, "rate_per_key": {"count": 5, "per": "1s"}}),
+            json!({"fair_keys": true, "rate_per_key": {"count": 5, "per": "1s", "burst": 2}}),
         ),
         "putChannel" => (
             "/v1/tenants/default/channels/c",

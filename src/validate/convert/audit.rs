@@ -1,5 +1,6 @@
 //! Converts audit records, audit chain links and change feed events for responses.
 
+use punctual_base::time::Timestamp;
 use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_model::history::AuditRecord;
 use punctual_state::audit::{AuditCheckItem, hex};
@@ -54,6 +55,21 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     }
 }
 
+/// Converts the due times in a bulk operation's filter, which are stored in log time. Quotes inside values are escaped, so
+/// a label cannot look like one.
+fn filter_out(filter: &str) -> String {
+    let mut filter = filter.to_owned();
+    for start in [" due_from=\"", " due_to=\""] {
+        let value = filter
+            .split_once(start)
+            .and_then(|(_, rest)| rest.split('"').next());
+        if let Some(at) = value.and_then(Timestamp::parse_rfc3339) {
+            filter = filter.replace(&format!("{start}{at}"), &format!("{start}{}", at.shown()));
+        }
+    }
+    filter
+}
+
 /// Parses an audit record's action and target. An object that belongs to a tenant has the target `tenant/name`.
 #[must_use]
 pub fn audit_target(record: &AuditRecord) -> AuditTarget<'_> {
@@ -89,7 +105,7 @@ pub fn audit_out(audited: &IndexedAuditRecord, sees_payloads: bool) -> v1::Audit
         id: parts.id.to_owned(),
         reason: record.reason.clone(),
         request_id: record.request_id.clone(),
-        filter: split_target(record).1.map(str::to_owned),
+        filter: split_target(record).1.map(filter_out),
         detail: record.detail.clone().filter(|_| sees_payloads),
     }
     .into()

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{TENANT, set_clock};
-use crate::testing::user::ask;
+use crate::testing::user::{ask, created};
 use crate::testing::{START, TestNode, TestResponse};
 use crate::tests::dry_run_responses::WRITES;
 use punctual_api::access::{AuthMode, Permission};
@@ -81,15 +81,17 @@ impl Run {
     async fn after_correction(by: i64) -> Self {
         let cluster = FakeCluster::with_manual_clock(START.shifted(-by));
         let node = TestNode::over(cluster, AuthMode::Required);
-        let token = node.first_token().await;
+        let root = node.first_token().await;
         // An unused cluster adopts a new time without a correction.
         let (path, yearly) = (
             format!("{TENANT}/schedules/first"),
             r#"{"rule":{"cron":"0 0 1 1 *"}}"#,
         );
-        ask(&node, &token, "PUT", &path, yearly).await.must(201);
+        ask(&node, &root, "PUT", &path, yearly).await.must(201);
         set_clock(&node, by).await;
         node.wait(Millis::days(2));
+        let admin = r#"{"token":"admin","roles":["admin"],"payloads":true}"#;
+        let token = created(&node, &root, admin).await;
         let mut run = Self {
             node,
             token,
@@ -134,6 +136,8 @@ impl Run {
 
     /// Calls every route that only reads and needs no body, with every value of its parameters.
     async fn read_all(&mut self) {
+        // The leader records hosts in the background.
+        self.node.cluster.pass(1_000).await;
         let api = self.node.api.clone();
         for route in api.routes().iter() {
             let only_reads = route.method == "GET" || route.right() == Permission::Read;
@@ -270,7 +274,11 @@ async fn a_past_correction_changes_no_time_in_any_response() {
             if (right.status, &right.times) != (seen.status, &seen.times) {
                 let [right_text, seen_text] = [(right, seen), (seen, right)].map(|(one, other)| {
                     let own = one.times.iter().filter(|it| !other.times.contains(it));
-                    format!("{} {:?}", one.status, Vec::from_iter(own.take(5)))
+                    let (status, count) = (one.status, one.times.len());
+                    format!(
+                        "{status} with {count} times {:?}",
+                        Vec::from_iter(own.take(5))
+                    )
                 });
                 differences.insert(format!(
                     "{}: {seen_text} instead of {right_text}",
