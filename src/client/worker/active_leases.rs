@@ -306,10 +306,10 @@ impl ActiveLease {
         at.saturating_duration_since(Instant::now())
     }
 
-    /// Whether the lease and the attempt's time limit still hold, as far as the worker knows.
-    pub(super) fn is_valid(&self) -> bool {
-        let is_lost = matches!(self.state.borrow().stop, Some(Stop::LeaseLost(_)));
-        !is_lost && !self.time_left().is_zero()
+    /// Whether the handler has been told to stop, so that its work may be unfinished.
+    pub(super) fn is_stopping(&self) -> bool {
+        let state = self.state.borrow();
+        state.stop.is_some() || self.soft_stop(&state).0 <= Instant::now()
     }
 
     /// Gives the handler longer than usual to stop at a shutdown. That is safe, because the lease is still renewed.

@@ -1,4 +1,4 @@
-//! Generates worker ids, and tells which machine an id is from.
+//! Generates worker ids, and tells from an id whether its worker has ended.
 
 use super::platform;
 use crate::random_id;
@@ -34,26 +34,35 @@ pub fn fresh_worker_id() -> String {
     )
 }
 
-/// The host name and boot id in a worker id, if [`fresh_worker_id`] generated it.
-fn machine_of(worker_id: &str) -> Option<(&str, Option<&str>)> {
+/// The parts of an id that [`fresh_worker_id`] generated.
+struct Origin<'a> {
+    host: &'a str,
+    boot_id: Option<&'a str>,
+    pid: u32,
+}
+
+fn origin(worker_id: &str) -> Option<Origin<'_>> {
     let mut parts = worker_id.rsplitn(3, '-');
-    let (end, pid, host) = (parts.next()?, parts.next()?, parts.next()?);
+    let (end, pid, host) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);
     let mut ids = end.split('.');
     let (random, boot_id) = (ids.next()?, ids.next());
     let is_random = random.len() == 8 && random.bytes().all(|it| it.is_ascii_hexdigit());
-    (is_random && pid.parse::<u32>().is_ok()).then_some((host, boot_id))
+    is_random.then_some(Origin { host, boot_id, pid })
 }
 
 /// Whether the id was generated, so that no later worker has it too.
 pub(super) fn is_generated(worker_id: &str) -> bool {
-    machine_of(worker_id).is_some()
+    origin(worker_id).is_some()
 }
 
-/// Whether the id was generated under another host name, and not since this machine's latest boot.
-pub(super) fn may_be_remote(worker_id: &str) -> bool {
+/// Whether the id proves that its worker has ended: it was generated on this machine since the latest boot, by a process
+/// that no longer runs.
+pub(super) fn has_ended(worker_id: &str) -> bool {
     let own = fresh_worker_id();
-    let machines = machine_of(worker_id).zip(machine_of(&own));
-    machines.is_some_and(|((host, boot_id), (own_host, own_boot_id))| {
-        host != own_host && (boot_id.is_none() || boot_id != own_boot_id)
+    let origins = origin(worker_id).zip(origin(&own));
+    origins.is_some_and(|(other, own)| {
+        own.boot_id.is_some()
+            && (other.host, other.boot_id) == (own.host, own.boot_id)
+            && !platform::may_be_running(other.pid)
     })
 }

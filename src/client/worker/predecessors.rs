@@ -4,7 +4,8 @@
 //! 1. A file that is locked belongs to a live worker, and is never read.
 //! 2. Files do not name their cluster. The server is first asked about each lease, and gets an outcome or a log only for a
 //!    lease that it knows. Nothing else about the dead worker's settings matters.
-//! 3. A file is deleted once the server knows all its leases and no retry needs it, and otherwise after [`KEPT_FOR`].
+//! 3. Leases without an outcome are ended only if the file's worker had this worker's settings, or has provably ended.
+//! 4. A file is deleted once the server knows all its leases and no retry needs it, and otherwise after [`KEPT_FOR`].
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::identity::{is_generated, may_be_remote};
+use super::identity::{has_ended, is_generated};
 use super::lease_api::LeaseCalls;
 use super::outage::{EXTENSION, LAST_LEASE_MS, LeaseList, SavedOutcome};
 use super::report::reference;
@@ -163,16 +164,16 @@ fn is_invalid(error: &Error) -> bool {
     matches!(error.status(), Some(400 | 413 | 422))
 }
 
-/// Reports a dead worker's outcomes, and ends its other leases unless it `is_remote`. Repeating that is harmless. Returns
+/// Reports a dead worker's outcomes, and ends its other leases unless it `may_be_alive`. Repeating that is harmless. Returns
 /// whether the file is still needed.
 async fn settle(
     calls: &dyn LeaseCalls,
     list: &LeaseList,
     mut outcomes: BTreeMap<LeaseRef, SavedOutcome>,
-    is_remote: bool,
+    may_be_alive: bool,
 ) -> Result<bool, Error> {
     let worker_id = &list.worker_id;
-    let (mut is_needed, mut looks_alive) = (is_remote, false);
+    let (mut is_needed, mut looks_alive) = (may_be_alive, false);
     for chunk in list.leases.chunks(limits::BATCH_ITEMS.longest()) {
         let question = renewal(worker_id, chunk.iter().map(|it| &it.lease), None);
         let states = calls.inspect_leases(question, CHECK_EVERY).await?.results;
@@ -185,7 +186,7 @@ async fn settle(
                 state = report(calls, worker_id, outcome).await?.unwrap_or(state);
             }
             // A lease that was shortened already must not be extended again.
-            if state.expires_in_ms > Some(LAST_LEASE_MS) && !is_remote {
+            if state.expires_in_ms > Some(LAST_LEASE_MS) && !may_be_alive {
                 running.push(&listed.lease);
             }
             is_needed |= state.reason.as_deref() == Some("unknown")
@@ -198,7 +199,7 @@ async fn settle(
         }
     }
     // Signing the worker off would run its jobs again. A live worker may have the same id, unless that was generated.
-    if looks_alive && !is_remote && is_generated(worker_id) {
+    if looks_alive && !may_be_alive && is_generated(worker_id) {
         let _unknown = calls.drain(worker_id).await;
     }
     Ok(is_needed)
@@ -229,10 +230,10 @@ async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Pa
     };
     let mut is_needed = true;
     if let Some(list) = &file.list {
-        // Machines can share a home directory whose locks do not reach each other, so that a live worker looks dead.
-        let is_remote =
-            path.parent() != directories.own.as_deref() && may_be_remote(&list.worker_id);
-        match settle(calls, list, file.outcomes, is_remote).await {
+        // A live worker's file has no lock in a copy of its disk, or in a home directory that machines share.
+        let may_be_alive =
+            path.parent() != directories.own.as_deref() && !has_ended(&list.worker_id);
+        match settle(calls, list, file.outcomes, may_be_alive).await {
             Ok(needed) => is_needed = needed,
             Err(error) if is_invalid(&error) => {}
             Err(_) => return false,

@@ -114,6 +114,16 @@ impl Redactor {
 
     /// Adds a secret. `is_exact` says whether the secret, or a line of it, is masked only in its own letter case.
     fn add_with_case(&mut self, secret: &str, is_exact: impl Fn(&str) -> bool) {
+        self.add_forms(secret, &is_exact);
+        // Matching folds only ASCII letters.
+        let others = secret.lines().filter(|it| !it.is_ascii() && !is_exact(it));
+        for line in others.filter(|line| line.len() >= LINE_BYTES_MIN) {
+            self.add_forms(&line.to_lowercase(), &is_exact);
+            self.add_forms(&line.to_uppercase(), &is_exact);
+        }
+    }
+
+    fn add_forms(&mut self, secret: &str, is_exact: impl Fn(&str) -> bool) {
         self.longest = self.longest.max(secret.len());
         self.second_bytes.resize(256, 0);
         let unescaped = views(secret.as_bytes(), true)
@@ -479,6 +489,12 @@ mod tests {
         for (secret, text, wanted) in [
             ("fifteen-letterß", "FIFTEEN-LETTERß", "FIFTEEN-LETTERß"),
             ("sixteen-letters!", "SIXTEEN-Letters%21", "[secret]"),
+            ("Größenwahn-Über-Alles", "größenwahn-über-alles", "[secret]"),
+            (
+                "Größenwahn-Über-Alles",
+                "GRÖSSENWAHN-ÜBER-ALLES",
+                "[secret]",
+            ),
             (
                 "database\nand a much longer line",
                 "DATABASE\nAND A MUCH LONGER LINE",

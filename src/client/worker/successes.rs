@@ -58,9 +58,9 @@ impl Success {
 pub(super) struct Successes(Mutex<VecDeque<Arc<Success>>>);
 
 impl Successes {
-    /// Remembers the outcome of a job that has just ended, if it is a success in time.
+    /// Remembers the outcome of a job that has just ended, if it succeeded before it was told to stop.
     pub(super) fn remember(&self, work: &Work, outcome: &Outcome, command: String) {
-        if !matches!(outcome, Outcome::Success { .. }) || !work.held.is_valid() {
+        if !matches!(outcome, Outcome::Success { .. }) || work.held.is_stopping() {
             return;
         }
         let mut kept = self.0.lock();

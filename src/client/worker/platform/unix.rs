@@ -62,6 +62,10 @@ pub(crate) fn is_running(pid: Pid) -> bool {
     })
 }
 
+pub(crate) fn may_be_running(pid: u32) -> bool {
+    !can_list_processes() || i32::try_from(pid).is_ok_and(|pid| is_running(Pid::from_raw(pid)))
+}
+
 #[cfg(not(target_vendor = "apple"))]
 pub(crate) fn join_groups(user: &User) -> nix::Result<()> {
     let name = std::ffi::CString::new(user.name.as_str()).map_err(|_| nix::Error::EINVAL)?;

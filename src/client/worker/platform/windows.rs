@@ -24,6 +24,10 @@ pub(crate) fn boot_id() -> Option<String> {
     None
 }
 
+pub(crate) const fn may_be_running(_: u32) -> bool {
+    true
+}
+
 /// Creates a file, which inherits its directory's permissions.
 pub(crate) fn create_private(path: &std::path::Path) -> std::io::Result<std::fs::File> {
     std::fs::File::create(path)

@@ -291,6 +291,21 @@ async fn a_success_after_the_lease_was_lost_does_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_success_after_the_warning_of_a_timeout_does_not_count() {
+    let (state, cluster) = (StateDirectory::new(), Cluster::default());
+    let _worker = state.start("own", &cluster, Some("backup"));
+    // The handler ends after it is told to stop, but before its time is up.
+    let mut first = lease(1, 10);
+    first.deadline_at = Some(Timestamp::from_millis(2_150).into());
+    cluster.grant(first);
+    sleep(secs(1)).await;
+    cluster.set(10, "attempt_timeout");
+    sleep(secs(5)).await;
+    assert_eq!(cluster.0.lock().received[0].result.text(), "10");
+    assert!(!reuses(&cluster, lease(2, 20)).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_latest_thousand_successes_are_remembered() {
     let cluster = Cluster::default();
     let settings = Settings {
@@ -319,10 +334,16 @@ fn backdate(path: &Path) {
 #[tokio::test(start_paused = true)]
 async fn only_the_files_of_this_clusters_dead_workers_are_settled() {
     let (state, cluster) = (StateDirectory::new(), Cluster::default());
-    let generated = fresh_worker_id();
+    // Linux has no process id this high.
+    let own_pid = format!("-{}-", std::process::id());
+    let generated = fresh_worker_id().replace(&own_pid, "-5000000-");
     let dead = [
         state.write("a", &generated, 10),
-        state.write("b", "fixed", 20),
+        state.write("own", "fixed", 20),
+    ];
+    let copies = [
+        state.write("g", &fresh_worker_id(), 70),
+        state.write("h", "fixed-elsewhere", 80),
     ];
     let alive = state.write("c", "alive", 30);
     let lock = File::open(&alive).unwrap();
@@ -331,12 +352,13 @@ async fn only_the_files_of_this_clusters_dead_workers_are_settled() {
     let remote = state.write("e", "another.machine-7-0123abcd.4567abcd", 50);
     let damaged = state.write("f", "damaged", 60);
     fs::write(&damaged, "{\"worker_id\": \u{0}").unwrap();
-    for token in [10, 11, 20, 21, 30, 31, 50, 51] {
+    for token in [10, 11, 20, 21, 30, 31, 50, 51, 70, 71, 80, 81] {
         cluster.set(token, LIVE);
     }
     let _worker = state.start("own", &cluster, None);
     sleep(secs(1)).await;
-    assert_eq!(cluster.received(), [10, 20, 50]);
+    assert_eq!(cluster.received(), [10, 20, 50, 70, 80]);
+    assert!(copies.iter().all(|it| it.exists()));
     let mut shortened = cluster.0.lock().shortened.clone();
     shortened.sort_unstable();
     assert_eq!(shortened, [11, 21]);
