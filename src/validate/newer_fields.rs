@@ -52,15 +52,20 @@ pub const NEWER_FIELDS: &[NewerFields] = &[
     },
 ];
 
-/// Pointers to the fields with the rule `if_missing` that the write-back `json` lacks.
+/// Pointers to the fields with the rule `if_missing` that the body `json` lacks.
 #[must_use]
 pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static str> {
     let rows = NEWER_FIELDS.iter();
     rows.filter(|row| row.route == route && row.if_missing == if_missing)
         .filter(|row| row.pointers.iter().all(|it| lacks(json, it) == Some(true)))
-        .filter(|_| body::member(json, "revision").is_some())
         .flat_map(|row| row.pointers.iter().copied())
         .collect()
+}
+
+/// Whether `json` is an object that a client has read and sends back.
+#[must_use]
+pub fn is_write_back(json: &[u8]) -> bool {
+    body::member(json, "revision").is_some()
 }
 
 /// Whether the member at `pointer` is absent. Returns `None` if its parent is absent too.
@@ -85,7 +90,8 @@ pub fn with_kept_fields<T: Serialize + DeserializeOwned>(
     stored: impl FnOnce() -> Option<T>,
 ) -> Result<T, Error> {
     let pointers = missing(route, IfMissing::Keep, json);
-    let Some(stored) = (!pointers.is_empty()).then(stored).flatten() else {
+    let keeps_some = !pointers.is_empty() && is_write_back(json);
+    let Some(stored) = keeps_some.then(stored).flatten() else {
         return Ok(parsed);
     };
     let stored = serde_json::to_value(stored).map_err(|why| serialisation_error(&why))?;

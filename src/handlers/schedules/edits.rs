@@ -7,10 +7,11 @@ use punctual_api::leases::queue_name_of;
 use punctual_api::reads::schedule_rows;
 use punctual_api::request::Call;
 use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_model::command::Expect;
 use punctual_model::schedule::Schedule;
 use punctual_validate::convert::schedule::spec_out;
 use punctual_validate::declared::{field, field_names};
-use punctual_validate::newer_fields::{IfMissing, missing};
+use punctual_validate::newer_fields::{IfMissing, is_write_back, missing};
 use punctual_wire::Warning;
 
 /// The schedule and its queue before and after the write that stored a `generation`; by default, the newest.
@@ -51,7 +52,11 @@ pub(super) fn removal_warning(
     json: &[u8],
 ) -> Option<Warning> {
     let lacking = missing("putSchedule", IfMissing::Warn, json);
-    lacking.first()?;
+    // Some clients move the revision to the header.
+    let has_revision = || matches!(call.expect(None), Ok(Expect::Revision(_)));
+    if lacking.is_empty() || !(is_write_back(json) || has_revision()) {
+        return None;
+    }
     let [(old, queue), _] = versions(api, call, (tenant, id), generation)?;
     let before = definition(&old, &queue);
     let removed = lacking.iter().filter(|it| field(&before, it).is_some());

@@ -173,6 +173,14 @@ async fn only_a_write_back_that_removes_success_codes_warns() {
     let tried = admin.ask("PUT", &dry_run, by_older_client().await).await;
     assert!(warns(&tried.must(200).body));
 
+    let mut body = by_older_client().await;
+    let revision = body.as_object_mut().unwrap().remove("revision").unwrap();
+    let (bearer, tag) = (format!("Bearer {}", admin.1), revision.to_string());
+    let headers = [("authorization", &*bearer), ("if-match", &*tag)];
+    let body = body.to_string();
+    let written = admin.0.ask_with("PUT", &path, &body, &headers).await;
+    assert!(warns(&written.must(200).body));
+
     let other = json!({"schedule_id": "other", "rule": {"every": "1h"}});
     let batch = json!({"items": [other, by_older_client().await]});
     let written = admin.ask("POST", &format!("{JOBS}:batch"), batch).await;
