@@ -32,6 +32,10 @@ fn state(e: &Explanation) -> String {
     let (Some(since), Some(at)) = (e.since, e.at) else {
         return e.state.clone();
     };
+    // After the clock was set back, earlier times lie in the future, and the duration is unknown.
+    if since.0 > at.0 {
+        return format!("{} since {}", e.state, format_time(Some(since)));
+    }
     let long = millis(at.0.since(since.0).0);
     format!("{} for {long}, since {}", e.state, format_time(Some(since)))
 }

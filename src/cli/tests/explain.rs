@@ -28,6 +28,17 @@ passed  due, backoff
 }
 
 #[test]
+fn an_explanation_shows_no_duration_after_the_clock_was_set_back() {
+    let explained = r#"{"summary":"it waits","state":"ready","since":"2026-03-08T08:05:00Z","at":"2026-03-01T08:07:00Z"}"#;
+    let server = serve(&[(200, explained)]);
+    let (_, out, err) = punctual(&server.url, &["execution", "explain", "e"]);
+    assert!(
+        out.contains("ready since 2026-03-08T08:05:00Z"),
+        "{out}{err}"
+    );
+}
+
+#[test]
 fn a_queue_groups_waiting_jobs_by_requirement() {
     let explained = r#"{"summary":"at least 500 ready executions wait: no worker of queue mail takes kind fax","state":"active",
         "gates":[{"gate":"queue_pause","passed":true}],
