@@ -14,7 +14,7 @@ use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::{self, CatchUp};
-use punctual_manifest::{ManifestChecker, external_jobs, schedule_id};
+use punctual_manifest::{ManifestChecker, external_jobs, parsed, schedule_id};
 use punctual_model::command::Expect;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::Outcome;
@@ -25,7 +25,6 @@ use punctual_model::provider::{ObservedJob, Reconciliation, SendOutcome, StepKin
 use punctual_state::desired_state::steps;
 use punctual_state::reader::StateReader;
 use punctual_validate::convert::execution_name;
-use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Json, limits, system, v1};
@@ -40,9 +39,7 @@ pub(super) fn observed(
     job: v1::ProviderJob,
 ) -> ObservedJob {
     // Report an invalid `spec` as a problem of this job, so that it does not fail the whole scan.
-    let spec = is_small_enough_to_parse(&job.spec)
-        .then(|| external_jobs::canonical(&job.spec.parse().ok()?))
-        .flatten()
+    let spec = external_jobs::canonical(&parsed(&job.spec).unwrap_or_default())
         .filter(|spec| spec.len() <= limits::JOB_BYTES.longest());
     ObservedJob {
         problem: truncate_text(job.problem).or_else(|| {

@@ -94,14 +94,32 @@ pub fn converted<W: DeserializeOwned, T>(
 
 /// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
 /// canonical form, which has no whitespace or defaults.
-fn parsed(spec: &wire::Json) -> Result<Value, Error> {
+///
+/// # Errors
+/// `invalid_request` if the text is far too large, or cannot be parsed.
+pub fn parsed(spec: &wire::Json) -> Result<Value, Error> {
     let mut issues = ValidationErrors::default();
-    if !is_small_enough_to_parse(spec) {
+    if !is_small_enough_to_parse(spec) || has_too_many_values(spec.text()) {
         issues.length(&FieldPath::Root, spec.text().len(), &limits::SPEC_BYTES);
     }
     issues.finish()?;
     spec.parse()
         .map_err(|why| field_error("", "invalid", why.to_string()))
+}
+
+/// Whether the punctuation of the JSON `text` alone exceeds the limit of a `spec`.
+fn has_too_many_values(text: &str) -> bool {
+    let (mut is_in_string, mut is_escaped, mut count) = (false, false, 0);
+    for byte in text.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            b'{' | b'}' | b'[' | b']' | b',' | b':' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count > limits::SPEC_BYTES.longest()
 }
 
 pub fn value(shown: &impl Serialize) -> Result<Value, Error> {

@@ -33,3 +33,15 @@ fn a_stored_value_passes_and_a_new_one_does_not() {
     assert!(write(&format!("[{deep}]"), ".").is_err());
     assert!(write(&deep, "..").is_err());
 }
+
+#[test]
+fn a_spec_with_too_many_values_is_rejected_before_it_is_parsed() {
+    let spec = |text: String| super::parsed(&punctual_wire::Json::from_stored(text.as_bytes()));
+    let objects = |count: usize| format!("[{}0]", r#"{"":0},"#.repeat(count));
+    assert!(spec(objects(9_000)).is_ok());
+    assert_eq!(
+        spec(objects(70_000)).unwrap_err().errors[0].code,
+        "too_long"
+    );
+    assert!(spec(format!(r#"["\"{}"]"#, "{},".repeat(70_000))).is_ok());
+}
