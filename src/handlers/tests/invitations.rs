@@ -12,7 +12,7 @@ const PATH: &str = "/v1/invitations";
 const NODE: &str = r#"{"purpose": "node"}"#;
 const HOST: &str = r#"{"purpose": "host", "host": "DB1"}"#;
 
-fn add_authority(node: &TestNode) {
+pub(super) fn add_authority(node: &TestNode) {
     node.api.inviter.get_or_init(|| Inviter {
         certificate: "the certificate".into(),
         fingerprint: "the fingerprint".into(),

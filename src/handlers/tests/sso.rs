@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
-
 mod combined_groups;
 
 use super::access::{ask, guarded};
 use crate::sso::start_session;
-use crate::testing::TestNode;
+use crate::testing::{TestNode, TestResponse};
 use punctual_api::access::CallerPermissions;
 use punctual_api::access::first_token::has_admin;
 use punctual_api::request::{Call, Request};
@@ -26,7 +24,7 @@ async fn session(node: &TestNode, role: Role, hours: u64) -> String {
     session_with(node, grant(role), Vec::new(), hours).await
 }
 
-fn grant(role: Role) -> Grant {
+pub(super) fn grant(role: Role) -> Grant {
     Grant {
         roles: vec![role],
         tenants: None,
@@ -38,16 +36,20 @@ fn grant(role: Role) -> Grant {
 }
 
 async fn session_with(node: &TestNode, grant: Grant, groups: Vec<Grant>, hours: u64) -> String {
-    sign_in(node, Request::default(), grant, groups, hours).await
+    secret_of(&sign_in(node, Request::default(), grant, groups, hours).await)
 }
 
-async fn sign_in(
+fn secret_of(response: &TestResponse) -> String {
+    response.body["secret"].as_str().unwrap().to_owned()
+}
+
+pub(super) async fn sign_in(
     node: &TestNode,
     request: Request,
     grant: Grant,
     groups: Vec<Grant>,
     hours: u64,
-) -> String {
+) -> TestResponse {
     let call = Call {
         request,
         path: Default::default(),
@@ -66,8 +68,7 @@ async fn sign_in(
     let reply = start_session(&node.api, &call, purpose, identity)
         .await
         .unwrap();
-    let body: Value = serde_json::from_slice(&reply.body).unwrap();
-    body["secret"].as_str().unwrap().to_owned()
+    TestResponse::of(reply)
 }
 
 async fn status(node: &TestNode, secret: &str) -> u16 {
@@ -167,7 +168,7 @@ async fn a_repeated_sign_in_gets_the_same_session_while_that_lasts() {
         let epoch = format!("{:032x}.{epoch}", 7);
         let headers = [("idempotency-key", "k"), ("x-write-epoch", &epoch)];
         let request = crate::testing::request("POST", "/v1/sso:exchange", b"{}", &headers);
-        let secret = sign_in(&node, request, grant(Role::Worker), Vec::new(), 1).await;
+        let secret = secret_of(&sign_in(&node, request, grant(Role::Worker), Vec::new(), 1).await);
         ask(&node, &secret, "GET", "/v1/tokens:self", "")
             .await
             .must(200)

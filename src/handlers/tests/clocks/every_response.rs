@@ -4,17 +4,25 @@
 //! direction. A time that is not converted, or is converted twice, then differs from that of the third node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::pin;
 
 use serde_json::Value;
 
 use super::{TENANT, set_clock};
 use crate::testing::user::{ask, created};
-use crate::testing::{START, TestNode, TestResponse};
+use crate::testing::{START, TestNode, TestResponse, request};
 use crate::tests::dry_run_responses::WRITES;
+use crate::tests::{invitations, sso};
 use punctual_api::access::{AuthMode, Permission};
 use punctual_api::routes::RouteMatch;
+use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, duration};
 use punctual_leader::testing::FakeCluster;
+use punctual_model::access::Role;
+use punctual_model::cluster::BackupAttempt;
+use punctual_model::command::Envelope;
+use punctual_model::command::admin::RecordBackup;
 
 const SCENARIO: &str = include_str!("scenario.txt");
 const CORRECTION: i64 = 10 * 24 * super::HOUR;
@@ -46,19 +54,10 @@ const NAMES: &[(&str, &str)] = &[
 
 /// The routes whose times this test does not see.
 const UNSEEN: &[&str] = &[
-    // These need an identity provider or a certificate authority.
-    "exchangeJwt",
-    "redeemCode",
-    "createInvitation",
-    "listInvitations",
-    "redeemInvitation",
-    // These need a provider's worker.
-    "acceptDrift",
+    // Its jobs never have times, because a scan does not store them.
     "listUnmanagedJobs",
-    // Its times are not converted: see `Run::send`.
+    // Its times are not converted: see `Run::record`.
     "listAuditChain",
-    // This needs a node that takes backups.
-    "getBackupStatus",
 ];
 
 /// The times in one response, each with its JSON pointer.
@@ -81,6 +80,7 @@ impl Run {
     async fn after_correction(by: i64) -> Self {
         let cluster = FakeCluster::with_manual_clock(START.shifted(-by));
         let node = TestNode::over(cluster, AuthMode::Required);
+        invitations::add_authority(&node);
         let root = node.first_token().await;
         // An unused cluster adopts a new time without a correction.
         let (path, yearly) = (
@@ -116,6 +116,8 @@ impl Run {
         match verb {
             "read" => self.read_all().await,
             "wait" => self.node.wait(duration::parse(target).unwrap()),
+            "backup" => self.record_backup().await,
+            "sign-in" => self.sign_in(target).await,
             "failover" => {
                 self.node.cluster.depose();
                 self.node.settled().await;
@@ -132,6 +134,34 @@ impl Run {
                 );
             }
         }
+    }
+
+    async fn record_backup(&self) {
+        let api = &self.node.api;
+        api.expect_backups();
+        let attempt = BackupAttempt {
+            started_at: api.leader.now(),
+            node: api.config.node,
+            name: "backup".to_owned(),
+            error: None,
+        };
+        let record = Envelope::leader(RecordBackup { attempt }.into());
+        api.leader.submit(vec![record]).await.unwrap();
+    }
+
+    /// Enters a single sign-on route after the identity is verified, because that needs an identity provider.
+    async fn sign_in(&mut self, path: &str) {
+        let (sent, grant) = (request("POST", path, b"{}", &[]), sso::grant(Role::Viewer));
+        // The dispatcher, which this call skips, installs the corrections around every handler.
+        let response = {
+            let corrections = self.node.api.leader.corrections();
+            let mut session = pin!(sso::sign_in(&self.node, sent, grant, Vec::new(), 1));
+            poll_fn(|context| {
+                Corrections::during(corrections.as_ref(), || session.as_mut().poll(context))
+            })
+            .await
+        };
+        self.record("POST", path, format!("sign-in {path}"), &response);
     }
 
     /// Calls every route that only reads and needs no body, with every value of its parameters.
@@ -169,12 +199,17 @@ impl Run {
             })
         };
         let (target, body) = (fill(target), fill(body));
+        let response = ask(&self.node, &self.token, method, &target, &body).await;
+        self.record(method, &target, request, &response);
+        response
+    }
+
+    fn record(&mut self, method: &str, target: &str, request: String, response: &TestResponse) {
         let path = target.split('?').next().unwrap();
         let RouteMatch::Route(route, _) = self.node.api.routes().find(method, path) else {
             panic!("{request} has no route");
         };
         let route = route.id;
-        let response = ask(&self.node, &self.token, method, &target, &body).await;
         self.remember_ids(route, &response.body);
         let mut times = Vec::new();
         // The audit hash covers the stored times, so this route must not convert them.
@@ -189,15 +224,16 @@ impl Run {
             status: response.status,
             times,
         });
-        response
     }
 
     fn remember_ids(&mut self, route: &str, body: &Value) {
         let problem = body["items"][0]
             .get("id")
             .filter(|_| route == "listProblems");
+        let invitation = body.get("secret").filter(|_| route == "createInvitation");
         for (name, id) in [
             ("{batch}", body.get("batch_id")),
+            ("{invitation}", invitation),
             ("{operation}", body.get("operation")),
             ("{plan}", body.get("plan_hash")),
             ("{problem}", problem),
@@ -206,10 +242,19 @@ impl Run {
                 self.ids.insert(name, id.clone());
             }
         }
-        if let Some(lease) = body["leases"].get(0) {
-            let fields = ["execution_id", "attempt", "fencing_token"];
-            let fields = fields.map(|name| format!("\"{name}\":{}", lease[name]));
-            self.ids.insert("{lease", format!("{{{}", fields.join(",")));
+        let (lease, job) = (&body["leases"][0], &body["send"]);
+        for (name, object, fields) in [
+            (
+                "{lease",
+                lease,
+                ["execution_id", "attempt", "fencing_token"],
+            ),
+            ("{job", job, ["name", "owner", "fence"]),
+        ] {
+            if object.is_object() {
+                let fields = fields.map(|name| format!("\"{name}\":{}", object[name]));
+                self.ids.insert(name, format!("{{{}", fields.join(",")));
+            }
         }
     }
 }
