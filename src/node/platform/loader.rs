@@ -10,11 +10,29 @@ const LIBRARY_PATH: &str = "--library-path";
 
 /// The arguments that make the loader start this program again, or none if the program was started directly.
 pub(super) fn arguments() -> Vec<OsString> {
+    // Emulators such as Rosetta also add words to the command line, but they show the program as the executable.
+    let maps = std::fs::read("/proc/self/maps").unwrap_or_default();
+    let maps = String::from_utf8_lossy(&maps);
+    let executable = std::env::current_exe().unwrap_or_default();
+    let program = mapped_file(&maps, LIBRARY_PATH.as_ptr().addr());
+    if program.is_none_or(|it| it == executable.to_string_lossy()) {
+        return Vec::new();
+    }
     let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
     let own = Vec::from_iter(std::env::args_os().skip(1));
     let directory = std::env::current_dir().unwrap_or_default();
     let library_path = std::env::var_os("LD_LIBRARY_PATH");
     from_command_line(&line, &own, &directory, library_path.as_deref())
+}
+
+/// The file that is mapped at `address`, according to the text of `/proc/self/maps`.
+fn mapped_file(maps: &str, address: usize) -> Option<&str> {
+    maps.lines().find_map(|line| {
+        let (start, end) = line.split(' ').next()?.split_once('-')?;
+        let [start, end] = [start, end].map(|it| usize::from_str_radix(it, 16).ok());
+        let path = line.get(line.find('/')?..)?;
+        (start?..end?).contains(&address).then_some(path)
+    })
 }
 
 /// A child may have another directory and environment, so paths become absolute, and `library_path` becomes an option.
@@ -81,6 +99,15 @@ mod tests {
         let path = library_path.map(OsStr::new);
         let words = from_command_line(line.as_bytes(), &own, Path::new("/in"), path);
         words.join(OsStr::new(" ")).into_string().unwrap()
+    }
+
+    #[test]
+    fn the_programs_file_is_found_among_the_mappings() {
+        let maps = "1000-2000 r--p 00000000 fe:00 7    /lib/ld.so\n\
+                    2000-3000 r--p 00000000 fe:00 8    /my tools/punctual\n\
+                    3000-4000 rw-p 00000000 00:00 0    [heap]\n";
+        assert_eq!(mapped_file(maps, 0x2000), Some("/my tools/punctual"));
+        assert_eq!(mapped_file(maps, 0x3000), None);
     }
 
     #[test]
