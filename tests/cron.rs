@@ -489,3 +489,37 @@ fn jobs_run_when_the_dynamic_loader_starts_the_program() {
         machine.read("log").contains(&format!("ran as {user}"))
     });
 }
+
+#[test]
+fn a_manifest_keeps_its_schedules_and_the_other_lines_still_follow_the_file() {
+    let machine = Machine::new();
+    let unnamed = "0 0 0 1 1 * 2099 echo ran unnamed\n";
+    let kept = job("edited", "echo one") + &job("removed", "true");
+    machine.write("tab", &(kept + unnamed));
+    let flags = " --notify http://127.0.0.1:1/hook";
+    let mut cron = machine.embedded(flags);
+    let before = machine.names();
+    machine.ask("export jobs");
+    assert_eq!(machine.ask("adopt jobs -c ops")["status"], "succeeded");
+    terminate(&cron);
+    cron.0.wait().expect("an exit");
+
+    let edited = job("edited", "echo two") + &job("new", "echo ran new");
+    machine.write("tab", &format!("{edited}# punctual: name=named\n{unnamed}"));
+    let _cron = machine.embedded(flags);
+    let mut after = machine.names();
+    after.retain(|name| !before.contains(name));
+    assert_eq!(after, ["new"]);
+    let log = machine.read("log");
+    assert!(log.contains("a manifest manages the channel"), "{log}");
+    for name in before.iter().filter_map(Value::as_str) {
+        let warning = format!("a manifest manages the schedule {name},");
+        assert_eq!(log.matches(&warning).count(), 1, "{name}: {log}");
+        if !["edited", "removed"].contains(&name) {
+            machine.printing("ran unnamed", || {
+                machine.ask(&format!("schedule trigger {name}"))
+            });
+        }
+    }
+    machine.printing("ran new", || machine.ask("schedule trigger new"));
+}

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 mod commands;
+mod limits;
 mod links;
 mod tokens;
 

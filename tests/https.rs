@@ -46,7 +46,8 @@ fn the_command_line_accepts_only_trusted_certificates() {
         &listen,
     ];
     let mut serve = punctual(&serve);
-    let node = serve.current_dir(dir).stderr(Stdio::null()).spawn();
+    let log = std::fs::File::create(dir.join("log")).expect("a file");
+    let node = serve.current_dir(dir).stderr(log).spawn();
     let _node = Process(node.expect("the binary starts"));
 
     let url = format!("https://localhost:{}", address.port());
@@ -65,12 +66,19 @@ fn the_command_line_accepts_only_trusted_certificates() {
         }
     };
     expect(&trusted, true, "");
+    // Some clients send an IP address as the server name, on every connection.
+    let with_address = std::process::Command::new("openssl")
+        .args(["s_client", "-servername", "127.0.0.1", "-connect", &listen])
+        .output();
+    assert!(with_address.expect("openssl").status.success());
     expect(&["--server", &url], false, "--ca-file");
     expect(
         &["--server", &url.replace("https", "http")],
         false,
         "https://",
     );
+    let log = std::fs::read_to_string(dir.join("log")).expect("the log");
+    assert!(!log.contains("SNI"), "{log}");
 }
 
 #[test]

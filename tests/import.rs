@@ -149,6 +149,51 @@ fn an_import_ends_its_own_pause_and_nobody_elses() {
 }
 
 #[test]
+fn cronjobs_can_be_imported_by_name_and_again_after_they_are_suspended() {
+    let node = Node::start();
+    let text = include_str!("fixtures/import/chart.yaml");
+    let suspended = text.replace("suspend: false", "suspend: true");
+    let first = node.import("kubernetes", "file", text);
+    let get = format!(
+        "schedule get {}",
+        of_jobs(&first, "/schedule/schedule_id")[0]
+    );
+    let copied = node.ask(&get);
+
+    let by_name = "kubernetes --by-name --keep-active";
+    for outcome in ["updated", "unchanged"] {
+        let done = node.import(by_name, "file", &suspended);
+        assert_eq!(of_jobs(&done, "/outcome"), [outcome]);
+    }
+    let named = node.ask(&get);
+    assert_eq!(named["status"]["state"], "active");
+    assert_eq!(
+        named["payload"],
+        json!({"namespace": "billing", "cronjob": "invoices"})
+    );
+    assert_eq!(named["retry"]["max_attempts"], 100);
+    assert_eq!(named["retry"]["max_lease_losses"], 100);
+    assert_eq!(named["timeouts"]["total"], Value::Null);
+
+    node.import("kubernetes", "file", text);
+    let again = node.ask(&get);
+    for field in ["payload", "retry", "timeouts"] {
+        assert_eq!(again[field], copied[field]);
+    }
+
+    // A CronJob that was suspended from the start must not begin to run.
+    let unused = suspended.replace("name: invoices", "name: unused");
+    for _ in 0..2 {
+        let done = node.import(by_name, "file", &unused);
+        let id = of_jobs(&done, "/schedule/schedule_id")[0];
+        assert_eq!(
+            node.ask(&format!("schedule get {id}"))["status"]["state"],
+            "paused"
+        );
+    }
+}
+
+#[test]
 fn a_timer_is_not_taken_without_its_drop_ins() {
     let node = Node::start();
     std::fs::create_dir(node.directory.path().join("a.timer.d")).expect("a directory");
@@ -340,4 +385,41 @@ fn a_named_line_keeps_its_settings_and_never_takes_another_schedule() {
     node.ask("schedule put mine --every 1h");
     assert!(import("# punctual: name=mine\n0 4 * * * /bin/x\n").is_null());
     assert_eq!(node.ask("schedule get mine")["rule"]["every"], "1h");
+}
+
+#[test]
+fn an_import_reports_managed_schedules_and_syncs_the_others() {
+    let node = Node::start();
+    let named =
+        |name: &str, hour: u8| format!("# punctual: name={name}\n0 {hour} * * * /bin/{name}\n");
+    let import = |text: String| node.import("crontab --time-zone UTC", "tab", &text);
+    let managed = named("edited", 1) + "0 1 * * * /bin/renamed\n";
+    import(managed.clone());
+    node.ask("export jobs");
+    assert_eq!(node.ask("adopt jobs -c ops")["status"], "succeeded");
+    import(managed + &named("gone", 5));
+    assert!(node.ask("schedule get gone").is_object());
+
+    let done = import(named("edited", 2) + &named("renamed", 1) + &named("new", 3));
+    let managed = "managed_by_manifest";
+    assert_eq!(of_jobs(&done, "/problem/code"), [managed, managed, ""]);
+    let exists = |name| node.ask(&format!("schedule get {name}")).is_object();
+    assert_eq!(["new", "renamed", "gone"].map(exists), [true, false, false]);
+    let mut again = node.command("import crontab tab --time-zone UTC --origin o --apply");
+    assert!(!again.output().expect("the binary starts").status.success());
+}
+
+#[test]
+fn the_file_past_the_limit_rejects_the_import() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for number in 0..=10_000 {
+        std::fs::write(directory.path().join(format!("f{number}")), "").expect("a file");
+    }
+    let mut import = punctual(&["import", "crontab", ".", "--time-zone", "UTC"]);
+    let done = import.current_dir(&directory).output().expect("it starts");
+    let error = String::from_utf8_lossy(&done.stderr);
+    assert!(
+        !done.status.success() && error.contains("more than 10000 files"),
+        "{error}"
+    );
 }

@@ -2,6 +2,8 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod recovery;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
@@ -193,6 +195,36 @@ async fn a_host_follows_the_cluster_to_a_node_that_joined_later() {
     second.fails(&named, "401");
     second.write("servers", &second.read("servers").replace(',', "\r\n"));
     second.run("queue list");
+}
+
+#[tokio::test]
+async fn a_node_that_joins_inherits_the_backup_settings() {
+    let [first, second] = [(); 2].map(|()| Machine::new());
+    first.run(&format!("{INIT} {}", first.ports));
+    let backup = format!(
+        "[backup]\nschedule = \"* * * * * * *\"\ndirectory = \"{}/backups\"\n",
+        first.home.path().display()
+    );
+    first.write("punctual.toml", &(first.read("punctual.toml") + &backup));
+    let _first = first.start(INIT);
+    let join = format!("join {}", first.run("invite node"));
+    let node = second.start(&join);
+    assert!(!second.read("punctual.toml").contains("backup]"));
+    let leads = || first.attempt("cluster transfer --to 2").is_ok();
+    let shows = |text: &str| first.attempt("status").is_ok_and(|it| it.contains(text));
+    until(leads).await;
+    until(|| shows("on node 2)")).await;
+    assert!(!shows("settings differ") && second.read("backup-defaults.toml").contains("schedule"));
+
+    drop(node);
+    second.write(
+        "punctual.toml",
+        &(second.read("punctual.toml") + "[backup]\n"),
+    );
+    let _node = second.start(INIT);
+    until(|| leads() && shows("node 2, has no backup schedule")).await;
+    until(|| shows("between node 1 and the leader, node 2: backup.directory, backup.schedule"))
+        .await;
 }
 
 #[test]

@@ -29,14 +29,20 @@ impl Node {
              [backup]\nschedule = \"0 3 * * *\"\ndirectory = \"backups\"\n{settings}\n"
         );
         fs::write(dir.path().join("node.toml"), config).expect("a file");
-        let mut serve = punctual(&["serve", "--config", "node.toml"]);
-        let child = serve.current_dir(&dir).stderr(Stdio::null()).spawn();
-        let process = Some(Process(child.expect("the binary starts")));
-        Self {
-            process,
+        let mut node = Self {
+            process: None,
             dir,
             address,
-        }
+        };
+        node.serve();
+        node
+    }
+
+    fn serve(&mut self) {
+        self.process = None;
+        let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        let child = serve.current_dir(&self.dir).stderr(Stdio::null()).spawn();
+        self.process = Some(Process(child.expect("the binary starts")));
     }
 
     /// Runs a CLI command, and returns its stdout followed by its stderr.
@@ -166,4 +172,26 @@ fn a_failed_upload_is_reported_and_retried_and_the_upload_verifies() {
 fn a_command_that_hangs_runs_out_of_time() {
     let node = Node::start("timeout = \"2s\"\ncommand = [\"sleep\", \"60\"]");
     node.wait_for_status(|status| status.contains("longer than backup.timeout"));
+}
+
+#[test]
+fn a_cluster_that_is_restored_from_its_first_backup_expects_more() {
+    let mut node = Node::start("");
+    let name = node.next_backup("");
+    let scheduled = fs::read_to_string(node.path("node.toml")).expect("a file");
+    let (unscheduled, _) = scheduled.split_once("[backup]").expect("the table");
+    fs::write(node.path("node.toml"), unscheduled).expect("a file");
+    node.process = None;
+    fs::remove_dir_all(node.path("data")).expect("a directory");
+    node.run(&format!("backup restore backups/{name} --config node.toml"));
+    node.serve();
+    node.wait_for_status(|status| status.contains("punctual backup confirm-off"));
+    node.run("backup confirm-off");
+    node.wait_for_status(|status| status.contains("nothing needs attention"));
+
+    fs::write(node.path("node.toml"), &scheduled).expect("a file");
+    node.serve();
+    node.next_backup("");
+    let status = node.http("GET /v1/cluster/backup/status", "");
+    assert!(status.contains(r#""expected":true"#), "{status}");
 }

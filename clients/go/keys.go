@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"sync"
 	"unicode/utf8"
@@ -81,7 +82,9 @@ func (c *Client) limitKey(ctx context.Context, tenant string, o Options) error {
 			_, err = c.PutKey(ctx, tenant, o.ConcurrencyKey, limits, nil)
 		}
 	}
-	if err != nil {
+	if isManaged(err) {
+		log.Printf("punctual: concurrency key %q: a manifest manages it, so this code does not change its limits", o.ConcurrencyKey)
+	} else if err != nil {
 		return fmt.Errorf("%w; cannot set KeyLimit and KeyRate of the key %q", err, o.ConcurrencyKey)
 	}
 	c.keyLimits.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -60,6 +61,19 @@ func TestKeyLimitsAreWrittenOnlyWhenTheyDiffer(t *testing.T) {
 		_, err := newTask[int, int]().With(options).Enqueue(ctx, connect(nil), 1)
 		contains(t, err, want)
 	}
+}
+
+func TestAKeyThatAManifestManagesStillGetsItsJobs(t *testing.T) {
+	managed := transport(func(r *http.Request) (*http.Response, error) {
+		if r.Method != http.MethodPut {
+			return forward(r)
+		}
+		body := io.NopCloser(strings.NewReader(`{"status": 409, "code": "managed_by_manifest"}`))
+		return &http.Response{StatusCode: http.StatusConflict, Header: http.Header{}, Body: body}, nil
+	})
+	task := newTask[int, int]().With(Options{ConcurrencyKey: randomID(), KeyLimit: 2})
+	must(task.Enqueue(ctx, connect(managed), 1))
+	equal(t, len(stored(task)), 1)
 }
 
 func TestAJobRunsIfItsParentExpired(t *testing.T) {

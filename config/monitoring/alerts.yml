@@ -79,17 +79,37 @@ groups:
           summary: "Ready work in queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
           description: "`punctual queue explain {{ $labels.queue }}` shows what the work is waiting for."
       - alert: PunctualDeadLetters
-        expr: sum by (queue) (increase(punctual_executions_finished_total{state="dead_lettered"}[5m])) > 0
+        # The second part finds series that start above 0, because a queue's first job failed before the first scrape.
+        expr: |
+          sum by (queue) (increase(punctual_executions_finished_total{state="dead_lettered"}[5m])) > 0
+          or sum by (queue) (
+            punctual_executions_finished_total{state="dead_lettered",queue!~"_.*"} > 0
+            unless punctual_executions_finished_total offset 5m
+            and on (instance) punctual_build_info offset 5m
+          )
         labels: { severity: ticket }
         annotations:
           summary: "Jobs in queue {{ $labels.queue }} failed permanently"
           description: "`punctual execution dead-letters` lists the failed jobs, grouped by error."
       - alert: PunctualOccurrencesMissed
-        expr: sum by (queue, reason) (increase(punctual_occurrences_skipped_total{reason=~"misfire|quota"}[5m])) > 0
+        expr: |
+          sum by (queue, reason) (increase(punctual_occurrences_skipped_total{reason=~"misfire|quota"}[5m])) > 0
+          or sum by (queue, reason) (
+            punctual_occurrences_skipped_total{reason=~"misfire|quota",queue!~"_.*"} > 0
+            unless punctual_occurrences_skipped_total offset 5m
+            and on (instance) punctual_build_info offset 5m
+          )
         labels: { severity: ticket }
         annotations:
           summary: "Scheduled runs in queue {{ $labels.queue }} were skipped: {{ $labels.reason }}"
           description: "`punctual schedule occurrences NAME` lists a schedule's skipped runs."
+      - alert: PunctualQueuesLackMetrics
+        expr: max(punctual_metrics_busy_queues_omitted) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: Busy queues have no metric series of their own
+          description: Autoscalers do not see their jobs. `punctual status` names the queues. Raise `metrics_busy_queues_max`.
       - alert: PunctualMemberIsBehind
         expr: min_over_time(punctual_raft_member_lag_entries[5m]) > 100
         for: 1m
@@ -130,6 +150,13 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Replace the certificate file. The node loads it without a restart.
+      - alert: PunctualDeadlineIsNear
+        # A series exists only from two weeks before its deadline. Certificates have the rule above.
+        expr: min by (kind, tenant, name) (punctual_deadline_left_seconds{kind!="certificate"})
+        labels: { severity: ticket }
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} runs out soon, or has run out"
+          description: "`punctual status` shows the date and the next step."
       - alert: PunctualBackupIsOld
         # For a daily backup.schedule.
         expr: min(punctual_backup_age_seconds) > 26 * 3600

@@ -77,6 +77,29 @@ tests:
             exp_annotations:
               summary: Jobs in queue mail failed permanently
               description: "`punctual execution dead-letters` lists the failed jobs, grouped by error."
+  - name: series come and go with a queue's work
+    interval: 15s
+    input_series:
+      - { series: 'punctual_build_info{instance="a"}', values: "1x60" }
+      - { series: 'punctual_executions_finished_total{instance="a",queue="new",state="dead_lettered"}', values: "_x24 1x36" }
+      - { series: 'punctual_executions_finished_total{instance="a",queue="_idle_2",state="dead_lettered"}', values: "_x24 9x36" }
+      - { series: 'punctual_metrics_busy_queues_omitted{instance="a"}', values: "3x60" }
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: PunctualDeadLetters
+        exp_alerts:
+          - exp_labels: { severity: ticket, queue: new }
+            exp_annotations:
+              summary: Jobs in queue new failed permanently
+              description: "`punctual execution dead-letters` lists the failed jobs, grouped by error."
+      - { eval_time: 12m, alertname: PunctualDeadLetters }
+      - eval_time: 12m
+        alertname: PunctualQueuesLackMetrics
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: Busy queues have no metric series of their own
+              description: Autoscalers do not see their jobs. `punctual status` names the queues. Raise `metrics_busy_queues_max`.
   - name: a member that never catches up
     interval: 15s
     input_series:

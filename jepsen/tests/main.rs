@@ -24,6 +24,7 @@ mod planned_stops;
 mod power_cut;
 mod providers;
 mod retries_and_bursts;
+mod settings_in_git;
 mod snapshots;
 mod suspended;
 mod three_nodes;

@@ -45,7 +45,7 @@ fn shell(cluster: &Cluster, lines: &str) -> Command {
     shell
 }
 
-fn run(cluster: &Cluster, lines: &str) -> String {
+pub(crate) fn run(cluster: &Cluster, lines: &str) -> String {
     let out = shell(cluster, lines).output().expect("a shell");
     let said = String::from_utf8_lossy(&out.stdout).into_owned();
     assert!(

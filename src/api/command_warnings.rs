@@ -2,13 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Api;
+use crate::{Api, joined_hosts};
 use punctual_base::command_job::{ALL_HOSTS_QUEUE, KIND, OWN_USER_LABEL, USER_LABEL, host_of};
-use punctual_base::ids::{Kind, TenantNo};
+use punctual_base::ids::{Kind, TenantNo, WorkerId};
+use punctual_base::time::Timestamp;
+use punctual_leader::KnownWorker;
+use punctual_leader::ready_queue::ClaimFilter;
 use punctual_model::execution::Labels;
 use punctual_model::host::{self, HostWorker};
 use punctual_model::schedule::JobTemplate;
 use punctual_problems::text::label_advice;
+use punctual_problems::workers::{
+    Availability, Job, OFFLINE_AFTER, availability, missing_labels, serves,
+};
 use punctual_validate::convert::command_job::{
     CRONTAB_LABEL, command_out, default_queue, worker_labels,
 };
@@ -32,8 +38,13 @@ pub(crate) fn stored_job_warnings(
     let unserved = worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires);
     unserved
         .into_iter()
+        .chain(joined_hosts_warning(api, tenant, queue))
         .chain(shebang_warning(&command))
         .collect()
+}
+
+fn joined_hosts_warning(api: &Api, tenant: &str, queue: &str) -> Option<Warning> {
+    (queue == ALL_HOSTS_QUEUE).then(|| joined_hosts::never_connected_warning(api, tenant))?
 }
 
 /// The warning does not quote the line, because the caller may have no right to read it.
@@ -69,19 +80,24 @@ pub(crate) struct CommandRequest {
 impl CommandRequest {
     pub(crate) fn warnings(&self, api: &Api, tenant: &str) -> Vec<Warning> {
         let implied = default_queue(Some(&self.command), self.each.is_some());
-        let queue = self.queue.as_deref().or(implied.as_deref());
+        let queue = self
+            .queue
+            .as_deref()
+            .or(implied.as_deref())
+            .unwrap_or("default");
         let mut requires = worker_labels(&self.command);
         requires.extend(self.requires.clone().unwrap_or_default());
-        let unserved = worker_warning(api, tenant, queue.unwrap_or("default"), KIND, &requires);
+        let unserved = worker_warning(api, tenant, queue, KIND, &requires);
         unserved
             .into_iter()
+            .chain(joined_hosts_warning(api, tenant, queue))
             .chain(shebang_warning(&self.command))
             .collect()
     }
 }
 
-/// Returns a warning if no known worker would claim a job with this queue, kind and required labels. Only the leader knows
-/// the workers. The caller must not hold the state lock.
+/// Returns a warning if no known worker would claim a job with this queue, kind and required labels, or if all that
+/// would are dead. Only the leader knows the workers. The caller must not hold the state lock.
 fn worker_warning(
     api: &Api,
     tenant: &str,
@@ -94,25 +110,46 @@ fn worker_warning(
     }
     let tenant = api.replica.memory().tenant_numbers.get(tenant).copied()?;
     let kind = Kind::new(kind).ok()?;
-    let admits = |worker: &HostWorker, requires: &Labels| {
-        host::admits(worker.kinds.as_ref(), &worker.labels, &kind, requires)
+    let is_for_all = queue == ALL_HOSTS_QUEUE;
+    let (workers, now) = (known_workers(api, tenant, queue), api.leader.now());
+    let job = Job {
+        tenant,
+        queue: None,
+        kind: &kind,
+        requires: Some(requires),
     };
-    let mut workers = known_workers(api, tenant, queue);
-    if queue == ALL_HOSTS_QUEUE {
-        workers.extend(workers_of_absent_hosts(api, tenant, &workers));
-    }
-    let mut serving: Vec<_> = workers.iter().filter(|it| serves(it, queue)).collect();
-    let detail = if serving.iter().any(|worker| admits(worker, requires)) {
-        (queue == ALL_HOSTS_QUEUE).then(|| hosts_left_out(&workers, &kind, requires))??
+    let memory = api.replica.memory();
+    let is_serving = |it: &&KnownWorker| {
+        if is_for_all {
+            has_host_queue(it)
+        } else {
+            serves(it, queue, &memory)
+        }
+    };
+    let mut serving = Vec::from_iter(workers.iter().filter(is_serving));
+    let found = availability(serving.iter().copied(), job, &memory, now);
+    drop(memory);
+    let detail = if found.has_match() {
+        match is_for_all.then(|| hosts_left_out(&workers, job)).flatten() {
+            Some(detail) => detail,
+            None => {
+                return silence_warning(
+                    api,
+                    found,
+                    Job {
+                        queue: Some(queue),
+                        ..job
+                    },
+                    now,
+                );
+            }
+        }
     } else if requires.contains_key(CRONTAB_LABEL) {
         "no `punctual cron` process with this job's crontab is connected".to_owned()
     } else {
-        serving.retain(|worker| worker.labels.contains_key(USER_LABEL));
-        let is_missing = |(name, value): &(&String, &String)| {
-            let label = Labels::from([((*name).clone(), (*value).clone())]);
-            !serving.iter().any(|worker| admits(worker, &label))
-        };
-        let reason = match requires.iter().find(is_missing) {
+        serving.retain(|worker| worker.filter.labels.contains_key(USER_LABEL));
+        let missing = missing_labels(&serving, job).next();
+        let reason = match missing {
             _ if serving.is_empty() => start_advice(queue),
             _ if kind.as_str() != KIND => {
                 format!("its kind is {kind}; write the job with --command, or set --kind {KIND}")
@@ -130,6 +167,33 @@ fn worker_warning(
     })
 }
 
+/// Warns if the workers that can run a job have been silent for so long that their hosts count as offline.
+fn silence_warning(
+    api: &Api,
+    found: Availability,
+    job: Job<'_>,
+    now: Timestamp,
+) -> Option<Warning> {
+    if !matches!(found, Availability::Silent(at) if now.since(at) >= OFFLINE_AFTER) {
+        return None;
+    }
+    // A worker that has been busy since the election is not among the known ones, and does not update its host's record.
+    let recent = api.leader.recent_workers();
+    let memory = api.replica.memory();
+    let is_new_leader = now.since(memory.cluster.took_office_at) < OFFLINE_AFTER;
+    if is_new_leader || availability(&recent, job, &memory, now).is_served() {
+        return None;
+    }
+    let advice = match job.queue.and_then(host_of) {
+        Some(host) => format!("check that the host {host} is up, and start its worker"),
+        None => "start one; see `punctual worker list`".to_owned(),
+    };
+    Some(Warning {
+        code: "command_worker_silent".to_owned(),
+        detail: format!("every worker that can run this command is silent; {advice}"),
+    })
+}
+
 /// Warns if a crontab's job waits for a concurrency key, but still has the short start timeout that imitates cron.
 pub(crate) fn expiry_warning(job: &JobTemplate) -> Option<Warning> {
     let may_expire = job.concurrency_key.is_some()
@@ -142,30 +206,26 @@ pub(crate) fn expiry_warning(job: &JobTemplate) -> Option<Warning> {
 }
 
 /// Describes the hosts that a command for all hosts selects, but whose workers cannot run it.
-fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Option<String> {
+fn hosts_left_out(workers: &[KnownWorker], job: Job<'_>) -> Option<String> {
     let optional = OPTIONAL_SETTINGS.iter().map(|setting| setting.label.0);
     let needs: Vec<_> = optional.chain([USER_LABEL, OWN_USER_LABEL.0]).collect();
     let mut reasons = BTreeMap::new();
     for worker in workers
         .iter()
-        .filter(|it| it.labels.contains_key(USER_LABEL))
+        .filter(|it| it.filter.labels.contains_key(USER_LABEL))
     {
-        let lacks = |(name, value): &(&String, &String)| {
-            let label = Labels::from([((*name).clone(), (*value).clone())]);
-            !host::admits(worker.kinds.as_ref(), &worker.labels, kind, &label)
-        };
-        let missing: Vec<_> = requires.iter().filter(lacks).collect();
+        let missing = Vec::from_iter(missing_labels(&[worker], job));
         // Other labels, such as role=web, exclude hosts on purpose.
         let is_selected = missing
             .iter()
             .all(|(name, _)| needs.contains(&name.as_str()));
-        let Some(name) = host::name_in(&worker.labels).filter(|_| is_selected) else {
+        let Some(name) = host::name_in(&worker.filter.labels).filter(|_| is_selected) else {
             continue;
         };
-        let reason = match (missing.first(), worker.host_queue()) {
+        let reason = match (missing.first(), has_host_queue(worker)) {
             (Some((label, value)), _) => label_advice(label, value),
-            (None, None) => "its worker serves no queue that starts with cron-".to_owned(),
-            (None, Some(_)) => {
+            (None, false) => "its worker serves no queue that starts with cron-".to_owned(),
+            (None, true) => {
                 reasons.insert(name, None);
                 continue;
             }
@@ -184,42 +244,65 @@ fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Opt
     })
 }
 
-/// The queue's connected workers, and the recorded workers of its host, which may be switched off at the moment.
-fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<HostWorker> {
+/// The workers that the leader has seen, and the recorded workers of the hosts for which the queue's commands are meant.
+/// Those hosts may be switched off at the moment.
+fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<KnownWorker> {
+    let is_for_all = queue == ALL_HOSTS_QUEUE;
     let mut workers = api
         .leader
-        .claiming_workers(tenant, (queue != ALL_HOSTS_QUEUE).then_some(queue));
-    if let Some(name) = host_of(queue) {
-        let recorded = api.replica.read().host_workers(tenant, name);
-        workers.extend(recorded.unwrap_or_default());
+        .claiming_workers(tenant, (!is_for_all).then_some(queue));
+    let mut reports = Vec::new();
+    if is_for_all {
+        let present = BTreeSet::from_iter(
+            workers
+                .iter()
+                .filter_map(|it| host::name_in(&it.filter.labels)),
+        );
+        let hosts =
+            [None, Some(tenant)].map(|scope| api.replica.read().hosts(scope).unwrap_or_default());
+        let absent = hosts
+            .into_iter()
+            .flatten()
+            .filter(|it| !present.contains(it.name.as_str()));
+        reports.extend(absent.flat_map(|it| it.workers));
+    } else if let Some(name) = host_of(queue) {
+        reports = api
+            .replica
+            .read()
+            .host_reports(tenant, name)
+            .unwrap_or_default();
     }
+    workers.extend(reports.into_iter().filter_map(recorded_worker));
     workers
 }
 
-/// The recorded workers of the hosts that are switched off. A command for all hosts is meant for those too.
-fn workers_of_absent_hosts(
-    api: &Api,
-    tenant: TenantNo,
-    connected: &[HostWorker],
-) -> Vec<HostWorker> {
-    let present = BTreeSet::from_iter(connected.iter().filter_map(|it| host::name_in(&it.labels)));
-    let hosts =
-        [None, Some(tenant)].map(|scope| api.replica.read().hosts(scope).unwrap_or_default());
-    let absent = hosts
-        .into_iter()
-        .flatten()
-        .filter(|it| !present.contains(it.name.as_str()));
-    absent
-        .flat_map(|it| it.workers)
-        .map(|(worker, _)| worker)
-        .collect()
+fn recorded_worker((worker, seen_at): (HostWorker, Timestamp)) -> Option<KnownWorker> {
+    Some(KnownWorker {
+        worker: WorkerId::new("recorded").ok()?,
+        owner: None,
+        queues: worker.queues.into_iter().collect(),
+        first_seen_at: seen_at,
+        last_seen_at: seen_at,
+        leased: 0,
+        polling: 0,
+        has_claimed: true,
+        draining: false,
+        filter: ClaimFilter {
+            kinds: worker.kinds,
+            labels: worker.labels,
+            ..ClaimFilter::default()
+        },
+    })
 }
 
-fn serves(worker: &HostWorker, queue: &str) -> bool {
-    match queue == ALL_HOSTS_QUEUE {
-        true => worker.host_queue().is_some(),
-        false => worker.queues.is_empty() || worker.queues.iter().any(|it| it.as_str() == queue),
-    }
+/// Whether a worker gets commands for all hosts.
+fn has_host_queue(worker: &KnownWorker) -> bool {
+    let abilities = HostWorker {
+        queues: worker.queues.iter().cloned().collect(),
+        kinds: None,
+        labels: worker.filter.labels.clone(),
+    };
+    abilities.host_queue().is_some()
 }
 
 fn start_advice(queue: &str) -> String {

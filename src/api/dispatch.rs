@@ -303,6 +303,7 @@ impl Api {
 
     async fn run_handler(self: &Arc<Self>, route: &Route, call: Box<Call>) -> Result<Reply, Error> {
         check_path_object(self, route, &call)?;
+        let target = (route.method == "PUT").then(|| call.request.path.clone());
         let mut handling = (route.handler.run)(Arc::clone(self), *call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
@@ -310,7 +311,11 @@ impl Api {
                 Corrections::during(Some(&corrections), || plain.as_mut().poll(context))
             }));
         }
-        handling.await
+        let reply = handling.await?;
+        Ok(match target {
+            Some(path) => reply.created_at(path),
+            None => reply,
+        })
     }
 
     /// Runs a write on a temporary copy of the state.
@@ -327,7 +332,7 @@ impl Api {
         if reply.status == 201 {
             reply.status = 200;
         }
-        let told = |name: &str| !matches!(name, "etag" | "x-log-index");
+        let told = |name: &str| !matches!(name, "etag" | "location" | "x-log-index");
         reply.headers.retain(|(name, _)| told(name));
         Ok(reply.with("x-dry-run", "true"))
     }

@@ -22,9 +22,9 @@ use crate::Api;
 use crate::access::CallerPermissions;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::{Timestamp, duration};
-use punctual_leader::KnownWorker;
 use punctual_model::circuit_breaker::{Brake, BrakeState};
 use punctual_model::policy::{PauseInfo, RateLimit};
+use punctual_problems::ConnectedWorkers;
 use punctual_state::grant_conditions::{BlockReason, GrantCondition, GrantSubject};
 use punctual_state::memory::MemoryState;
 use punctual_state::reader::StateReader;
@@ -39,8 +39,7 @@ struct Explainer<'a> {
     reader: StateReader<'a>,
     /// The cluster's time.
     now: Timestamp,
-    /// Workers that the leader has seen.
-    workers: Vec<KnownWorker>,
+    workers: ConnectedWorkers,
     /// General remarks to add to the explanation, besides its list of conditions.
     notes: Vec<String>,
     rights: &'a CallerPermissions,
@@ -49,14 +48,19 @@ struct Explainer<'a> {
 impl<'a> Explainer<'a> {
     fn of(api: &'a Api, rights: &'a CallerPermissions) -> Self {
         // Query the leader before taking the state lock, because the leader takes that lock too.
-        let (workers, now, clock) = (api.leader.workers(), api.leader.now(), api.leader.clock());
+        let (workers, now, clock) = (
+            api.leader.recent_workers(),
+            api.leader.now(),
+            api.leader.clock(),
+        );
         let doubt = "no other node confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by how much";
         let reader = api.replica.read();
+        let now = now.max(reader.now());
         Self {
             api,
-            now: now.max(reader.now()),
+            now,
             reader,
-            workers,
+            workers: ConnectedWorkers::new(workers, now),
             notes: match clock.accepted {
                 true => Vec::new(),
                 false => vec![doubt.to_owned()],

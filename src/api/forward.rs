@@ -172,6 +172,10 @@ impl ForwardHandler for ForwardReceiver {
                 api.problems.nodes.receive(from, message.body);
                 return encode_reply(&Reply::empty());
             }
+            if message.path == crate::node_settings::PATH {
+                api.settings.receive(from, message.body);
+                return encode_reply(&Reply::empty());
+            }
             if message.path == access::NOTES_PATH {
                 return encode_reply(
                     &receive_records(&api, &request.slice_ref(message.body)).await,

@@ -13,6 +13,7 @@ use punctual_base::ids::{ChannelId, TenantId};
 use punctual_base::{feature, http_job};
 use punctual_model::notification::Notify;
 use punctual_model::schedule::JobTemplate;
+use punctual_problems::workers::{WorkerState, worker_state};
 use punctual_validate::convert::json::is_small_enough_to_parse;
 use punctual_validate::convert::{http_call, notify};
 use punctual_validate::problem::{Code, Error};
@@ -248,6 +249,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
             Some((tenant, &manifest.name, requests))
         }),
     );
+    warnings.extend(warnings_about_secrets(api, manifests));
     // Do not warn about a missing notification channel if one of these manifests creates it.
     for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
         if kind == punctual_model::control::ResourceKind::Channel {
@@ -256,6 +258,27 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
         }
     }
     warnings
+}
+
+/// Checks the channels in `manifests` that refer to secrets, because applying one too early stops its notifications.
+fn warnings_about_secrets(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
+    let channels = manifests.iter().filter_map(|manifest| {
+        let (kind, name) = manifest.resource()?;
+        let is_checked = kind == punctual_model::control::ResourceKind::Channel
+            && is_small_enough_to_parse(&manifest.spec)
+            && manifest.spec.text().contains("${");
+        let channel: wire::Channel = is_checked.then(|| manifest.spec.parse().ok())??;
+        Some((name, name.split_once('/')?.0, channel))
+    });
+    let mut all = Vec::new();
+    for (name, tenant, channel) in channels.take(CHECKED_ITEMS_MAX) {
+        let found = channel_warnings(api, tenant, &channel).into_iter();
+        all.extend(found.map(|warning| Warning {
+            code: "channel_cannot_send".to_owned(),
+            detail: format!("Channel/{name}: {}", warning.detail),
+        }));
+    }
+    all
 }
 
 /// Warnings about notifications that are sent over HTTP or to channels.
@@ -330,9 +353,12 @@ fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Ve
 
 /// Whether no HTTP worker is connected. Always `false` on a follower, because only the leader tracks workers.
 fn lacks_http_workers(api: &Api) -> bool {
-    let shows_label =
-        |seen: &punctual_leader::KnownWorker| http_job::has_label(&seen.filter.labels);
-    api.leader.is_leading() && !api.leader.workers().iter().any(shows_label)
+    let (workers, now) = (api.leader.recent_workers(), api.leader.now());
+    let mut http = workers
+        .iter()
+        .filter(|it| http_job::has_label(&it.filter.labels));
+    api.leader.is_leading()
+        && http.all(|it| worker_state(it, &api.replica.memory(), now) == WorkerState::Silent)
 }
 
 fn missing_channel(name: &str) -> Warning {

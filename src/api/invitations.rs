@@ -9,6 +9,8 @@ use punctual_base::command_job::host_queue;
 use punctual_base::ids::QueueId;
 
 const PREFIX: &str = "punctual_invitation_";
+/// Begins the line of an authority's file that holds the public half of the recovery key. PEM parsers skip it.
+pub const RECIPIENT_LINE: &str = "# recovery recipient: ";
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 /// The local data of a node with an `authority_file`. None of it is replicated.
@@ -20,6 +22,8 @@ pub struct Inviter {
     pub authority: String,
     /// The keys of `[http_calls]`, in TOML.
     pub http_calls: Mutex<String>,
+    /// All settings in effect that differ from their defaults, in TOML, for complete backups.
+    pub settings: Mutex<String>,
     /// Returns the highest `node_id` that this node has seen as a member, even if that member was removed.
     pub last_node: Box<dyn Fn() -> Option<u64> + Send + Sync>,
 }
@@ -72,6 +76,13 @@ impl InvitationText {
 #[must_use]
 pub fn fingerprint(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(bytes))
+}
+
+/// The public half of the recovery key in the text of an authority's file, if complete backups are on.
+#[must_use]
+pub fn recovery_recipient(pem: &str) -> Option<&str> {
+    let mut lines = pem.lines().map(str::trim);
+    lines.find_map(|line| line.strip_prefix(RECIPIENT_LINE))
 }
 
 /// The text that a new node sends on its ports, so that the leader knows that it has reached the right machine.

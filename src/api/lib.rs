@@ -25,17 +25,20 @@ pub mod disk_stall;
 pub mod dispatch;
 pub mod downgrade_warnings;
 pub mod embedded;
+pub mod expected_backups;
 pub mod explain;
 pub mod forward;
 pub mod http_jobs;
 pub mod idempotency;
 pub mod invitations;
+pub mod joined_hosts;
 pub mod leases;
 pub mod locks;
 pub mod logs;
 pub mod members;
 pub mod memory;
 pub mod metrics;
+pub mod node_settings;
 pub mod offload;
 pub mod pages;
 pub mod problems;
@@ -66,7 +69,9 @@ use punctual_leader::Leader;
 use punctual_leader::rule_compiler::RuleCompiler;
 use punctual_oidc::{Sso, UserSignIn};
 use punctual_raft::{Consensus, RequestForwarder};
+use punctual_state::backup::manifest::Manifest;
 use punctual_state::replica::Replica;
+use punctual_store::Checkpoint;
 use punctual_wire::limits::BACKUPS_AT_ONCE;
 
 #[derive(Clone, Debug)]
@@ -109,6 +114,10 @@ pub struct ApiComponents {
     pub config: ApiConfig,
 }
 
+/// Adds the files of a complete backup to a checkpoint, or says why it cannot.
+pub type BackupCompleter =
+    fn(&Api, Arc<dyn Checkpoint>, &Manifest) -> Result<Arc<dyn Checkpoint>, String>;
+
 /// The state that all requests of a node share.
 pub struct Api {
     pub leader: Arc<Leader>,
@@ -137,6 +146,7 @@ pub struct Api {
     pub problems: problems::ProblemWatch,
     /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Pool>,
+    pub backup_completer: OnceLock<BackupCompleter>,
     pub shares: tenant_shares::TenantRequestLimits,
     /// Limits the number of threads that run expensive requests.
     threads: Arc<Pool>,
@@ -147,7 +157,9 @@ pub struct Api {
     pub sso: parking_lot::RwLock<Sso>,
     /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
-    pub expects_backups: AtomicBool,
+    /// Set on a node that has a backup schedule.
+    pub backup_schedule: OnceLock<expected_backups::BackupSchedule>,
+    pub settings: node_settings::KnownSettings,
     pub disk_stall: disk_stall::DiskStall,
     pub runner: parking_lot::Mutex<embedded::RunnerState>,
     stopping: AtomicBool,
@@ -182,13 +194,15 @@ impl Api {
             token_of_file: OnceLock::new(),
             problems: problems::ProblemWatch::default(),
             backups: Pool::new(BACKUPS_AT_ONCE.longest(), 0, Sharing::Separate),
+            backup_completer: OnceLock::new(),
             threads: Pool::new(offload::THREADS, 0, Sharing::Separate),
             pages: OnceLock::new(),
             http_worker: OnceLock::new(),
             inviter: OnceLock::new(),
             sso: parking_lot::RwLock::default(),
             member_changes: Arc::default(),
-            expects_backups: AtomicBool::new(false),
+            backup_schedule: OnceLock::new(),
+            settings: node_settings::KnownSettings::default(),
             disk_stall: disk_stall::DiskStall::default(),
             runner: parking_lot::Mutex::default(),
             stopping: AtomicBool::new(false),
@@ -204,11 +218,6 @@ impl Api {
     /// Registers the console's web pages. Later calls have no effect.
     pub fn set_pages(&self, pages: Arc<dyn WebPages>) {
         let _set_once = self.pages.set(pages);
-    }
-
-    /// Records that this node has a backup schedule. Without one, old backup results are not shown and raise no alerts.
-    pub fn expect_backups(&self) {
-        self.expects_backups.store(true, Ordering::Relaxed);
     }
 
     /// Sets or replaces the issuers for single sign-on.
@@ -246,6 +255,7 @@ impl Api {
             secrets: Vec::new(),
             parent: None,
             expires_at: None,
+            created_by: None,
             ..token.spec.clone()
         });
         Some(format!("{permissions:?}"))

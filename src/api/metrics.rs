@@ -35,6 +35,10 @@ punctual_leader::metrics! {
     NodeMetric {
         LastSuccess: Gauge "schedule_last_success_timestamp_seconds" Seconds ["tenant" "schedule"]
             "Unix time of the schedule's last success, or 0 if it has none. Covers the first 500 schedules by tenant and name; for others, use the notification `not_succeeded_within`.";
+        SchedulesOmitted: Gauge "metrics_schedules_omitted" Count []
+            "Schedules that have no series in `punctual_schedule_last_success_timestamp_seconds`, because it covers only 500.";
+        ReadyAgesOmitted: Gauge "metrics_ready_ages_omitted" Count []
+            "Queues with ready executions that `punctual_oldest_ready_age_seconds` leaves out, because it covers only 2,000 pairs of queue and tenant.";
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]
             "How long the oldest ready execution has been waiting for a worker, by queue."
             => "Alert if this age is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
@@ -76,6 +80,9 @@ punctual_leader::metrics! {
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
             => "Alert if less than two weeks (1,209,600 seconds) remain. Replace the certificate file; no restart is needed.";
+        DeadlineLeft: Gauge "deadline_left_seconds" Seconds ["kind" "tenant" "name"]
+            "Time until a `certificate` of this node, a `token` in use, the dates of a `calendar` or the `tzdata` run out. A series appears two weeks ahead, and is negative afterwards."
+            => "Alert if any series exists. `punctual status` shows each deadline and its next step.";
         BackupAge: Gauge "backup_age_seconds" Seconds []
             "Age of the last good scheduled backup. Absent without `backup.schedule`, and before the first backup."
             => "Alert if the last backup is older than the backup interval plus the time that a backup takes. `punctual status` shows the cause.";
@@ -84,7 +91,7 @@ punctual_leader::metrics! {
         ChannelsFailing: Gauge "channels_failing" Count []
             "Channels that cannot deliver. `punctual status` shows their errors.";
         DeadLettersDropped: Counter "dead_letters_dropped_total" Count ["queue"]
-            "Dead letters that the queue's limit removed. Every node reports the cluster's total.";
+            "Dead letters that the queue's limit removed. Every node reports the cluster's total. Only the 100 oldest queues have their own series.";
         Problems: Gauge "problems" Count ["tenant" "cause"]
             "Problems that nobody has acknowledged, as the leader sees them. `tenant` is empty for those of the cluster."
             => "Alert above 0. `punctual status` shows each problem and its next step.";
@@ -113,6 +120,9 @@ punctual_leader::metrics! {
             "Open executions, by queue and state. `parked` executions are waiting for their concurrency key.";
         Backlog: Gauge "queue_backlog" Count ["queue"]
             "Running plus ready executions, for scaling workers. Executions that are blocked by a pause, or by `max_leased` of the queue or tenant, are not counted.";
+        BusyQueuesOmitted: Gauge "metrics_busy_queues_omitted" Count []
+            "Queues that have work, but are counted as `_other`."
+            => "Alert if it is above 0: autoscalers and alerts do not see these queues. Raise `metrics_busy_queues_max`. `punctual status` names the queues.";
         Brakes: Gauge "brakes" Count ["scope" "state"]
             "Circuit breakers, by scope and state (`released`, `engaged` or `opening`)."
             => "Alert if a circuit breaker is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";

@@ -20,6 +20,7 @@ impl Viewer for CallerPermissions {
         self.any(|it| match access {
             Access::Tenant(tenant) => it.allows_tenant(tenant),
             Access::WholeTenant(tenant) => it.allows_tenant(tenant) && it.allows_all_queues(),
+            Access::OwnToken(id) => self.token.as_ref().is_some_and(|own| own.holder() == id),
             Access::AllQueues => self.allows_all_queues(),
             Access::Queue(tenant, queue) => it.allows_tenant(tenant) && it.allows_queue(queue),
             Access::Jobs(tenant, state, queue) => {

@@ -22,7 +22,8 @@ use punctual_calendar::planner::identity;
 use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::policy::Overlap;
-use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
+use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord};
+use punctual_problems::deadlines::Deadline;
 use punctual_problems::{Diagnosis, text};
 use punctual_state::memory::MemoryState;
 use punctual_state::reader::{StateReader, StoredExecution};
@@ -212,6 +213,8 @@ pub struct ScheduleView<'a> {
     row: &'a Schedule,
     queue: String,
     now: Timestamp,
+    /// The notices about the schedule's calendars.
+    calendar_warnings: Vec<wire::Warning>,
     /// The schedule's compiled rule, or `None` if a calendar or time zone that it names is missing.
     pub rule: Option<CompiledRule>,
 }
@@ -241,6 +244,9 @@ impl ScheduleView<'_> {
         warnings.extend(
             planned.and_then(|(rule, next)| long_retries(&row.spec, rule, next.nominal_at)),
         );
+        if !matches!(status.state, ScheduleState::Completed { .. }) {
+            warnings.extend_from_slice(&self.calendar_warnings);
+        }
         let shown = schedule::ScheduleResponseContext {
             tenant: self.tenant,
             queue: self.queue.clone(),
@@ -297,6 +303,20 @@ fn compile_with(
         })
 }
 
+/// Warns about each calendar whose dates end before the schedule does.
+fn calendar_warnings(data: &CalendarData, row: &Schedule, now: Timestamp) -> Vec<wire::Warning> {
+    let rule = &row.spec.rule;
+    let deadline = |name: &String| {
+        let calendar = data.calendars.get(&row.tenant)?.get(name.as_str())?;
+        Deadline::of_calendar(&calendar.id, &calendar.versions.first()?.spec, now)
+    };
+    let deadlines = rule.calendars.iter().filter_map(deadline);
+    deadlines
+        .filter(|it| rule.end_at.is_none_or(|end| end >= it.at))
+        .map(|it| text::holidays_warning(&it))
+        .collect()
+}
+
 /// Collects the data needed to show a schedule. The caller must not hold the state lock.
 #[must_use]
 pub fn view_schedule<'a>(
@@ -315,6 +335,7 @@ pub fn view_schedule<'a>(
         row,
         queue,
         now,
+        calendar_warnings: calendar_warnings(&calendars, row, api.leader.now().shown()),
         rule: compile_with(api, &calendars, tenant, (row, status)).ok(),
     }
 }

@@ -161,6 +161,15 @@ impl Reply {
         self.with("x-outcome", outcome_name(written))
     }
 
+    /// Adds the `Location` header if the status is 201.
+    #[must_use]
+    pub fn created_at(self, path: impl std::fmt::Display) -> Self {
+        match self.status {
+            201 => self.with("location", path.to_string()),
+            _ => self,
+        }
+    }
+
     /// Adds the `Idempotency-Replayed` header if `replayed` is true.
     #[must_use]
     pub fn replayed(self, replayed: bool) -> Self {

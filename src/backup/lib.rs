@@ -19,8 +19,10 @@
 
 mod backup_directory;
 mod check;
+mod clients;
 mod input_directory;
 mod receive;
+pub mod recovery;
 mod restore;
 mod scheduled;
 #[cfg(test)]
@@ -28,7 +30,8 @@ mod tests;
 
 pub use backup_directory::{Found, list};
 pub use check::{check, check_with_cache, manifest};
+pub use clients::Clients;
 pub use input_directory::Source;
 pub use receive::Incoming;
-pub use restore::{RestoreError, Restored, restore, restore_with_admin};
+pub use restore::{RestoreError, Restored, check_restorable, restore, restore_with_admin};
 pub use scheduled::on_schedule;

@@ -7,7 +7,8 @@
 
 use std::path::Path;
 
-use super::check::{CACHE_BYTES, MEMTABLE_BYTES, manifest, read_file};
+use super::check::{CACHE_BYTES, MEMTABLE_BYTES, check, manifest, read_file};
+use super::recovery::is_recovery_file;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_config::ServeConfig;
@@ -62,6 +63,28 @@ pub struct Restored {
     pub renewed: RestorePlan,
 }
 
+/// Reads the manifest of a backup that is not later than `wall`.
+fn manifest_before(path: &Path, wall: Timestamp) -> Result<Manifest, RestoreError> {
+    let manifest = manifest(path)?;
+    if wall < manifest.log_time {
+        let log_time = manifest.log_time;
+        return Err(RestoreError::Clock { wall, log_time });
+    }
+    Ok(manifest)
+}
+
+/// Makes the checks of [`restore`] without writing anything.
+///
+/// # Errors
+/// The error with which a restore would reject the backup.
+pub fn check_restorable(path: &Path, wall: Timestamp) -> Result<Manifest, RestoreError> {
+    let (manifest, report) = (manifest_before(path, wall)?, check(path)?);
+    match report.is_sound() {
+        true => Ok(manifest),
+        false => Err(RestoreError::Unsound(report.problem_count)),
+    }
+}
+
 /// Restores the backup in `path` into the configured data directory. `wall` is the current time, and `draw` is a random
 /// number for the new cluster's id.
 ///
@@ -87,16 +110,12 @@ pub fn restore_with_admin(
     draw: u64,
     admin: Option<&str>,
 ) -> Result<Restored, RestoreError> {
-    let manifest = manifest(path)?;
-    if wall < manifest.log_time {
-        let log_time = manifest.log_time;
-        return Err(RestoreError::Clock { wall, log_time });
-    }
+    let manifest = manifest_before(path, wall)?;
     let data = DataDir::begin_restore(&config.data_dir)?;
     let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let store = RocksStore::open(data.path(), &memory)?;
     let mut staging = store.stage()?;
-    for listed in &manifest.files {
+    for listed in manifest.files.iter().filter(|it| !is_recovery_file(it)) {
         staging.append(&listed.name, &[])?;
         read_file(path, listed, |piece| staging.append(&listed.name, piece))?;
     }

@@ -16,23 +16,22 @@ use crate::backup_directory::{prune, remove};
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
+use punctual_api::expected_backups::{BackupSchedule, RETRY, missing};
 use punctual_api::request::Request;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::rt::blocking;
 use punctual_base::ticks::next_tick;
-use punctual_base::time::{Millis, Timestamp};
+use punctual_base::time::Timestamp;
 use punctual_budget::{MemoryBudget, Part, Permit};
-use punctual_calendar::CompiledRule;
 use punctual_config::{BackupConfig, ServeConfig};
 use punctual_model::cluster::{BackupAttempt, ClusterState};
-use punctual_model::command::Envelope;
-use punctual_model::command::admin::RecordBackup;
+use punctual_model::command::admin::{ExpectBackups, RecordBackup};
+use punctual_model::command::{Command, Envelope};
+use punctual_problems::facts::MissingBackup;
 use punctual_state::backup::manifest::Manifest;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
-const RETRY: Millis = Millis::minutes(5);
 /// The pause after a backup's result could not be written to the Raft log. Without it, the same backup would be taken
 /// again at once.
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
@@ -49,29 +48,26 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
     let Some((rule, directory)) = config.rule().zip(config.directory.clone()) else {
         return Box::pin(std::future::ready(()));
     };
-    api.expect_backups();
+    api.backup_schedule.get_or_init(|| BackupSchedule {
+        rule,
+        timeout: config.timeout,
+        uploads: !config.command.is_empty(),
+    });
     let runner = BackupScheduler {
         api,
         config,
         directory,
         not_uploaded: None,
+        lost_since: None,
     };
-    Box::pin(runner.run(rule))
+    Box::pin(runner.run())
 }
 
-/// Whether a backup is due at the cluster's time `now`. The first one is due at once, so that a wrong setting shows
-/// immediately.
-pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp) -> bool {
-    let Some(latest) = cluster
-        .failed_backup
-        .as_ref()
-        .or(cluster.last_backup.as_ref())
-    else {
-        return true;
-    };
-    let next = rule.next(cluster.corrections.shown(latest.started_at));
-    next.is_some_and(|fire| fire.nominal <= cluster.corrections.shown(now))
-        || (latest.error.is_some() && now.since(latest.started_at) >= RETRY)
+/// Whether a backup is due at the cluster's time `now`.
+fn is_due(schedule: &BackupSchedule, cluster: &ClusterState, now: Timestamp) -> bool {
+    let (next, failed) = (schedule.next(cluster), cluster.failed_backup.as_ref());
+    next.is_some_and(|at| at <= cluster.corrections.shown(now))
+        || failed.is_some_and(|it| now.since(it.started_at) >= RETRY)
 }
 
 /// Borrows the memory of the verifying process from the store's cache, because a container's limit includes child
@@ -89,19 +85,16 @@ struct BackupScheduler {
     directory: PathBuf,
     /// A verified backup whose upload failed. The next one replaces it, so that retries do not fill the directory.
     not_uploaded: Option<PathBuf>,
+    /// When this leader found that the newest backup had left with a removed node.
+    lost_since: Option<Timestamp>,
 }
 
 impl BackupScheduler {
-    async fn run(mut self, rule: CompiledRule) {
+    async fn run(mut self) {
         loop {
             next_tick(INTERVAL).await;
             let started_at = self.api.leader.now();
-            let is_wanted = self.api.leader.is_leading() && {
-                let state = self.api.replica.memory();
-                state.cluster.has(feature::SCHEDULED_BACKUPS)
-                    && is_due(&rule, &state.cluster, started_at)
-            };
-            if !is_wanted {
+            if !self.api.leader.is_leading() || !self.prepare(started_at).await {
                 continue;
             }
             let taken = tokio::time::timeout(self.config.timeout, self.take()).await;
@@ -118,13 +111,59 @@ impl BackupScheduler {
                     .as_ref()
                     .err()
                     .map(|text| text.chars().take(ERROR_CHARACTERS).collect()),
+                is_uploaded: (self.api.replica.memory().cluster)
+                    .has(feature::EXPECTED_BACKUPS)
+                    .then_some(taken.is_ok() && !self.config.command.is_empty()),
                 name: taken.unwrap_or_default(),
             };
-            let record = Envelope::leader(RecordBackup { attempt }.into());
-            if self.api.leader.submit(vec![record]).await.is_err() {
+            if !self.record(RecordBackup { attempt }.into()).await {
                 tokio::time::sleep(UNRECORDED_PAUSE).await;
             }
         }
+    }
+
+    async fn record(&self, command: Command) -> bool {
+        let envelopes = vec![Envelope::leader(command)];
+        self.api.leader.submit(envelopes).await.is_ok()
+    }
+
+    /// Returns whether to take a backup now. First records that backups are expected, so that even the first backup
+    /// says so to a cluster that is restored from it.
+    async fn prepare(&mut self, now: Timestamp) -> bool {
+        let (is_wanted, is_news) = {
+            let cluster = &self.api.replica.memory().cluster;
+            let schedule = self.api.backup_schedule.get();
+            let is_wanted = cluster.has(feature::SCHEDULED_BACKUPS)
+                && schedule.is_some_and(|it| is_due(it, cluster, now));
+            let stored = cluster.backup_expectation;
+            let is_news = stored.is_none_or(|it| is_wanted && !it.is_expected);
+            (is_wanted, is_news && cluster.has(feature::EXPECTED_BACKUPS))
+        };
+        if is_news {
+            // A backup matters more than this record, which the next round repeats.
+            self.record(ExpectBackups { is_expected: true }.into())
+                .await;
+        }
+        is_wanted || self.must_replace_lost(now).await
+    }
+
+    /// A backup that left with a removed node is repeated like a failed one. The pause spares a new node that is still
+    /// copying the state.
+    async fn must_replace_lost(&mut self, now: Timestamp) -> bool {
+        let Some(MissingBackup::OnRemovedNode { name, .. }) = missing(&self.api) else {
+            self.lost_since = None;
+            return false;
+        };
+        let last = self.api.replica.memory().cluster.last_backup.clone();
+        // The nodes may share the directory, or an admin may have copied the backup here.
+        let copy = self.directory.join(name);
+        let is_here = self.on_disk(move || Ok(copy.is_dir())).await == Ok(true);
+        if let Some(mut attempt) = last.filter(|_| is_here) {
+            attempt.node = self.api.config.node;
+            self.record(RecordBackup { attempt }.into()).await;
+            return false;
+        }
+        now.since(*self.lost_since.get_or_insert(now)) >= RETRY
     }
 
     /// Takes one backup, and returns its name.
@@ -257,22 +296,27 @@ mod tests {
             schedule: Some("CRON_TZ=Europe/Berlin 0 3 * * *".to_owned()),
             ..BackupConfig::default()
         };
-        let rule = config.rule().unwrap();
+        let schedule = BackupSchedule {
+            rule: config.rule().unwrap(),
+            timeout: config.timeout,
+            uploads: false,
+        };
         let at = |time: &str| Timestamp::parse_rfc3339(&format!("2026-01-{time}:00Z")).unwrap();
         let attempt = |time: &str, error: Option<&str>| BackupAttempt {
             started_at: at(time),
             node: 1,
             name: String::new(),
             error: error.map(str::to_owned),
+            is_uploaded: None,
         };
         let mut cluster = ClusterState::default();
-        assert!(is_due(&rule, &cluster, at("05T12:00")));
+        assert!(is_due(&schedule, &cluster, at("05T12:00")));
         cluster.last_backup = Some(attempt("05T02:00", None));
         let due = ["05T02:00", "06T01:59", "06T02:00", "09T12:00"]
-            .map(|time| is_due(&rule, &cluster, at(time)));
+            .map(|time| is_due(&schedule, &cluster, at(time)));
         assert_eq!(due, [false, false, true, true]);
         cluster.failed_backup = Some(attempt("06T02:00", Some("no space")));
-        let due = ["06T02:04", "06T02:05"].map(|time| is_due(&rule, &cluster, at(time)));
+        let due = ["06T02:04", "06T02:05"].map(|time| is_due(&schedule, &cluster, at(time)));
         assert_eq!(due, [false, true]);
     }
 }

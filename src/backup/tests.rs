@@ -20,9 +20,10 @@ use punctual_state::backup::archive::ArchiveWriter;
 use punctual_state::backup::manifest::{FOLDER, Manifest, NAME};
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::Checkpoint;
 use punctual_store::log::{LogBody, LogRecord, LogStore, Position};
 
-const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 fn memory() -> RocksResourceLimits {
     RocksResourceLimits::new(1 << 20, 1 << 20)
@@ -30,6 +31,14 @@ fn memory() -> RocksResourceLimits {
 
 /// The archive of a state with a tenant `acme`, made at `taken_at`.
 fn archive(taken_at: Timestamp) -> Vec<u8> {
+    archive_of(taken_at, |checkpoint, _| checkpoint)
+}
+
+/// Like [`archive`], with the files that `complete` adds.
+pub(crate) fn archive_of(
+    taken_at: Timestamp,
+    complete: impl FnOnce(Arc<dyn Checkpoint>, &Manifest) -> Arc<dyn Checkpoint>,
+) -> Vec<u8> {
     let dir = tempfile::tempdir().expect("a directory");
     let store = RocksStore::open(dir.path(), &memory()).expect("a store");
     let replica = Replica::open(Arc::new(store)).expect("a replica");
@@ -73,7 +82,7 @@ fn archive(taken_at: Timestamp) -> Vec<u8> {
         ..Manifest::default()
     };
     let checkpoint = replica.store().checkpoint().expect("a checkpoint");
-    let mut packing = ArchiveWriter::new(checkpoint, about);
+    let mut packing = ArchiveWriter::new(complete(checkpoint, &about), about);
     let mut archive = Vec::new();
     while let Some(piece) = packing.next_chunk().expect("a piece") {
         archive.extend(piece);
@@ -81,7 +90,7 @@ fn archive(taken_at: Timestamp) -> Vec<u8> {
     archive
 }
 
-fn put(shelf: &Path, archive: &[u8]) -> Result<PathBuf, Fault> {
+pub(crate) fn put(shelf: &Path, archive: &[u8]) -> Result<PathBuf, Fault> {
     let mut incoming = Incoming::begin(shelf)?;
     for piece in archive.chunks(10_000) {
         incoming.take(piece)?;

@@ -123,6 +123,7 @@ bounds! {
     FAIR_SCAN_JOBS: 0 ..= 500_000 "items", "Ready executions of a tenant that a new leader scans for keys before it starts any of them, in a queue with `fair_keys`.";
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
     PROBLEMS_LISTED: 1 ..= 1_000 "items", "Problems in one response.";
+    PROBLEMS_ACKNOWLEDGED: 0 ..= 1_000 "items", "Problems that one request acknowledges. The response says if more match.";
     PROBLEMS_EXAMINED: 0 ..= 10_000 "items", "Schedules or jobs of each sort that are examined for one tenant's problems.";
     EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants examined when explaining a queue.";
     EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions examined when explaining a queue.";
@@ -192,6 +193,7 @@ bounds! {
     OPERATIONS_KEPT: 0 ..= 1_000 "items", "Bulk operations that the cluster keeps, including finished ones.";
     TOKEN_NAMES: 1 ..= 100 "items", "Tenant names and prefixes, or queue names and prefixes, in one token's scope.";
     TOKEN_LIFE_MS: 1_000 ..= 315_360_000_000 "ms", "Lifetime of a token that expires.";
+    DEADLINE_SERIES: 0 ..= 100 "items", "Deadlines of each kind with their own series of `punctual_deadline_left_seconds`. The others share the name `_other`.";
     TOKEN_OVERLAP_MS: 0 ..= 2_592_000_000 "ms", "How long a token's old secret stays valid after rotation.";
     MANIFESTS: 0 ..= 20_000 "items", "Manifests in one plan. The same limit applies to its changes.";
     SPEC_BYTES: 0 ..= 65_536 "bytes", "`spec` of a manifest, as JSON text.";
@@ -398,7 +400,7 @@ fields! {
     }
     RetryPreview { count: PREVIEW_COUNT, }
     RevokeLeases { leases: BATCH_ITEMS, }
-    RotateToken { keep_old: TOKEN_OVERLAP_MS, }
+    RotateToken { keep_old: TOKEN_OVERLAP_MS, expires_in: TOKEN_LIFE_MS, }
     Rule {
         cron: CRON_CHARACTERS,
         every: EVERY_MS,

@@ -262,6 +262,8 @@ words! {
         DailyReminder: "daily_reminder",
         /// Extends `problems` with the recommended rules, which include `daily_reminder`.
         Recommended: "recommended",
+        /// Extends `problems` with one daily message about all open problems, in place of a reminder of each.
+        DailyDigest: "daily_digest",
     }
 
     /// How an attempt ended.

@@ -171,11 +171,15 @@ impl NotificationSender {
                 return email::send(delivery, &channel, &message, &id, reached).await;
             }
             ChannelType::PagerDuty => {
-                let incident = service_formats::dedup_key(
-                    stored.cluster_id,
-                    &lease.tenant,
-                    &notification.source,
-                );
+                // PagerDuty pages nobody for an event that joins an open incident, so each piece of news has its own.
+                let source = match notification.problem_id() {
+                    Some(punctual_model::alert::NEWS) => {
+                        format!("{}/{}", notification.source, lease.execution_id)
+                    }
+                    _ => notification.source.clone(),
+                };
+                let incident =
+                    service_formats::dedup_key(stored.cluster_id, &lease.tenant, &source);
                 let first = send(
                     delivery,
                     work,

@@ -212,6 +212,7 @@ fn details(event: &Event, tone: MessageSeverity) -> String {
     if let (Some(_), Some(cause)) = (&event.name, &event.reason) {
         let cause = cause.replace('_', " ");
         return match &event.next_step {
+            Some(step) if punctual_model::alert::is_bulletin(&cause) => format!("Next: {step}."),
             Some(step) => format!("Cause: {cause}. Next: {step}."),
             None => format!("The problem ({cause}) is closed."),
         };

@@ -18,6 +18,7 @@ mod http_job;
 mod import;
 mod limits_and_pauses;
 mod reference;
+mod tokens;
 
 /// An HTTP server that sends scripted responses in order, and records the requests.
 struct ScriptedServer {

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
-use punctual_wire::v1::{Forecast, Schedule};
-use punctual_wire::{Calendar, Instant, Page, PutTzdata, Tzdata};
+use punctual_wire::v1::{Calendar, Forecast, Schedule};
+use punctual_wire::{Instant, Page, PutTzdata, Tzdata};
 
 /// Extra time for the server to compare every time zone with the current data.
 const TZDATA_WAIT: Duration = Duration::from_secs(20);
@@ -18,55 +18,6 @@ const FORECAST_WAIT: Duration =
 impl Client {
     fn calendar_path(&self, name: &str, rest: &str) -> String {
         self.tenant_path(&format!("calendars/{}{rest}", segment(name)))
-    }
-
-    /// Creates or replaces a calendar. `body` is a [`Calendar`] or JSON of that form. A dry run lists the runs whose
-    /// times would change, starting at `cursor`.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 422 `invalid_request`; 412 `revision_mismatch` when the body has another revision.
-    pub async fn put_calendar<B: Serialize + ?Sized + Sync>(
-        &self,
-        name: &str,
-        body: &B,
-        dry_run: bool,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Calendar>, Error> {
-        let call = Self::with_body(Method::Put, self.calendar_path(name, ""), body)?;
-        self.call(
-            call.query("dry_run", dry_run.then_some(true))
-                .query("cursor", cursor),
-        )
-        .await
-    }
-
-    /// Reads a calendar and the number of schedules that use it.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `calendar_not_found`.
-    pub async fn get_calendar(&self, name: &str) -> Result<Answer<Calendar>, Error> {
-        self.read(self.calendar_path(name, "")).await
-    }
-
-    /// The last ten definitions of a calendar, newest first.
-    ///
-    /// # Errors
-    /// [`Error::Problem`]: 404 `calendar_not_found`.
-    pub async fn calendar_generations(&self, name: &str) -> Result<Answer<Page<Calendar>>, Error> {
-        self.read(self.calendar_path(name, "/generations")).await
-    }
-
-    /// One page of the tenant's calendars in order of their names.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub async fn list_calendars(
-        &self,
-        page_size: Option<u32>,
-        cursor: Option<&str>,
-    ) -> Result<Answer<Page<Calendar>>, Error> {
-        self.call(paged(self.tenant_path("calendars"), page_size, cursor))
-            .await
     }
 
     /// Deletes a calendar that no schedule uses.
@@ -106,6 +57,63 @@ impl Client {
 }
 
 impl V1<'_> {
+    /// Creates or replaces a calendar. `body` is a [`Calendar`] or JSON of that form. A dry run lists the runs whose
+    /// times would change, starting at `cursor`.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request`; 412 `revision_mismatch` when the body has another revision.
+    pub async fn put_calendar<B: Serialize + ?Sized + Sync>(
+        self,
+        name: &str,
+        body: &B,
+        dry_run: bool,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Calendar>, Error> {
+        let call = Client::with_body(Method::Put, self.client.calendar_path(name, ""), body)?;
+        self.client
+            .call(
+                call.query("dry_run", dry_run.then_some(true))
+                    .query("cursor", cursor),
+            )
+            .await
+    }
+
+    /// Reads a calendar and the number of schedules that use it.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `calendar_not_found`.
+    pub async fn get_calendar(self, name: &str) -> Result<Answer<Calendar>, Error> {
+        self.client.read(self.client.calendar_path(name, "")).await
+    }
+
+    /// The last ten definitions of a calendar, newest first.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `calendar_not_found`.
+    pub async fn calendar_generations(self, name: &str) -> Result<Answer<Page<Calendar>>, Error> {
+        self.client
+            .read(self.client.calendar_path(name, "/generations"))
+            .await
+    }
+
+    /// One page of the tenant's calendars in order of their names.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn list_calendars(
+        self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Calendar>>, Error> {
+        self.client
+            .call(paged(
+                self.client.tenant_path("calendars"),
+                page_size,
+                cursor,
+            ))
+            .await
+    }
+
     /// Forecasts the number of scheduled runs per minute. By default, it covers the next 24 hours, and all tenants and
     /// queues that the caller may access.
     ///

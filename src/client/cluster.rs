@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use super::request::RequestOutcome;
 use super::transport::Body;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
-use punctual_wire::v1::{Cluster, Member, OpenProblems};
+use punctual_wire::v1::{AcknowledgeProblems, AcknowledgedProblems, Cluster, Member, OpenProblems};
 use punctual_wire::{AddMember, LeaderClock, Overview, TransferLeadership, Transferred};
 
 /// Extra timeout for membership changes, because a new member must first receive the whole log or a snapshot.
@@ -102,6 +102,20 @@ impl Client {
             .await
     }
 
+    /// Acknowledges the problems that match a filter. If the response has `more`, call it again.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `tenant_not_found`; 422 if the request has no filter and lacks `all`.
+    pub async fn acknowledge_problems(
+        &self,
+        body: &AcknowledgeProblems,
+        dry_run: bool,
+    ) -> Result<Answer<AcknowledgedProblems>, Error> {
+        let call = Self::with_body(Method::Post, "/v1/problems:acknowledge".to_owned(), body)?;
+        self.call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
     /// Removes a node, whether or not it is running. Its id is never used again.
     ///
     /// # Errors
@@ -131,6 +145,15 @@ impl Client {
     /// As [`Client::call`].
     pub async fn accept_clock(&self) -> Result<Answer<LeaderClock>, Error> {
         self.call(Call::new(Method::Post, "/v1/cluster:accept-clock"))
+            .await
+    }
+
+    /// Confirms that scheduled backups were switched off on purpose, so that missing ones are no longer a problem.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn confirm_backups_off(&self) -> Result<Answer<punctual_wire::BackupStatus>, Error> {
+        self.call(Call::new(Method::Post, "/v1/cluster/backup:confirm-off"))
             .await
     }
 

@@ -15,7 +15,7 @@ use super::{
     PutCondition, Steer, lenient_json,
 };
 use punctual_wire::{
-    AddMember, AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, Cluster,
+    AddMember, AuditRecord, AuditRecordAdded, Backfill, Calendar, Claim, ClaimResult, Cluster,
     ControlSummary, CreatePlan, CreateRollback, CreateToken, DeadLetterChoice, DeadLetterResults,
     Execution, Extended, FixDrift, Forecast, FullHealth, FullSummary, Generation, Instant,
     KeyedResults, Member, NewToken, OccurrenceRecord, Operation, Page, Pause, PauseSchedule, Plan,
@@ -23,7 +23,7 @@ use punctual_wire::{
     RedeemCode, Replay, ReportLeases, ReportResults, Reschedule, ResourceHealth, ResumeResult,
     ResumeSchedule, RetryNow, RotateToken, ScanAnswer, ScanReport, Schedule, Span, SteerOperation,
     SteerResource, StepAnswer, StepReport, SubmitBatchResult, TestPolicy, TestedPlans, Token,
-    TokenGrants, v1,
+    TokenGrants, Worker, v1,
 };
 
 /// Declares methods that call the [`V1`](crate::V1) method of the same name, and convert its arguments and its response.
@@ -48,6 +48,10 @@ macro_rules! released {
 
 released! {
     fn cluster() -> Cluster;
+    fn put_calendar<B: ?Sized>(name: &str, body: &B, dry_run: bool, cursor: Option<&str>) -> Calendar;
+    fn get_calendar(name: &str) -> Calendar;
+    fn calendar_generations(name: &str) -> Page<Calendar> => page;
+    fn list_calendars(page_size: Option<u32>, cursor: Option<&str>) -> Page<Calendar> => page;
     fn forecast(start: Option<Instant>, minutes: Option<u32>, tenant: Option<&str>, queue: Option<&str>) -> Forecast;
     fn pause_cluster(is_paused: bool, body: &Pause) -> Cluster;
     fn add_member(body: &AddMember) -> Member;
@@ -100,6 +104,7 @@ released! {
     fn mint_token(body: &CreateToken => to_v1) -> NewToken;
     fn rotate_token(token: &str, body: &RotateToken) -> NewToken;
     fn own_token() -> Token;
+    fn list_workers(cursor: Option<&str>) -> Page<Worker> => page;
     fn list_tokens(page_size: Option<u32>, cursor: Option<&str>) -> Page<Token> => page;
     fn reopen_plan(body: &PlanDecision) -> Plan;
     fn fix_drift(body: &FixDrift, reason: Option<&str>) -> Plan;
@@ -114,6 +119,17 @@ released! {
     fn occurrences(schedule: &str, page_size: Option<u32>, cursor: Option<&str>) -> Page<OccurrenceRecord> => page;
     fn generations(schedule: &str, page_size: Option<u32>, cursor: Option<&str>) -> Page<Generation> => page;
     fn test_policy(body: &TestPolicy => to_v1) -> TestedPlans;
+}
+
+impl crate::V1<'_> {
+    /// [`Self::rotate_token_with`] with a type that lacks the newer fields.
+    pub async fn rotate_token(
+        self,
+        token: &str,
+        body: &RotateToken,
+    ) -> Result<Answer<v1::NewToken>, Error> {
+        self.rotate_token_with(token, &to_v1(body)).await
+    }
 }
 
 fn to_v1<A: Clone + Into<B>, B>(body: &A) -> B {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::{Answer, Call, Client, Error, Method, V1, segment};
-use punctual_wire::v1::{Claim, ClaimResult, ReportLeases};
-use punctual_wire::{Page, RenewLeases, ReportResults, SignedOff, Worker};
+use punctual_wire::v1::{Claim, ClaimResult, ReportLeases, Worker};
+use punctual_wire::{Page, RenewLeases, ReportResults, SignedOff};
 
 /// How long a claim may take beyond its long-poll wait before the client tries another server.
 const CLAIM_MARGIN: Duration = Duration::from_secs(5);
@@ -54,18 +54,19 @@ impl Client {
         self.call(Call::new(Method::Post, worker_path(worker, ":drain")))
             .await
     }
+}
 
+impl V1<'_> {
     /// Lists one page of the workers that have contacted the current leader since its election, ordered by id.
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub async fn list_workers(&self, cursor: Option<&str>) -> Result<Answer<Page<Worker>>, Error> {
-        self.call(Call::new(Method::Get, "/v1/workers").query("cursor", cursor))
+    pub async fn list_workers(self, cursor: Option<&str>) -> Result<Answer<Page<Worker>>, Error> {
+        self.client
+            .call(Call::new(Method::Get, "/v1/workers").query("cursor", cursor))
             .await
     }
-}
 
-impl V1<'_> {
     /// Claims jobs from `claim.queues`, in that order. Returns as soon as jobs are available, or after `claim.wait_ms`.
     ///
     /// # Errors

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
-use punctual_wire::v1::{CreateToken, NewToken, Token};
-use punctual_wire::{Page, RotateToken};
+use punctual_wire::Page;
+use punctual_wire::v1::{CreateToken, NewToken, RotateToken, Token};
 
 /// An API token, sent with every request.
 #[derive(Clone, Eq)]
@@ -114,11 +114,11 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
-    /// Replaces a token's secret.
+    /// Replaces a token's secret, and optionally its expiry.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `token_not_found`.
-    pub async fn rotate_token(
+    pub async fn rotate_token_with(
         self,
         token: &str,
         body: &RotateToken,

@@ -9,6 +9,11 @@ use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, spa
 use punctual_base::rule::{RuleSpec, When};
 use punctual_calendar::{CompiledRule, ZoneData};
 
+/// A file beside the configuration file. Its `[backup]` table applies unless the configuration file has one.
+pub const BACKUP_DEFAULTS: &str = "backup-defaults.toml";
+/// The backup directory that the package creates.
+pub const PACKAGED_BACKUPS: &str = "/var/backups/punctual";
+
 /// Scheduled backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupConfig {
@@ -22,6 +27,8 @@ pub struct BackupConfig {
     pub command: Vec<String>,
     /// The time limit of one backup, including the command.
     pub timeout: Duration,
+    /// Further files and directories that a complete backup holds.
+    pub files: Vec<PathBuf>,
 }
 
 impl Default for BackupConfig {
@@ -32,6 +39,7 @@ impl Default for BackupConfig {
             keep: 7,
             command: Vec::new(),
             timeout: Duration::from_secs(2 * 3_600),
+            files: Vec::new(),
         }
     }
 }
@@ -51,14 +59,34 @@ impl BackupConfig {
         compile(self.schedule.as_ref()?).ok()
     }
 
+    /// Returns the table `[backup]` with these settings, or `None` if they are the defaults.
+    #[must_use]
+    pub fn to_toml(&self) -> Option<String> {
+        let config = super::ServeConfig {
+            backup: self.clone(),
+            ..super::ServeConfig::default()
+        };
+        let line = |key: &Key| {
+            let name = key.path.strip_prefix("backup.")?;
+            Some(format!("{name} = {}\n", (key.get)(&config)?))
+        };
+        let lines: String = KEYS.iter().filter_map(line).collect();
+        (*self != Self::default()).then(|| format!("[backup]\n{lines}"))
+    }
+
     pub(super) fn check(&self, found: &mut Vec<BadSetting>) {
         let mut add = |key, why: &str| found.push(BadSetting::of_key(key, why));
+        // `files` also applies to the backups that `punctual backup create` takes.
+        let unscheduled = Self {
+            files: self.files.clone(),
+            ..Self::default()
+        };
         match (&self.schedule, &self.directory) {
             (Some(_), None) => add(
                 "backup.directory",
                 "is missing; set it even if backup.command uploads the backups, because they are first verified in this directory",
             ),
-            (None, _) if *self != Self::default() => add(
+            (None, _) if *self != unscheduled => add(
                 "backup.schedule",
                 "is missing, so no backup would be taken; write \"0 3 * * *\", or remove [backup]",
             ),
@@ -130,6 +158,23 @@ pub(super) const KEYS: &[Key] = &[
         ..shared(
             "backup.timeout",
             &["The time limit of one backup, including the command."],
+        )
+    },
+    Key {
+        example: "[\"/etc/punctual/rclone.conf\"]",
+        range: "files and directories, relative to the working directory; 10,000 files and 16MiB in all",
+        since: "0.6.0",
+        set: |c, v| list_of(v).map(|paths| c.backup.files = paths),
+        get: |c| {
+            let paths = c.backup.files.iter().map(|it| it.display().to_string());
+            list(&Vec::from_iter(paths)).filter(|_| !c.backup.files.is_empty())
+        },
+        ..shared(
+            "backup.files",
+            &[
+                "Further files that a complete backup holds, encrypted to the recovery key. The backup",
+                "fails if the node cannot read one of them.",
+            ],
         )
     },
 ];

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::toml_values::{
-    address, boolean, bytes, clock, host_port, hosts, integer, list, name, path_of, plain, quoted,
-    secrets, size_of, span, span_of, text, url,
+    address, boolean, bytes, clock, count, host_port, hosts, integer, list, name, path_of, plain,
+    quoted, secrets, size_of, span, span_of, text, url,
 };
 use super::{PeerConfig, ServeConfig};
 
@@ -389,6 +389,21 @@ const TOP: &[Key] = &[
                 "Remove ended plans and the versions of deleted resources after this time. A removed plan",
                 "cannot be rolled back. If set, problems also drop the error text of jobs that are gone.",
                 "Default: these records are kept at any age.",
+            ],
+        )
+    },
+    Key {
+        default: "500",
+        range: "0 to 10,000",
+        scope: Scope::Cluster,
+        since: "0.6.0",
+        set: |c, v| count(v, 0, 10_000).map(|n| c.metrics_busy_queues_max = n),
+        get: |c| plain(c.metrics_busy_queues_max),
+        ..key(
+            "metrics_busy_queues_max",
+            &[
+                "How many queues with work get their own metric series, in addition to the 100 oldest",
+                "queues. Each has about 60 series. Further queues are counted as `_other`.",
             ],
         )
     },

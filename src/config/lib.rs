@@ -27,6 +27,7 @@ use punctual_raft::net::PeerSecrets;
 mod backup;
 mod check;
 mod environment;
+mod export;
 pub mod keys;
 mod load;
 mod read;
@@ -34,7 +35,7 @@ pub mod reference;
 mod toml_values;
 pub mod value;
 
-pub use backup::BackupConfig;
+pub use backup::{BACKUP_DEFAULTS, BackupConfig, PACKAGED_BACKUPS};
 pub use environment::{Environment, MEMORY_MIN, variable_of};
 pub use load::{Loaded, Setting};
 /// The earlier name of [`BadSetting`].
@@ -96,6 +97,8 @@ pub struct ServeConfig {
     pub feature_level_max: Option<u16>,
     /// How long ended plans and deleted resources are kept. `None` limits them only by number.
     pub purge_after: Option<Duration>,
+    /// Maximum number of queues that have metric series only because they have work.
+    pub metrics_busy_queues_max: u32,
     /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,
     /// Wait to be added to a running cluster instead of founding one from `peers`.
@@ -315,6 +318,7 @@ impl Default for ServeConfig {
             peer_addr: None,
             feature_level_max: None,
             purge_after: None,
+            metrics_busy_queues_max: 500,
             peers: Vec::new(),
             join: false,
             auto_replace: true,
@@ -467,6 +471,12 @@ impl ServeConfig {
             Err(why) => return vec![BadSetting::of_key("peer_secret_file", why)],
         }
         Vec::new()
+    }
+
+    /// The default backup directory of a node that was set up without the package.
+    #[must_use]
+    pub fn backups_beside_data(&self) -> PathBuf {
+        self.data_dir.with_file_name("backups")
     }
 
     /// URL under which others reach this node's API.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::environment::{KeySources, variable_of};
 use super::keys::keys;
-use super::read::{self, KeyPositions, PEERS};
-use super::{BadSetting, ConfigError, Overrides, ServeConfig};
+use super::read::{self, BACKUP, KeyPositions, PEERS};
+use super::{BACKUP_DEFAULTS, BadSetting, ConfigError, Overrides, ServeConfig};
 
 /// The configuration key whose value is never printed.
 const SECRET: &str = "peer_secret";
@@ -51,6 +51,31 @@ impl Setting {
     }
 }
 
+/// Takes `[backup]` from the file at `path`, if it exists. Returns the source of each of its keys.
+fn inherit_backup(path: &Path, config: &mut ServeConfig) -> Result<KeySources, ConfigError> {
+    if !path.exists() {
+        return Ok(KeySources::new());
+    }
+    let invalid = |problems| ConfigError::in_file(path, problems);
+    let text = punctual_base::text::read(path).map_err(|why| {
+        invalid(vec![BadSetting::of_key(
+            "",
+            format!("cannot be read: {why}"),
+        )])
+    })?;
+    let (inherited, places) = read::parse(&text).map_err(invalid)?;
+    if let Some((key, place)) = places.iter().find(|(key, _)| !key.starts_with(BACKUP)) {
+        let message = "only [backup] belongs in this file; move the key to the configuration file";
+        return Err(invalid(vec![BadSetting {
+            place: Some(*place),
+            ..BadSetting::of_key(key, message)
+        }]));
+    }
+    config.backup = inherited.backup;
+    let source = |(key, (line, _))| (key, format!("{}:{line}", path.display()));
+    Ok(places.into_iter().map(source).collect())
+}
+
 impl Loaded {
     /// Loads a configuration like [`ServeConfig::load`], and records the source of each value.
     ///
@@ -65,6 +90,12 @@ impl Loaded {
                 read::parse(&text).map_err(|problems| ConfigError::in_file(path, problems))?
             }
         };
+        let inherited = match file {
+            Some(path) if !places.keys().any(|key| key.starts_with(BACKUP)) => {
+                inherit_backup(&path.with_file_name(BACKUP_DEFAULTS), &mut config)?
+            }
+            _ => KeySources::new(),
+        };
         let in_file = config.clone();
         let environment = &flags.environment;
         let mut given: KeySources = flags
@@ -76,6 +107,7 @@ impl Loaded {
                 .apply(&mut config)
                 .map_err(ConfigError::in_flags)?,
         );
+        given.extend(inherited);
         config.overlay(flags);
         if config.node_id_from_hostname {
             let id = environment.node_id();

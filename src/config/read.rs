@@ -14,6 +14,8 @@ use super::{PeerConfig, ServeConfig};
 
 /// The key of the list of nodes.
 pub(super) const PEERS: &str = "peers";
+/// The section whose position is recorded, because even an empty one replaces the inherited settings.
+pub(super) const BACKUP: &str = "backup";
 
 /// One configuration error, with its position and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,6 +169,9 @@ impl ConfigParser<'_> {
             } else if let Some(key) = keys().find(|k| k.path == path) {
                 self.set(key, value);
             } else if is_section(&path) {
+                if path == BACKUP {
+                    self.places.insert(BACKUP, self.place(at));
+                }
                 match value.get_ref() {
                     DeValue::Table(inner) => self.table(&path, inner),
                     _ => self.wrong(at, &path, format!("is a section; write [{path}]")),

@@ -363,3 +363,48 @@ fn an_unusable_peer_addr_is_rejected() {
         assert!(config.check()[0].message.contains(words), "{words}");
     }
 }
+
+#[test]
+fn inherited_backup_settings_apply_unless_the_file_has_its_own_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, defaults) = (
+        directory.path().join("punctual.toml"),
+        directory.path().join(BACKUP_DEFAULTS),
+    );
+    let load = |own: &str| {
+        std::fs::write(&file, format!("dev = true\n{own}")).unwrap();
+        Loaded::read(Some(&file), &Overrides::default())
+    };
+    let inherited = BackupConfig {
+        schedule: Some("0 3 * * *".to_owned()),
+        directory: Some("/b".into()),
+        command: vec!["sh".to_owned(), "cat > \"{name}\" \\".to_owned()],
+        ..BackupConfig::default()
+    };
+    std::fs::write(&defaults, inherited.to_toml().unwrap()).unwrap();
+    let loaded = load("").unwrap();
+    assert_eq!(loaded.config.backup, inherited);
+    assert!(loaded.render().contains("backup-defaults.toml:2"));
+    assert_eq!(load("[backup]").unwrap().config.backup.schedule, None);
+    let own = load("[backup]\nschedule = \"0 4 * * *\"\ndirectory = \"/c\"").unwrap();
+    assert!(own.config.backup.command.is_empty());
+
+    std::fs::write(&defaults, "node_id = 2").unwrap();
+    let error = load("").unwrap_err().to_string();
+    assert!(
+        error.contains("backup-defaults.toml:1:11: node_id: only [backup]"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_tenth_node_is_rejected() {
+    let peer = |id| {
+        format!("[[peers]]\nid = {id}\npeer_addr = \"n{id}:1\"\napi_url = \"http://n{id}:2\"\n")
+    };
+    for count in [9, 10] {
+        let found = problems(&String::from_iter((1..=count).map(peer)));
+        let is_rejected = found.iter().any(|it| it.contains("at most nine nodes"));
+        assert_eq!(is_rejected, count == 10, "{found:?}");
+    }
+}

@@ -259,6 +259,38 @@ const ACTIONS: &[Action] = &[
         "Acknowledged.",
         &[REASON],
     ),
+    action(
+        "acknowledgeProblems",
+        "Acknowledge many",
+        "Acknowledged the matching problems, up to 1,000.",
+        &[
+            field(
+                "/queue",
+                "Queue",
+                "Only problems whose jobs are all in this queue.",
+                FieldKind::Text,
+            ),
+            field(
+                "/cause",
+                "Cause",
+                "For example failed or missed_host.",
+                FieldKind::Text,
+            ),
+            field(
+                "/older_than",
+                "Older than",
+                "Only problems that began at least this long ago, for example 30d.",
+                FieldKind::Text,
+            ),
+            field(
+                "/all",
+                "All problems",
+                "Choose true to acknowledge problems without a filter.",
+                FieldKind::Boolean,
+            ),
+            REASON,
+        ],
+    ),
     action("muteSchedule", "Mute", "Muted.", &[MUTE_FOR, REASON]),
     action("unmuteSchedule", "Unmute", "Unmuted.", &[REASON]),
     action("pauseSchedule", "Pause", "Paused.", &[REASON, UNTIL]),

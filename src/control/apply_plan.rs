@@ -49,7 +49,7 @@ impl<'a> PlanActionRequest<'a> {
             .hash
             != body.plan_hash
         {
-            let detail = "plan_hash is not the hash of this plan; give all 64 digits of the plan that you reviewed";
+            let detail = "plan_hash is not the hash of this plan; give all 64 digits of the plan that you reviewed. `punctual plans get ID` prints its changes and its hash";
             return Err(Error::new(Code::PlanHashMismatch, detail));
         }
         Ok(Self {

@@ -186,6 +186,7 @@ pub fn concerns(api: &Api, rights: &CallerPermissions) -> Result<Vec<ManagedGrou
             condition: first.condition.clone(),
             count: group.len(),
             names: group.iter().take(NAMED).map(|it| it.name.clone()).collect(),
+            members: group.iter().map(|it| it.name.clone()).collect(),
             unfinished_in: (first.condition == UNFINISHED).then(|| first.collection.clone()),
         }));
     }

@@ -12,6 +12,7 @@
 //! 2. The state machine checks each step again (`state::control`). The checks here only make a plan fail before its
 //!    first change.
 
+mod adoption_warnings;
 mod apply_plan;
 mod chains;
 pub mod concerns;
@@ -72,7 +73,10 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     for kind in kinds {
         let (right, role) = match kind {
             ResourceKind::Schedule => (Permission::Produce, "producer"),
-            ResourceKind::Queue | ResourceKind::Calendar => (Permission::Operate, "operator"),
+            ResourceKind::Queue
+            | ResourceKind::Calendar
+            | ResourceKind::ConcurrencyKey
+            | ResourceKind::JobKind => (Permission::Operate, "operator"),
             ResourceKind::Channel => {
                 punctual_api::access::may_define_channel(&call.rights)?;
                 (Permission::Operate, "operator")

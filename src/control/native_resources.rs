@@ -13,6 +13,7 @@ use punctual_api::{Api, reads};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_calendar::ZoneData;
 use punctual_calendar::planner::{self, CatchUp};
+use punctual_manifest::settings::{self, Setting};
 use punctual_manifest::{
     ManifestChecker, calendar_id, channels, converted, id, policy, schedule_id, value,
 };
@@ -45,12 +46,14 @@ pub(super) fn schedule(
     }
 }
 
-/// Revision and canonical definition of an object, to be compared with the definition `wanted`.
+/// Revision and canonical definition of an object, to be compared with the definition `wanted`. Of the optional
+/// settings, it has only those in `optional`.
 pub(super) fn observe(
     reader: &StateReader<'_>,
     checker: &ManifestChecker,
     name: &ResourceName,
     wanted: &str,
+    optional: &[Setting],
 ) -> Result<Option<(Revision, String)>, Error> {
     let found = match name.kind {
         ResourceKind::Tenant => {
@@ -87,11 +90,17 @@ pub(super) fn observe(
             row.map(|row| (row.revision, value(&calendar::spec_out(&row.spec))))
         }
         ResourceKind::Channel => channels::observe(reader, name),
+        ResourceKind::ConcurrencyKey | ResourceKind::JobKind => {
+            settings::observe(reader, name).map(|(revision, spec)| (revision, Ok(spec)))
+        }
         ResourceKind::Policy | ResourceKind::Provider => None,
     };
     found
         .map(|(revision, shown)| {
-            let shown = channels::join(shown?, channels::current_settings(reader, name))?;
+            let mut shown = channels::join(shown?, channels::current_settings(reader, name))?;
+            for setting in optional {
+                shown[setting.field()] = settings::current(reader, name, *setting)?;
+            }
             Ok((revision, checker.canonical(name, &shown)?))
         })
         .transpose()
@@ -144,6 +153,8 @@ pub(super) fn plan_item(
     // No revision is expected here, because the state machine checks that the object is unchanged since planning.
     let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
     let (spec, subscribe) = channels::split_change(&api.state(call), change)?;
+    let split = spec.map(|spec| settings::split(&change.name, spec));
+    let (spec, optional) = split.transpose()?.unzip();
     match (change.name.kind, spec.as_deref()) {
         _ if change.action == ChangeAction::Release || change.is_foreign() => {}
         (ResourceKind::Provider, _) => return provider_item(api, call, change).map(Some),
@@ -183,6 +194,10 @@ pub(super) fn plan_item(
         (ResourceKind::Channel, Some(spec)) => {
             item.writes.push(channels::write(&change.name, spec)?)
         }
+        (ResourceKind::ConcurrencyKey, Some(spec)) => {
+            let put = settings::key_write(&change.name, spec)?;
+            item.writes.push(ObjectWrite::PutKey(put));
+        }
         (ResourceKind::Policy, Some(spec)) => {
             let read = body::read(spec.as_bytes())?;
             let version = policy::version(&FieldPath::Root, name, read, &active_zones(api))?;
@@ -199,9 +214,11 @@ pub(super) fn plan_item(
             });
         }
         // An object whose manifest was removed keeps working during the grace period before its deletion.
-        (_, None) => {}
+        (_, None) | (ResourceKind::JobKind, _) => {}
     }
     item.writes.extend(subscribe);
+    let optional = optional.into_iter().flatten();
+    item.writes.extend(optional.map(|setting| setting.write));
     Ok(Some(item))
 }
 

@@ -18,6 +18,7 @@ use punctual_api::memory::PlannedDefinitions;
 use punctual_api::request::Call;
 use punctual_base::feature;
 use punctual_base::time::Millis;
+use punctual_manifest::settings::{self, Setting};
 use punctual_manifest::{
     ManifestChecker, add_nested_errors, check_name, field_error, queue_defaults, with_resource_name,
 };
@@ -315,16 +316,18 @@ impl ValidatedPlanRequest {
                 allowance.count(&row.desired.spec)?;
                 present.resources.insert(name.clone(), row);
             }
-            if let Some(wanted) = wanted
-                && present
-                    .resources
-                    .get(name)
-                    .is_none_or(|row| row.drift.is_some())
-            {
+            let Some(wanted) = wanted else { continue };
+            let row = present.resources.get(name);
+            let stored = row.map_or("", |row| &row.desired.spec);
+            let [stored, wanted_now] =
+                [stored, &wanted.spec].map(|spec| Setting::managed_by(name.kind, spec));
+            let takes_over = wanted_now.iter().any(|it| !stored.contains(it));
+            if takes_over || row.is_none_or(|row| row.drift.is_some()) {
+                let both = [stored, wanted_now].concat();
                 let found = match wanted.foreign {
                     Some(_) => provider_checks::observe(registry, name, wanted)?
                         .map(|job| (Default::default(), job.spec)),
-                    None => native_resources::observe(reader, checker, name, &wanted.spec)
+                    None => native_resources::observe(reader, checker, name, &wanted.spec, &both)
                         .map_err(|error| with_resource_name(name, error))?,
                 };
                 allowance.count(found.as_ref().map_or("", |(_, spec)| spec))?;
@@ -359,14 +362,18 @@ fn undo(
             return Err(Error::new(Code::BaseMoved, detail));
         }
         request.adopt |= change.after.is_none();
-        let wanted = match change.action {
+        let mut wanted = match change.action {
             ChangeAction::Create | ChangeAction::Restore => None,
             // Prefer the stored version, because `before` may include a forced edit that should not be restored.
             _ => registry
                 .version(&change.name, change.version)?
                 .map(|old| old.desired)
-                .or(change.before),
+                .or_else(|| change.before.clone()),
         };
+        if let (Some(old), Some(before), Some(after)) = (&mut wanted, &change.before, &change.after)
+        {
+            settings::restore_into(&mut old.spec, change.name.kind, &before.spec, &after.spec);
+        }
         allowance.count(wanted.as_ref().map_or("", |state| &state.spec))?;
         request
             .wanted

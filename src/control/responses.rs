@@ -12,6 +12,7 @@ use punctual_model::control::{
 use punctual_state::control::ResourceRegistry;
 use punctual_state::desired_state::plan::PlanError;
 use punctual_state::desired_state::plan_hash::{size, spec_hash};
+use punctual_state::desired_state::settings::Setting;
 use punctual_state::desired_state::{document, plan_status};
 use punctual_validate::convert::command_job::quotes_crontab_line;
 use punctual_validate::problem::plans::{code, stale_plan_message};
@@ -19,7 +20,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Json, limits, v1};
 
 /// The fields that are hidden from tokens that may not read payloads.
-const PAYLOADS: [&str; 5] = [
+const PAYLOADS: [&str; 6] = [
+    "spec.brake.notify.http",
     "spec.command",
     "spec.breaker.notify.http",
     "spec.payload",
@@ -27,11 +29,25 @@ const PAYLOADS: [&str; 5] = [
     "spec.notify.http",
 ];
 
-/// Looks up a plan by its id or hash.
+/// Minimum length of an abbreviated plan id.
+const PLAN_PREFIX_MIN: usize = 8;
+
+/// Looks up a plan by its hash, or by an unambiguous prefix of it.
 pub(crate) fn plan_row(registry: ResourceRegistry<'_>, id: &str) -> Result<ChangePlan, Error> {
-    let found = registry
-        .plan(id)?
-        .filter(|plan| plan.frozen.hash.starts_with(id));
+    let mut found = match id.len() {
+        ..PLAN_PREFIX_MIN => {
+            let detail =
+                format!("give at least the first {PLAN_PREFIX_MIN} digits of the plan's hash");
+            return Err(Error::new(Code::PlanNotFound, detail));
+        }
+        _ if plan_id(id).len() < id.len() => Vec::from_iter(registry.plan(id)?),
+        _ => registry.plans_starting_with(id, 2)?,
+    };
+    if found.len() > 1 {
+        let detail = "the hashes of several plans start with these digits; give more of them";
+        return Err(Error::new(Code::PlanNotFound, detail));
+    }
+    let found = found.pop().filter(|plan| plan.frozen.hash.starts_with(id));
     found.ok_or_else(|| ControlRefusal::PlanNotFound.into())
 }
 
@@ -232,6 +248,30 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     .into()
 }
 
+/// The fields that a change alters. An optional setting that leaves the manifest keeps its value, so it appears as
+/// `managed.NAME` instead.
+fn difference(change: &PlannedChange) -> Vec<(String, Value, Value)> {
+    let mut found = document::difference(change.before.as_ref(), change.after.as_ref());
+    if let Some((before, after)) = change.before.as_ref().zip(change.after.as_ref()) {
+        let [before, after] =
+            [before, after].map(|side| Setting::managed_by(change.name.kind, &side.spec));
+        for setting in before.into_iter().filter(|it| !after.contains(it)) {
+            let field = setting.field();
+            found.retain(|(path, ..)| path.split('.').nth(1) != Some(field));
+            found.push((format!("managed.{field}"), true.into(), false.into()));
+        }
+    }
+    found
+}
+
+/// Whether a resource's `spec` may hold something that only tokens with access to payloads can read.
+fn may_hold_secrets(row: &ResourceSpec) -> bool {
+    match row.name.kind {
+        ResourceKind::Schedule | ResourceKind::Provider | ResourceKind::Channel => true,
+        _ => !document::of(&row.desired)["spec"]["brake"]["notify"]["http"].is_null(),
+    }
+}
+
 /// Converts as many of `changes` to their API type as fit on one page.
 pub(crate) fn changes(
     rights: &CallerPermissions,
@@ -289,10 +329,7 @@ pub(crate) fn changes(
                     change.name.name.as_str().into(),
                 )
             })
-            .chain(document::difference(
-                change.before.as_ref(),
-                change.after.as_ref(),
-            ))
+            .chain(difference(change))
             .map(|found| field(change, found))
             .collect(),
     });
@@ -309,11 +346,7 @@ pub(crate) fn resource(rights: &CallerPermissions, row: &ResourceSpec) -> wire::
         desired_state: wire::Manifest {
             kind: row.name.kind.released(),
             name: wire::Manifest::of(row.name.kind, &row.name.name).name,
-            spec: match rights.sees_payloads()
-                || !matches!(
-                    row.name.kind,
-                    ResourceKind::Schedule | ResourceKind::Provider | ResourceKind::Channel
-                ) {
+            spec: match rights.sees_payloads() || !may_hold_secrets(row) {
                 true => Json::from_stored(desired.spec.as_bytes()),
                 false => Json::null(),
             },

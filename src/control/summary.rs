@@ -5,18 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use super::concerns::{AWAITING_APPROVAL, Findings, UNFINISHED};
 use super::health::HealthReader;
+use super::{responses, stored_resources};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{
-    ChangePlan, Evaluation, PlanStatus, ResourceSpec, RuleEffect, plan_id,
+    ChangePlan, Evaluation, PlanStatus, ResourceName, ResourceSpec, RuleEffect, plan_id,
 };
 use punctual_model::provider::{DriftClass, StepPurpose};
 use punctual_state::desired_state::plan_status;
+use punctual_state::dry_run::DryRunState;
+use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::v1::{ControlSummary, ResourceHealth};
 use punctual_wire::{Severity, SyncState, health_state, limits, v1};
@@ -38,6 +42,21 @@ fn count_denial(summary: &mut v1::ControlSummary, evaluation: &Evaluation) {
     {
         *summary.denials.entry(finding.rule.clone()).or_default() += 1;
     }
+}
+
+/// Finds a resource that has changed since `plan` was made. The stored status shows that only once somebody has tried to
+/// approve or apply the plan.
+fn overtaken_by(
+    reader: &StateReader<'_>,
+    plan: &ChangePlan,
+) -> Result<Option<ResourceName>, Error> {
+    let registry = reader.registry();
+    for change in stored_resources::changes(registry, plan, plan.applied) {
+        if let Some(name) = registry.first_stale(reader, &[change?])? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 impl HealthReader<'_> {
@@ -101,7 +120,7 @@ impl HealthReader<'_> {
         // Derive the latest planning time from the expiry, because planning again does not update `author.at`.
         let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
         match plan_status::status(plan, self.now) {
-            PlanStatus::AwaitingApproval => {
+            PlanStatus::AwaitingApproval if overtaken_by(self.reader, plan)?.is_none() => {
                 all.awaiting_approval += 1;
                 findings.note_plan(self.reader, plan, AWAITING_APPROVAL)?;
                 self.age(&mut all.approval_age_ms, plan.author.at);
@@ -200,21 +219,45 @@ pub(crate) fn survey(api: &Api) -> Result<(ControlSummary, Findings), Error> {
     Ok((all, findings))
 }
 
-/// Adds the health of its resources to each plan that has succeeded.
+fn copy_for(api: &Api, call: &Call) -> Result<Arc<DryRunState>, Error> {
+    Ok(match call.dry_run.clone() {
+        Some(copy) => copy,
+        None => api.replica.dry_run()?.into(),
+    })
+}
+
+/// Shows the plans that nobody can approve any more as stale.
+fn mark_overtaken(api: &Api, call: &Call, plans: &mut [v1::Plan]) -> Result<(), Error> {
+    let is_waiting = |plan: &v1::Plan| plan.status == PlanStatus::AwaitingApproval;
+    if !plans.iter().any(is_waiting) {
+        return Ok(());
+    }
+    let copy = copy_for(api, call)?;
+    let reader = &copy.read();
+    for shown in plans.iter_mut().filter(|plan| is_waiting(plan)) {
+        if let Some(mut plan) = reader.registry().plan(&shown.plan_id)?
+            && let Some(name) = overtaken_by(reader, &plan)?
+        {
+            plan.stale = Some(name);
+            *shown = responses::plan(&plan, api.leader.now());
+        }
+    }
+    Ok(())
+}
+
+/// Adds the health of its resources to each plan that has succeeded, and marks the waiting plans that are stale.
 pub(crate) fn with_outcomes(
     api: &Api,
     call: &Call,
-    plans: Vec<v1::Plan>,
+    mut plans: Vec<v1::Plan>,
 ) -> Result<Vec<v1::Plan>, Error> {
+    mark_overtaken(api, call, &mut plans)?;
     let has_succeeded = |plan: &v1::Plan| plan.status == PlanStatus::Succeeded;
     let done = plans.iter().filter(|plan| has_succeeded(plan));
     let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
     let mut tallies = BTreeMap::<String, PlanHealthCounts>::new();
     if !collections.is_empty() {
-        let copy = match call.dry_run.clone() {
-            Some(copy) => copy,
-            None => api.replica.dry_run()?.into(),
-        };
+        let copy = copy_for(api, call)?;
         let onlooker = HealthReader {
             reader: &copy.read(),
             rights: &call.rights,

@@ -8,7 +8,9 @@
     reason = "test data is small"
 )]
 
+mod next_item;
 mod plan_policies;
 mod plans;
 mod providers;
 mod purge;
+mod settings;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::CronArgs;
 use punctual_client::{Call, Client, Error, ExecutionFilter, Method};
+use punctual_import::server::is_managed;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 use punctual_wire::Notify;
@@ -26,7 +27,15 @@ pub(super) async fn set_up(
     match args.notify_url() {
         Some(url) if args.notify_problems => {
             put_channel(&for_problems, url, client, output).await?;
-            return Ok(subscribe_tenant(&for_problems, true, args, client, output).await?);
+            return match subscribe_tenant(&for_problems, true, args, client, output).await {
+                Err(Error::Problem(problem)) if is_managed(&problem) => {
+                    output.note(&format!(
+                        "warning: --notify-problems: a manifest manages the tenant, so subscribe it to the channel {for_problems} there"
+                    ));
+                    Ok(())
+                }
+                done => Ok(done?),
+            };
         }
         Some(url) => put_channel(&args.group(), url, client, output).await?,
         None => {}
@@ -101,6 +110,12 @@ async fn put_channel(
     output: &Output,
 ) -> Result<(), Failure> {
     let saved = client.put_channel(name, &channel(url), false).await;
+    if matches!(&saved, Err(Error::Problem(problem)) if is_managed(problem)) {
+        output.note(&format!(
+            "warning: --notify: a manifest manages the channel {name}, so the flag does not change its URL"
+        ));
+        return Ok(());
+    }
     let saved = saved.map_err(|mut error| {
         if let Error::Problem(problem) = &mut error {
             problem

@@ -4,6 +4,7 @@
 //! leaves the schedules alone while a worker with the newer version is alive. So an old replica that restarts restores
 //! no old lines, and a rollback takes effect once the newer replicas have stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,17 +106,22 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    /// Whether this replica should replace the `known` schedules with its own.
+    /// Whether this replica should replace the `known` schedules with its own. Those in `managed` belong to manifests, so
+    /// their labels say nothing about the replicas.
     pub(super) async fn should_save(
         &mut self,
         own: &Loaded,
         known: &[Known],
+        managed: &BTreeSet<String>,
         occasion: Occasion,
         client: &Client,
     ) -> Result<bool, Error> {
+        let mut known = known.iter().filter(|it| !managed.contains(&it.schedule_id));
+        let own_count = own.jobs.keys().filter(|id| !managed.contains(*id)).count();
+        let known_count = known.clone().count();
         let replaces_own = |it: &&Known| label_of(it, REPLACED_LABEL).contains(&own.version);
         let checks = std::mem::take(&mut self.checks_without_newer);
-        match (occasion, known.iter().find(replaces_own)) {
+        match (occasion, known.clone().find(replaces_own)) {
             // An edit is new even if it restores an earlier version.
             (Occasion::Reload, _) | (Occasion::Start, None) => Ok(true),
             (_, Some(newer)) => {
@@ -125,9 +131,8 @@ impl Rollout {
                 Ok(self.checks_without_newer >= CHECKS_BEFORE_TAKEOVER)
             }
             // Repair what simultaneous writers left. No schedules at all can mean that a newer file is empty.
-            (Occasion::Recheck, None) => Ok(known.iter().any(|it| {
-                known.len() != own.jobs.len() || label_of(it, VERSION_LABEL) != own.version
-            })),
+            (Occasion::Recheck, None) => Ok(known
+                .any(|it| known_count != own_count || label_of(it, VERSION_LABEL) != own.version)),
         }
     }
 }

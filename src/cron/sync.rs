@@ -44,6 +44,8 @@ pub(super) struct Schedules<'a> {
     rollout: Rollout,
     /// While new lines wait for disk space: the schedules from before the file was loaded.
     unsaved: Option<Vec<Known>>,
+    /// The schedules that could not be changed since the file was loaded, because manifests manage them.
+    managed: BTreeSet<String>,
 }
 
 impl<'a> Schedules<'a> {
@@ -61,6 +63,7 @@ impl<'a> Schedules<'a> {
             loaded: Arc::default(),
             rollout: Rollout::default(),
             unsaved: None,
+            managed: BTreeSet::new(),
         }
     }
 
@@ -156,16 +159,27 @@ impl<'a> Schedules<'a> {
             .concat();
             replicas::label(&mut entries, &new.version, &replaced);
         }
+        // A start or reload finds out again which schedules are managed, and repeats the warnings.
+        if occasion != Occasion::Recheck && !is_retry {
+            self.managed.clear();
+        }
+        keep_managed_names(&mut new, &self.managed);
         let should_save = match self.args.name {
             Some(_) => {
                 self.rollout
-                    .should_save(&new, &known, occasion, self.client)
+                    .should_save(&new, &known, &self.managed, occasion, self.client)
                     .await?
             }
             // Bring back a schedule that was deleted although its line is still there.
-            None => occasion != Occasion::Recheck || known.len() < new.jobs.len(),
+            None => {
+                let is_own = |id: &&String| !self.managed.contains(*id);
+                let stored = known.iter().map(|it| &it.schedule_id).filter(is_own);
+                occasion != Occasion::Recheck
+                    || stored.count() < new.jobs.keys().filter(is_own).count()
+            }
         };
         if should_save {
+            let warned = self.managed.clone();
             let low_disk = match self.save(&entries, &known).await {
                 Err(Failure::Request(error)) if error.status() == Some(507) => Some(error),
                 saved => saved.map(|()| None)?,
@@ -180,7 +194,14 @@ impl<'a> Schedules<'a> {
                     replicas::reserve(&reused, entry, self.client).await?;
                 }
             }
+            keep_managed_names(&mut new, &self.managed);
             self.prune(&known, &new).await?;
+            for id in self.managed.difference(&warned) {
+                self.output.note(&format!(
+                    "warning: a manifest manages the schedule {id}, so {file} does not change it; remove it from either \
+                     the crontab or the manifests"
+                ));
+            }
             let is_any_stored = known
                 .iter()
                 .any(|it| new.jobs.contains_key(&it.schedule_id));
@@ -207,10 +228,16 @@ impl<'a> Schedules<'a> {
     }
 
     /// Deletes the schedules whose lines have left the file.
-    async fn prune(&self, known: &[Known], new: &Loaded) -> Result<(), Failure> {
+    async fn prune(&mut self, known: &[Known], new: &Loaded) -> Result<(), Failure> {
         for id in known.iter().map(|it| &it.schedule_id) {
             if !new.jobs.contains_key(id) {
-                server::remove(id, self.client).await?;
+                match server::remove(id, self.client).await {
+                    Err(Failure::Request(Error::Problem(it))) if server::is_managed(&it) => {
+                        self.managed.insert(id.clone());
+                        continue;
+                    }
+                    removed => removed?,
+                }
                 let file = self.args.file.display();
                 self.output.note(&format!(
                     "deleted the schedule {id}, which is no longer in {file}"
@@ -220,7 +247,7 @@ impl<'a> Schedules<'a> {
         Ok(())
     }
 
-    async fn save(&self, entries: &[Entry], known: &[Known]) -> Result<(), Failure> {
+    async fn save(&mut self, entries: &[Entry], known: &[Known]) -> Result<(), Failure> {
         let entries: Vec<&Entry> = entries.iter().collect();
         let known: Vec<&Known> = known.iter().collect();
         let mut changes = server::changes(&entries, &known, false, true, self.client).await?;
@@ -237,7 +264,10 @@ impl<'a> Schedules<'a> {
         for apply in [false, true] {
             let results = server::send(&changes, apply, self.client, self.output).await?;
             for (entry, item) in entries.iter().zip(results) {
-                if let Some(mut problem) = item.result.problem {
+                if item.result.problem.as_ref().is_some_and(server::is_managed) {
+                    self.managed
+                        .insert(item.schedule_id.unwrap_or_else(|| entry.id().to_owned()));
+                } else if let Some(mut problem) = item.result.problem {
                     let file = self.args.file.display();
                     problem.detail = format!("{file} line {}: {}", entry.line, problem.detail);
                     return Err(Error::Problem(problem.into()).into());
@@ -246,6 +276,16 @@ impl<'a> Schedules<'a> {
         }
         Ok(())
     }
+}
+
+/// Lets a renamed line run under its old name if a manifest manages that schedule, which cannot be renamed.
+fn keep_managed_names(new: &mut Loaded, managed: &BTreeSet<String>) {
+    let by_name = |(id, job): (String, crontab::Job)| {
+        let old = job.renamed_from.clone();
+        (old.filter(|old| managed.contains(old)).unwrap_or(id), job)
+    };
+    let jobs = std::mem::take(&mut new.jobs);
+    new.jobs = jobs.into_iter().map(by_name).collect();
 }
 
 /// Names the lines that have no schedule of their own, and says whether they run.

@@ -46,7 +46,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .summary(
                 "cluster",
                 "A tar archive of the whole state at one log entry, including payloads. Its last file, `manifest`, lists the \
-                 others; a backup without it is incomplete. `punctual backup` verifies and restores it.",
+                 others; a backup without it is truncated. `punctual backup` verifies and restores it. If the node has a \
+                 recovery key, the archive also holds the certificate authority and the node's settings, encrypted to that key.",
             )
             .reads()
             .needs(Permission::Administer)
@@ -71,7 +72,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if call.request.method == "HEAD" {
         return Ok(Reply::raw(200, TAR, Bytes::new()));
     }
-    let packing = api.long_read(|api| Ok(pack(api)?)).await?;
+    let packing = api.long_read(pack).await?;
     let (index, total) = (packing.manifest().index, packing.total());
     let (sender, source) = channel(READ_AHEAD);
     let seconds = total / MIN_BYTES_PER_SECOND;
@@ -106,8 +107,8 @@ async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::raw(200, BYTES, Bytes::from(bytes)))
 }
 
-fn pack(api: &Api) -> Result<ArchiveWriter, Fault> {
-    let checkpoint = api.replica.store().checkpoint()?;
+fn pack(api: &Api) -> Result<ArchiveWriter, Error> {
+    let mut checkpoint = api.replica.store().checkpoint()?;
     let state = MemoryState::load_cluster(checkpoint.view()?.as_ref())?;
     let about = Manifest {
         cluster: api.config.cluster.clone(),
@@ -124,6 +125,10 @@ fn pack(api: &Api) -> Result<ArchiveWriter, Fault> {
             .to_owned(),
         files: Vec::new(),
     };
+    if let Some(complete) = api.backup_completer.get() {
+        checkpoint =
+            complete(api, checkpoint, &about).map_err(|why| Error::new(Code::Internal, why))?;
+    }
     Ok(ArchiveWriter::new(checkpoint, about))
 }
 

@@ -90,6 +90,7 @@ fn reply(api: &Api, call: &Call, status: u16, done: &WriteResult) -> Result<Repl
     });
     shown.batch_id = call.shown_id(&id).unwrap_or_default();
     Ok(Reply::json(status, &shown)?
+        .created_at(format_args!("/v1/tenants/{tenant}/batches/{id}"))
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

@@ -12,14 +12,17 @@ use punctual_api::request::{Call, invalid_name};
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{CalendarId, Revision, TenantNo};
 use punctual_base::rule::CalendarSpec;
+use punctual_base::time::Timestamp;
 use punctual_model::calendars::CalendarVersion;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::PutCalendar;
+use punctual_problems::deadlines::Deadline;
+use punctual_problems::text::holidays_warning;
 use punctual_state::reader::StateReader;
 use punctual_validate::convert::calendar::{spec, spec_out};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1};
 
 const ALL: &str = "/v1/tenants/{tenant}/calendars";
 const ITEM: &str = "/v1/tenants/{tenant}/calendars/{calendar}";
@@ -32,21 +35,21 @@ pub(super) fn routes() -> Vec<Route> {
                 that would change.")
             .writes().conditional().param("cursor", "string", moved_times::CURSOR)
             .takes_force()
-            .request::<wire::Calendar>()
-            .response::<wire::Calendar>(201, "Created.")
-            .response::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .request::<v1::Calendar>()
+            .response::<v1::Calendar>(201, "Created.")
+            .response::<v1::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
         Route::new("GET", ITEM, "getCalendar", handler!(get, Small))
             .summary("calendars", "Reads a calendar.").reads()
-            .response::<wire::Calendar>(200, "The calendar.")
+            .response::<v1::Calendar>(200, "The calendar.")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound]),
         Route::new("GET", ALL, "listCalendars", handler!(list, List))
             .summary("calendars", "Lists calendars by name.").reads()
-            .page_response::<wire::Calendar>("A page.")
+            .page_response::<v1::Calendar>("A page.")
             .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations, List))
             .summary("calendars", "Lists a calendar's last ten definitions, newest first.").reads()
-            .page_response::<wire::Calendar>("A page.")
+            .page_response::<v1::Calendar>("A page.")
             .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete, Small))
             .summary("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
@@ -65,7 +68,7 @@ fn name(call: &Call) -> Result<CalendarId, Error> {
 struct CalendarSnapshot {
     id: CalendarId,
     version: CalendarVersion,
-    status: wire::CalendarStatus,
+    status: v1::CalendarStatus,
 }
 
 impl CalendarSnapshot {
@@ -74,17 +77,17 @@ impl CalendarSnapshot {
         reader: &StateReader<'_>,
         tenant: TenantNo,
         id: &CalendarId,
+        now: Timestamp,
     ) -> Result<Vec<Self>, Error> {
         let (schedules, cluster) = (reader.calendar_use(tenant, id.as_str())?, &reader.cluster);
         let one = |version: &CalendarVersion| {
             let is_pending =
                 cluster.replanned < version.revision && version.revision <= cluster.replan_to;
-            let status = wire::CalendarStatus {
-                updated_at: version.since.into(),
-                schedules,
-                replanning: is_pending && schedules > 0,
-                moves: None,
-            };
+            let mut status = v1::CalendarStatus::default();
+            (status.updated_at, status.schedules) = (version.since.into(), schedules);
+            status.replanning = is_pending && schedules > 0;
+            let deadline = Deadline::of_calendar(id, &version.spec, now.shown());
+            status.warnings = deadline.iter().map(holidays_warning).collect();
             Self {
                 id: id.clone(),
                 version: version.clone(),
@@ -98,18 +101,18 @@ impl CalendarSnapshot {
     }
 
     fn named(api: &Api, call: &Call) -> Result<Vec<Self>, Error> {
-        let reader = api.state(call);
-        Self::all(&reader, tenant_no(&reader, &call.tenant()?)?, &name(call)?)
+        let (now, reader) = (api.leader.now(), api.state(call));
+        let tenant = tenant_no(&reader, &call.tenant()?)?;
+        Self::all(&reader, tenant, &name(call)?, now)
     }
 
-    fn shown(self, call: &Call) -> wire::Calendar {
-        wire::Calendar {
-            calendar: Some(self.id.to_string()),
-            generation: Some(self.version.generation),
-            revision: call.shown_revision(self.version.revision),
-            status: Some(self.status),
-            ..spec_out(&self.version.spec)
-        }
+    fn shown(self, call: &Call) -> v1::Calendar {
+        let mut shown = spec_out(&self.version.spec);
+        shown.calendar = Some(self.id.to_string());
+        shown.generation = Some(self.version.generation);
+        shown.revision = call.shown_revision(self.version.revision);
+        shown.status = Some(self.status);
+        shown
     }
 }
 
@@ -117,7 +120,7 @@ fn latest(
     api: &Api,
     call: &Call,
     moves: Option<wire::Moves>,
-) -> Result<(wire::Calendar, Revision), Error> {
+) -> Result<(v1::Calendar, Revision), Error> {
     let mut found = CalendarSnapshot::named(api, call)?
         .into_iter()
         .next()
@@ -133,15 +136,16 @@ fn as_written(
     api: &Api,
     call: &Call,
     (spec, revision): &(CalendarSpec, Revision),
-) -> Result<(wire::Calendar, Revision), Error> {
+) -> Result<(v1::Calendar, Revision), Error> {
     let mut versions = CalendarSnapshot::named(api, call).into_iter().flatten();
     let shown = match versions.find(|found| found.version.revision == *revision) {
         Some(found) => found.shown(call),
-        None => wire::Calendar {
-            calendar: Some(name(call)?.to_string()),
-            revision: call.shown_revision(*revision),
-            ..spec_out(spec)
-        },
+        None => {
+            let mut bare = spec_out(spec);
+            bare.calendar = Some(name(call)?.to_string());
+            bare.revision = call.shown_revision(*revision);
+            bare
+        }
     };
     Ok((shown, *revision))
 }
@@ -164,7 +168,7 @@ async fn write(
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (body, query): (wire::Calendar, _) = (call.body()?, moved_times::query(&call)?);
+    let (body, query): (v1::Calendar, _) = (call.body()?, moved_times::query(&call)?);
     let (id, expect) = (name(&call)?, call.expect(body.revision.as_deref())?);
     let spec = api.long_read(move |_| spec(body, &id)).await?;
     let done = write(&api, &call, Some(spec.clone()), expect).await?;
@@ -188,14 +192,14 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let reader = api.state(&call);
+    let (now, reader) = (api.leader.now(), api.state(&call));
     let mut all = Vec::new();
     for row in reader
         .calendar_data
         .of_tenant(tenant_no(&reader, &call.tenant()?)?)
     {
         all.extend(
-            CalendarSnapshot::all(&reader, row.tenant, &row.id)?
+            CalendarSnapshot::all(&reader, row.tenant, &row.id, now)?
                 .into_iter()
                 .next(),
         );

@@ -31,6 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", pattern, id, handler!(put, Small))
             .summary("brakes", "Sets the circuit breaker; mode `off` removes it.")
             .writes()
+            .takes_force()
             .request::<wire::Brake>()
             .response::<wire::Brake>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };

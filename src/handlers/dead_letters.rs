@@ -49,6 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             .summary("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
             .writes()
             .needs(Permission::Operate)
+            .takes_force()
             .request::<wire::DeadLetterLimit>()
             .response::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::QueueNotFound]),

@@ -218,6 +218,7 @@ fn submit_reply(
         Reply::json(status, &shown)?.etag(revision)
     };
     Ok(reply
+        .created_at(format_args!("/v1/tenants/{tenant}/executions/{id}"))
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

@@ -13,14 +13,16 @@ use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::actions::WriteResult;
 use punctual_api::cursor::{ListQuery, page_of};
+use punctual_api::joined_hosts::joined_hosts;
 use punctual_api::leases::EVERY_QUEUE;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_base::command_job::{VERSION_LABEL, host_of};
+use punctual_base::command_job::{VERSION_LABEL, host_of, host_queue};
 use punctual_base::ids::{QueueId, TenantId};
-use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
+use punctual_model::host::{self, FORGET_AFTER, Host, HostWorker, RetireHost};
+use punctual_problems::workers::{Contact, OFFLINE_AFTER, host_state};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
@@ -100,22 +102,39 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
         forget_at: last_seen_at.map(|at| at.plus(FORGET_AFTER).into()),
         version,
         activity: None,
+        state: None,
     }
     .into()
 }
 
-/// The invited hosts that have their token, whether or not their worker has connected.
-fn joined_hosts(api: &Api, call: &Call, tenant: &TenantId) -> Vec<String> {
-    let (now, state) = (api.leader.now(), api.replica.published());
-    let joined = state.invited_hosts.iter().filter(|(queue, served)| {
-        let token = state.tokens.get(queue.as_str());
-        *served == tenant
-            && call.rights.allows_queue(queue.as_str())
-            && token.is_some_and(|it| it.is_valid_at(now))
-    });
-    joined
-        .filter_map(|(queue, _)| host_of(queue.as_str()).map(str::to_owned))
-        .collect()
+/// The requests of the tenant's workers that are alive, by host. Only the leader knows any.
+fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
+    let (workers, now) = (api.leader.recent_workers(), api.leader.now());
+    let memory = api.replica.memory();
+    let no = memory.tenant_numbers.get(tenant);
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for worker in workers.iter().filter(|it| Contact::of(it).is_live(now)) {
+        let tenants = worker.filter.tenants.as_ref();
+        let labelled = host::name_in(&worker.filter.labels)
+            .filter(|_| tenants.is_none_or(|all| no.is_some_and(|no| all.contains(no))));
+        // The labels of a worker that has been busy since the election are unknown, but its job is in its host's queue.
+        let keys = memory
+            .leases_by_worker
+            .get(&worker.worker)
+            .filter(|_| !worker.has_claimed);
+        let leases = keys
+            .into_iter()
+            .flatten()
+            .filter_map(|key| memory.leases.get(key));
+        let own = leases.filter(|lease| Some(&lease.tenant) == no);
+        let busy = own.filter_map(|lease| host_of(memory.queues.get(&lease.queue)?.id.as_str()));
+        for name in labelled.into_iter().chain(busy.take(1)) {
+            all.entry(name.to_owned())
+                .or_default()
+                .push(Contact::of(worker));
+        }
+    }
+    all
 }
 
 /// Whether `name` was invited for `tenant`. This outlasts its token, which is revoked before the host is retired.
@@ -132,15 +151,25 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, tenant) = (ListQuery::of(&call)?, call.tenant()?);
     let page = api.long_read(move |api| {
         let mut hosts = known(api, &call, &tenant)?;
-        for name in joined_hosts(api, &call, &tenant) {
-            hosts.entry(name).or_default();
+        for name in joined_hosts(api, tenant.as_str()) {
+            if call.rights.allows_queue(&host_queue(&name)) {
+                hosts.entry(name).or_default();
+            }
         }
+        let (contacts, now) = (contacts(api, &tenant), api.leader.now());
         let is_wanted = call.flag("activity")? || query.filter("activity") == Some("true");
         let work = is_wanted
             .then(|| activity::TenantWork::read(api, &call.rights, &tenant))
             .transpose()?;
         let all = hosts.iter().map(|(name, rows)| {
             let mut host = host_out(&call.rights, name, rows);
+            let recorded_at = rows.iter().map(Host::last_seen_at).max();
+            let workers = contacts.get(name).into_iter().flatten().copied();
+            host.state = Some(
+                host_state(recorded_at, workers, OFFLINE_AFTER, now)
+                    .as_str()
+                    .to_owned(),
+            );
             host.activity = work.as_ref().map(|work| work.on(rows));
             (name, host)
         });

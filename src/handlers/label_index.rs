@@ -24,6 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", PATH, "putIndexedLabels", handler!(put_labels, Small))
             .summary("tenants", put)
             .writes()
+            .takes_force()
             .request::<wire::IndexedLabels>()
             .response::<wire::IndexedLabels>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::TenantNotFound, Code::QuotaReached]),

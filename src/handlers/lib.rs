@@ -118,6 +118,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
     rows.push(backup_status::route());
+    rows.push(backup_status::confirm_off_route());
     rows.extend(system::routes());
     rows
 }

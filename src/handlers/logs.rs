@@ -63,6 +63,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .writes()
             .needs(Permission::Operate)
+            .takes_force()
             .request::<wire::LogLimit>()
             .response::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::QueueNotFound]),

@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use crate::openapi;
 use punctual_api::routes::Routes;
 use punctual_manifest::SET_BY_SERVER;
+use punctual_manifest::settings::Setting;
 use punctual_model::control::ResourceKind;
 
 const COMPONENTS: &str = "#/components/schemas/";
@@ -21,11 +22,19 @@ pub fn json_schema() -> Value {
         .cloned()
         .unwrap_or_default();
     let reference = |name: &str| json!({"$ref": format!("#/definitions/{name}")});
+    let label_list = all
+        .get("IndexedLabels")
+        .map(|it| it["properties"]["labels"].clone());
+    all.insert(
+        "JobKind".to_owned(),
+        json!({"description": "Settings for all jobs of one kind.", "type": "object", "properties": {}}),
+    );
     let mut by_kind = Vec::new();
     for kind in ResourceKind::ALL {
         let name = match kind {
             ResourceKind::Policy => "PolicySpec",
             ResourceKind::Provider => "ProviderSpec",
+            ResourceKind::ConcurrencyKey => "KeyLimits",
             _ => kind.as_str(),
         };
         let Some(Value::Object(fields)) = all
@@ -39,6 +48,15 @@ pub fn json_schema() -> Value {
         });
         if matches!(kind, ResourceKind::Tenant | ResourceKind::Queue) {
             fields.insert("notify".to_owned(), reference("Notify"));
+        }
+        for setting in Setting::of(*kind) {
+            let schema = match setting {
+                Setting::Brake => reference("Brake"),
+                Setting::DeadLetterLimit => reference("DeadLetterLimit"),
+                Setting::LogLimit => reference("LogLimit"),
+                Setting::IndexedLabels => label_list.clone().unwrap_or_default(),
+            };
+            fields.insert(setting.field().to_owned(), schema);
         }
         by_kind.push(json!({
             "if": {"properties": {"kind": {"const": kind}, "provider": {"enum": ["native", null]}}, "required": ["kind"]},

@@ -29,8 +29,10 @@ use punctual_validate::problem::Error;
 const READY_QUEUES_MAX: usize = 2_000;
 /// Maximum number of schedules that get their own time series.
 const SCHEDULES_MAX: usize = 500;
+/// The states of unfinished executions.
+const STATES: [&str; 5] = ["waiting", "ready", "parked", "leased", "backing_off"];
 
-fn seconds(millis: i64) -> f64 {
+pub(crate) fn seconds(millis: i64) -> f64 {
     let long = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
     if millis < 0 { -long } else { long }
 }
@@ -62,6 +64,7 @@ pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error>
     schedule_metrics(api, &mut all)?;
     control_metrics(api, &mut all)?;
     crate::problems::problem_metrics(api, &mut all)?;
+    crate::problems::deadline_metrics(api, &mut all)?;
     all.extend(aliases::of(&all));
     text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
 }
@@ -195,6 +198,7 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     let memory = api.replica.memory();
     let mut tenants = memory.tenant_numbers.clone();
     tenants.retain(|_, no| memory.usage.get(no).is_some_and(|u| u.schedules > 0));
+    let mut omitted: u64 = memory.usage.values().map(|it| it.schedules).sum();
     drop(memory);
     let mut schedules_left = SCHEDULES_MAX;
     for (tenant, no) in tenants {
@@ -210,13 +214,15 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
             ));
             all.push(NodeMetric::LastSuccess.sample(&[tenant.as_str(), row.id.as_str()], at));
             schedules_left = schedules_left.saturating_sub(1);
+            omitted = omitted.saturating_sub(1);
         }
     }
+    all.push(NodeMetric::SchedulesOmitted.sample(&[], Value::Whole(omitted)));
     Ok(())
 }
 
 /// Adds metrics for each queue's unfinished executions and the age of its oldest ready one. Queues after the first
-/// [`QUEUES_MAX`] share one label.
+/// [`QUEUES_MAX`] share one label, unless they have work.
 fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let queues: Vec<(QueueNo, String)> = {
         let memory = api.replica.memory();
@@ -227,33 +233,48 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let mut open: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let mut waits: BTreeMap<&str, u64> = BTreeMap::new();
     let mut backlogs: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut lines = 0;
+    let (mut lookups_left, mut without_age) = (READY_QUEUES_MAX, 0);
+    let busy = api.leader.busy_queues();
+    let omitted = Value::Whole(width::to_u64(busy.omitted.len()));
+    all.push(NodeMetric::BusyQueuesOmitted.sample(&[], omitted));
+    // The shared series stay even while every further queue has its own.
+    if queues.len() > QUEUES_MAX {
+        open.extend(STATES.map(|state| ((OTHER, state), 0)));
+        waits.insert(OTHER, 0);
+        backlogs.insert(OTHER, 0);
+    }
     for (place, (no, name)) in queues.iter().enumerate() {
-        let name = if place < QUEUES_MAX { name } else { OTHER };
+        let has_series = place < QUEUES_MAX || busy.named.contains(no);
+        let name = if has_series { name } else { OTHER };
         // Take the state lock separately for each queue, because it blocks the state machine.
         let reader = api.replica.read();
         let depth = backlog(&reader, *no);
-        for (state, count) in [
-            ("waiting", depth.waiting),
-            ("ready", depth.ready),
-            ("parked", depth.parked),
-            ("leased", depth.leased),
-            ("backing_off", depth.backing_off),
-        ] {
+        let counts = [
+            depth.waiting,
+            depth.ready,
+            depth.parked,
+            depth.leased,
+            depth.backing_off,
+        ];
+        for (state, count) in STATES.into_iter().zip(counts) {
             *open.entry((name, state)).or_default() += count;
         }
         *backlogs.entry(name).or_default() += backlog::slots_wanted(&reader, *no, now);
-        lines += reader
+        let lookups = reader
             .tenant_counts(*no)
             .filter(|(_, c)| c.ready > 0)
             .count();
-        let oldest = match depth.ready > 0 && lines <= READY_QUEUES_MAX {
-            true => reader.oldest_ready(*no)?,
-            false => None,
-        };
+        let mut oldest = None;
+        if lookups > lookups_left {
+            without_age += 1;
+        } else if lookups > 0 {
+            lookups_left -= lookups;
+            oldest = reader.oldest_ready(*no)?;
+        }
         let wait = waits.entry(name).or_default();
         *wait = oldest.map_or(0, |at| now.since(at).0).max(*wait);
     }
+    all.push(NodeMetric::ReadyAgesOmitted.sample(&[], Value::Whole(without_age)));
     for ((queue, state), count) in open {
         all.push(NodeMetric::Executions.sample(&[queue, state], Value::Whole(count)));
     }

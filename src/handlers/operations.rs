@@ -19,7 +19,9 @@ use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_leader::bulk_steps::{BulkTargetSearch, MatchCount};
 use punctual_model::command::operations::Steer;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_model::operation::{Operation, OperationAction, OperationSpec, split_tenant_cursor};
+use punctual_model::schedule::Schedule;
 use punctual_state::memory::MemoryState;
 use punctual_validate::convert::operation::{
     OperationLimits, changes, operation_of, operation_out, selection, spec,
@@ -182,7 +184,9 @@ fn survey(
     let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
     // Only an operation that sets jitter evaluates rules.
     let is_out_of_time = || spec.jitter().is_some() && clock.monotonic().0 > deadline;
+    let mut managed = 0;
     let found = search.count(cursor, is_out_of_time, |row, status| {
+        managed += u64::from(is_managed(api, row, spec.action));
         owners.add(row);
         if let Some(jitter) = spec.jitter() {
             risks.add(api, (row, status), jitter, || search.schedule_name(row));
@@ -190,7 +194,28 @@ fn survey(
     })?;
     let mut warnings = owners.warnings(api, spec);
     warnings.extend(risks.finish());
-    Ok((found, warnings))
+    // The warnings about jitter already name the collections.
+    if managed > 0 && spec.jitter().is_none() {
+        warnings.push(wire::Warning {
+            code: "managed_by_manifest".to_owned(),
+            detail: format!(
+                "{managed} of the matching schedules stay unchanged, because manifests manage them; change their manifests instead"
+            ),
+        });
+    }
+    Ok((MatchCount { managed, ..found }, warnings))
+}
+
+/// Whether the schedule's manifest forbids the action. The result is only advice, so a failed read counts as no.
+fn is_managed(api: &Api, row: &Schedule, action: OperationAction) -> bool {
+    let now = api.leader.now();
+    let reader = api.replica.read();
+    reader.tenants.get(&row.tenant).is_some_and(|tenant| {
+        let name = format!("{}/{}", tenant.id, row.id);
+        let name = ResourceName::new(ResourceKind::Schedule, name);
+        let blocks = reader.registry().blocks_operation(&name, action, now);
+        blocks.unwrap_or(false)
+    })
 }
 
 /// Builds the response to a request that started an operation. It has no ETag, because an operation changes as it runs.
@@ -204,11 +229,14 @@ pub(super) fn started_reply(
     let mut shown = read_operation(api, call, id)?;
     if call.dry_run.is_some() {
         shown.sample = found.sample;
+        shown.managed = Some(found.managed).filter(|count| *count > 0);
         if found.at_least && shown.jitter.is_some() {
             shown.scan_cursor = String::from_utf8(found.cursor).ok();
         }
     }
+    let name = shown.operation.as_deref().unwrap_or_default();
     Ok(Reply::json(201, &shown)?
+        .created_at(format_args!("{COLLECTION}/{name}"))
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

@@ -11,7 +11,7 @@ use punctual_api::routes::{Route, handler};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_leader::recent_activity::ActivityCounts;
-use punctual_problems::{FoundProblem, merged};
+use punctual_problems::{Described, FoundProblem, merged};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
@@ -30,10 +30,12 @@ pub(super) fn route() -> Route {
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let found = api.long_read(move |api| {
         let mut finder = problems::finder(api, &call.rights);
+        finder.described = Described::First(SHOWN);
         let mut all = merged(finder.all(&problems::system_facts(api, &call.rights)?)?);
         all.retain(|problem| problem.shown.acknowledged_by.is_none());
         let mut answer = wire::v1::Overview::default();
         if call.rights.is_unscoped() {
+            answer.differing_settings = api.settings.differences(api);
             let (minutes, mut hour) = (api.leader.last_hour(), ActivityCounts::default());
             for (from, minute) in &minutes {
                 hour.join(minute);
@@ -44,7 +46,10 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 .map(|(from, _)| activity_out(api.leader.counted_from(*from), &hour));
         }
         answer.paused_schedules = finder.count_paused()?;
-        answer.more = width::to_u64(all.len().saturating_sub(SHOWN));
+        answer.warnings = problems::warnings(api, &call.rights, None);
+        (answer.deadlines, answer.more_deadlines) =
+            problems::deadlines_out(&finder.deadlines, SHOWN);
+        answer.more = width::to_u64(all.len().saturating_sub(SHOWN)) + finder.only_counted();
         all.truncate(SHOWN);
         answer.concerns = all.into_iter().map(FoundProblem::into_concern).collect();
         Ok(answer)

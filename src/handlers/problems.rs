@@ -1,10 +1,14 @@
 //! Collects the facts from which the crate `problems` derives its list, for the endpoints, metrics and alerts.
 
-mod alerts;
+mod bulk;
+mod deadlines;
 mod endpoints;
+mod warnings;
 mod watcher;
 
+pub(crate) use deadlines::{deadline_metrics, deadlines_out};
 pub(crate) use endpoints::routes;
+pub(crate) use warnings::warnings;
 pub use watcher::watch_problems;
 pub(crate) use watcher::{problem_metrics, review_before_clock_moves};
 
@@ -12,23 +16,18 @@ use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
-use punctual_api::access::token_scope::workers_of;
+use punctual_api::access::token_scope::sees_worker;
 use punctual_api::problems::node_warnings::own_warnings;
 use punctual_budget::Part;
 use punctual_model::operation::{Operation, OperationState};
 use punctual_problems::facts::{ClusterFacts, JobFacts, NodeFacts, PausedOperation, SystemFacts};
-use punctual_problems::{ConnectedWorkers, Finder, FoundProblem};
+use punctual_problems::{ConnectedWorkers, Finder};
 use punctual_validate::problem::Error;
-
-/// Finds every problem that the caller may see, including acknowledged ones. Blocks on the store.
-pub(crate) fn find_all(api: &Api, rights: &CallerPermissions) -> Result<Vec<FoundProblem>, Error> {
-    Ok(finder(api, rights).all(&system_facts(api, rights)?)?)
-}
 
 pub(crate) fn finder<'a>(api: &'a Api, rights: &'a CallerPermissions) -> Finder<'a> {
     let budget = api.budget();
     let mut facts = JobFacts {
-        workers: ConnectedWorkers::new(api.leader.workers(), api.leader.now()),
+        workers: ConnectedWorkers::new(api.leader.recent_workers(), api.leader.now()),
         list_bytes: budget.pool(Part::Queues).size() / 8,
         ..JobFacts::default()
     };
@@ -50,7 +49,12 @@ pub(crate) fn finder<'a>(api: &'a Api, rights: &'a CallerPermissions) -> Finder<
 pub(crate) fn system_facts(api: &Api, rights: &CallerPermissions) -> Result<SystemFacts, Error> {
     Ok(SystemFacts {
         cluster: rights.is_unscoped().then(|| cluster_facts(api)),
-        workers: workers_of(api, rights, None),
+        workers: Vec::from_iter(
+            api.leader
+                .recent_workers()
+                .into_iter()
+                .filter(|it| sees_worker(rights, it)),
+        ),
         operations: paused_operations(api, rights),
         managed: punctual_control::concerns::concerns(api, rights)?,
     })
@@ -86,6 +90,7 @@ fn cluster_facts(api: &Api) -> ClusterFacts {
         is_clock_unconfirmed: !api.leader.clock().accepted,
         lacks_memory_for_definitions: api.budget().state.is_short(Part::Definitions, None),
         backup_error: backup_status(api).error,
+        missing_backup: punctual_api::expected_backups::missing(api),
         compaction_backlog: api.budget().compaction_backlog(),
         crontab_error,
         active_zone_data: zones.release().to_owned(),

@@ -4,6 +4,7 @@ mod backfill;
 mod chain;
 pub(crate) mod declared;
 mod edits;
+mod history_hint;
 mod lifecycle;
 mod read;
 mod write;

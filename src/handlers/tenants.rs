@@ -135,6 +135,7 @@ fn keys() -> Vec<Route> {
                 "Sets the limits of a concurrency key, over all queues of the tenant.",
             )
             .writes()
+            .takes_force()
             .request::<wire::KeyLimits>()
             .response::<wire::KeyLimits>(200, "The key.")
             .errors(&[Code::TenantNotFound, Code::QuotaReached]),

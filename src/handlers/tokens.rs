@@ -13,6 +13,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::excerpt::excerpt;
+use punctual_base::feature;
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenGrant, TokenSecret, TokenSpec};
@@ -61,9 +62,9 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/tokens/{token}:rotate",
             "rotateToken",
             handler!(rotate, Small),
-            "Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`.",
+            "Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire after `keep_old`.",
         ))
-        .optional_request::<wire::RotateToken>()
+        .optional_request::<v1::RotateToken>()
         .errors(&[Code::TokenNotFound, Code::Forbidden]),
         row("GET", "/v1/tokens", "listTokens", handler!(list, List), "Lists tokens by name.")
             .needs(Permission::Administer)
@@ -92,6 +93,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 fn shown(row: &Token) -> v1::Token {
     let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
+    let creator = row.spec.created_by.as_ref().or(row.spec.parent.as_ref());
     wire::Fields::<v1::Token> {
         token: row.id.to_string(),
         roles: row.spec.roles.clone(),
@@ -106,6 +108,7 @@ fn shown(row: &Token) -> v1::Token {
         providers: listed(&row.spec.providers),
         grants: (!row.spec.grants.is_empty())
             .then(|| row.spec.grants.iter().cloned().map(grant_out).collect()),
+        created_by: creator.map(ToString::to_string),
     }
     .into()
 }
@@ -198,6 +201,7 @@ fn requested_spec(
         providers: names(issues, &root.key("providers"), body.providers).unwrap_or_default(),
         grants: Vec::new(),
         invitation: None,
+        created_by: None,
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
     };
@@ -228,9 +232,17 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::CreateToken = call.body()?;
     let mut issues = ValidationErrors::default();
     let name = name_of(&mut issues, body.token.as_deref());
-    let spec = requested_spec(&mut issues, body, api.leader.now());
+    let mut spec = requested_spec(&mut issues, body, api.leader.now());
     let name = issues.finish_with(name)?;
+    spec.created_by = creator(&api, &call.rights);
     write(&api, &call, name, spec, Expect::Absent).await
+}
+
+/// The name to store as a new token's creator. During an upgrade it cannot be stored, but tokens must still be created.
+pub(super) fn creator(api: &Api, rights: &CallerPermissions) -> Option<TokenId> {
+    let is_stored = api.replica.memory().cluster.has(feature::TOKEN_RECORDS);
+    let token = rights.token.as_ref().filter(|_| is_stored)?;
+    Some(token.holder().clone())
 }
 
 async fn derive_token(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -305,15 +317,17 @@ fn is_within(child: &TokenSpec, parent: &TokenSpec) -> bool {
 }
 
 async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::RotateToken = call.body_or_default()?;
+    let body: v1::RotateToken = call.body_or_default()?;
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
     let keep = body
         .keep_old
         .unwrap_or(wire::Span(Millis(defaults::OLD_SECRET_MS)));
     let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
+    let life = body.expires_in;
+    let life = life.map(|span| issues.span(&root.key("expires_in"), span, &limits::TOKEN_LIFE_MS));
     issues.finish()?;
-    let Token { id, spec, .. } = find(&api, &call, call.part("token"))?;
+    let Token { id, spec, .. } = find_reported(&api, &call, call.part("token"))?;
     if spec.invitation.is_some() {
         return Err(not_found());
     }
@@ -323,15 +337,36 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let _no_minting = lock_children(&api, &id).await;
     let now = api.leader.now();
-    let row = find(&api, &call, id.as_str())?;
+    let row = find_reported(&api, &call, id.as_str())?;
+    let expect = match (row.is_valid_at(now), life) {
+        (true, _) => Expect::Revision(row.revision),
+        (false, Some(_)) => Expect::Absent,
+        (false, None) => {
+            let detail =
+                "the token has expired; to renew it, rotate it with expires_in (--expires-in)";
+            return Err(Error::new(Code::TokenNotFound, detail));
+        }
+    };
     let mut spec = row.spec;
+    let mut old_end = now.plus(keep);
+    if let Some(life) = life {
+        let parent = spec
+            .parent
+            .as_ref()
+            .map(|it| find(&api, &call, it.as_str()));
+        let parent_end = parent.transpose()?.and_then(|it| it.spec.expires_at);
+        let end = now.plus(life).min(parent_end.unwrap_or(Timestamp::MAX));
+        // A later expiry must not prolong the old secret, and an earlier one must also end the derived tokens.
+        old_end = old_end.min(end).min(spec.expires_at.unwrap_or(end));
+        spec.expires_at = Some(end);
+    }
     spec.secrets.truncate(1);
     for old in &mut spec.secrets {
-        old.until = Some(now.plus(keep));
+        old.until = Some(old_end);
     }
-    spec.secrets.retain(|_| keep > Millis::ZERO);
-    let reply = write(&api, &call, row.id, spec, Expect::Revision(row.revision)).await?;
-    end_children(&api, &call, &id, now.plus(keep)).await?;
+    spec.secrets.retain(|_| old_end > now);
+    let reply = write(&api, &call, row.id, spec, expect).await?;
+    end_children(&api, &call, &id, old_end.max(now)).await?;
     Ok(reply)
 }
 
@@ -485,6 +520,15 @@ fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
     row.map(|row| Token::clone(row)).ok_or_else(not_found)
 }
 
+/// Like [`find`], but also finds an expired token that `status` still reports, so that it can be renewed or revoked.
+fn find_reported(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
+    let now = api.leader.now();
+    let memory = api.state(call);
+    let row = memory.tokens.get(name);
+    let row = row.filter(|row| row.is_valid_at(now) || row.deadline(now).is_some());
+    row.map(|row| Token::clone(row)).ok_or_else(not_found)
+}
+
 fn not_found() -> Error {
     Error::new(
         Code::TokenNotFound,
@@ -529,7 +573,7 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Ok(Reply::empty().at_index(stored.index).replayed(true));
     }
     reject_ended_token(&call)?;
-    let row = find(&api, &call, call.part("token"))?;
+    let row = find_reported(&api, &call, call.part("token"))?;
     if !may_revoke(&call.rights, &row) {
         return Err(not_found());
     }

@@ -19,8 +19,9 @@ use punctual_leader::KnownWorker;
 use punctual_leader::workers::LeaseScope;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, NoteAccess};
+use punctual_problems::workers::worker_state;
 use punctual_validate::problem::{Code, Error};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, v1::Worker};
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
@@ -34,7 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .needs(Permission::Read)
             .scoped()
             .param("shared", "boolean", "For a token that is limited to some tenants or queues: list instead the workers that also serve others. Only the token's own queues and jobs are shown, without labels or kinds.")
-            .page_response::<wire::Worker>("A page.")
+            .page_response::<Worker>("A page.")
             .errors(&[Code::InvalidCursor]),
         Route::new(
             "POST",
@@ -46,7 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .asks_leader()
         .needs(Permission::SignOff)
         .scoped()
-        .response::<wire::Worker>(200, "The worker.")
+        .response::<Worker>(200, "The worker.")
         .errors(&[Code::WorkerNotFound]),
         Route::new(
             "DELETE",
@@ -66,10 +67,12 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn shown(seen: &KnownWorker) -> wire::Worker {
+fn shown(api: &Api, seen: &KnownWorker) -> Worker {
+    let now = api.leader.now();
+    let state = worker_state(seen, &api.replica.memory(), now);
     let kinds = seen.filter.kinds.as_ref();
     let queues = seen.queues.iter().map(ToString::to_string);
-    wire::Worker {
+    wire::Fields::<Worker> {
         worker_id: seen.worker.to_string(),
         queues: match seen.has_claimed && seen.queues.is_empty() {
             true => vec![EVERY_QUEUE.to_owned()],
@@ -82,7 +85,9 @@ fn shown(seen: &KnownWorker) -> wire::Worker {
         draining: seen.draining,
         labels: punctual_model::host::own_labels(&seen.filter.labels),
         kinds: kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
+        state: Some(state.as_str().to_owned()),
     }
+    .into()
 }
 
 fn worker(call: &Call) -> Result<WorkerId, Error> {
@@ -166,8 +171,8 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
     let all = namesakes.flat_map(|same| same.iter().enumerate());
     let named = |(n, seen): (usize, &KnownWorker)| match n {
-        0 => (seen.worker.to_string(), shown(seen)),
-        _ => (format!("{}\0{n:05}", seen.worker), shown(seen)),
+        0 => (seen.worker.to_string(), shown(&api, seen)),
+        _ => (format!("{}\0{n:05}", seen.worker), shown(&api, seen)),
     };
     page_of(&query, all.map(named))
 }
@@ -215,10 +220,13 @@ async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let purpose = WriteContext::unkeyed(None);
         let _best_effort = api.submit(&call, &purpose, Command::Admin(note)).await;
     }
-    let drained = wire::Worker {
-        draining: true,
-        ..shown(seen)
-    };
+    let drained = shown(
+        &api,
+        &KnownWorker {
+            draining: true,
+            ..seen.clone()
+        },
+    );
     Reply::json(200, &drained)
 }
 

@@ -1,4 +1,5 @@
-//! Imports Kubernetes CronJobs. The expression and policies become a schedule, and the Job becomes its payload.
+//! Imports Kubernetes CronJobs. The expression and policies become a schedule, and the Job or the
+//! CronJob's name becomes its payload.
 //!
 //! Invariant: either the schedule or the Kubernetes Job handles retries, never both.
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::cron_field::{self, FieldRange, FieldValues};
 use super::line_tracker::{LineTracker, ParsedObject};
 use super::yaml_tree::YamlNode;
-use super::{Entry, LineError};
+use super::{Context, Entry, LineError};
 use punctual_base::limits;
 use punctual_crontab::{MONTHS, WEEKDAYS};
 
@@ -28,6 +29,7 @@ const CRONJOB_FIELDS: [&str; 6] = [
     "successfulJobsHistoryLimit",
     "failedJobsHistoryLimit",
 ];
+const HISTORY_LIMITS: [&str; 2] = ["successfulJobsHistoryLimit", "failedJobsHistoryLimit"];
 
 pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
     let mut draft = ParsedObject::default();
@@ -36,9 +38,12 @@ pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
         .any(|name| node.contains_key(name));
     match node.get("kind").and_then(|k| k.text().ok()) {
         Some("CronJob") => {
-            let done = cron_job(node, account.context.time_zone, &mut draft);
+            let done = cron_job(node, &account.context, &mut draft);
             draft.ok_or_record(done);
-            account.note("you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload");
+            account.note(match account.context.names_cronjobs {
+                true => "start `punctual worker --kubernetes` first; it runs a schedule once its CronJob has the label punctual/tenant=TENANT and is suspended",
+                false => "you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload",
+            });
         }
         Some(kind) if !has_times => draft.leave_out(
             node.lines(),
@@ -51,7 +56,12 @@ pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
     account.finish_object(node.lines(), draft);
 }
 
-fn cron_job(node: &YamlNode, zone: &str, draft: &mut ParsedObject) -> Result<(), LineError> {
+fn cron_job(
+    node: &YamlNode,
+    context: &Context<'_>,
+    draft: &mut ParsedObject,
+) -> Result<(), LineError> {
+    let zone = context.time_zone;
     node.need("apiVersion")?.one_of(&[
         ("batch/v1", ()),
         ("batch/v1beta1", ()),
@@ -91,11 +101,20 @@ fn cron_job(node: &YamlNode, zone: &str, draft: &mut ParsedObject) -> Result<(),
     let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
         .map_err(|why| expression.line_error(&why));
     entry.schedule["rule"] = draft.ok_or_record(rule).unwrap_or_default();
-    for member in spec.members()? {
+    // The history limits of the live CronJob go on removing the Jobs that name it.
+    let stays = |member: &&YamlNode| {
+        context.names_cronjobs && HISTORY_LIMITS.contains(&member.name.as_str())
+    };
+    for member in spec.members()?.filter(|it| !stays(it)) {
         let done = policy(member, &mut entry, draft);
         draft.ok_or_record(done);
     }
-    job(spec.need("jobTemplate")?, &mut entry, draft)?;
+    let template = spec.need("jobTemplate")?;
+    check_template(template, draft)?;
+    match context.names_cronjobs {
+        true => reference(&mut entry, draft),
+        false => job(template, &mut entry, draft)?,
+    }
     draft.entries.push(entry);
     Ok(())
 }
@@ -138,7 +157,7 @@ fn policy(member: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Res
             entry.schedule["timeouts"]["start"] = json!(deadline);
         }
         "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.line_error("must be true or false"))?,
-        name @ ("successfulJobsHistoryLimit" | "failedJobsHistoryLimit") => draft.leave_out(
+        name if HISTORY_LIMITS.contains(&name) => draft.leave_out(
             member.lines(),
             format!("{name}: Punctual keeps history for the queue's retention period, not by count; in Kubernetes, ttlSecondsAfterFinished removes old Jobs"),
         ),
@@ -147,7 +166,7 @@ fn policy(member: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Res
     Ok(())
 }
 
-fn job(template: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Result<(), LineError> {
+fn check_template(template: &YamlNode, draft: &mut ParsedObject) -> Result<(), LineError> {
     let spec = template.need("spec")?;
     let pod = spec.need("template")?.need("spec")?;
     pod.need("containers")?;
@@ -164,6 +183,26 @@ fn job(template: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Resu
             .chain(pod.get("backoffLimit"))
             .map(YamlNode::unknown),
     );
+    Ok(())
+}
+
+/// Makes the payload name the CronJob. Kubernetes then applies `backoffLimit` and `activeDeadlineSeconds`.
+fn reference(entry: &mut Entry, draft: &ParsedObject) {
+    entry.schedule["payload"] = json!({"cronjob": draft.name});
+    match draft.scope.as_str() {
+        "" => entry
+            .notes
+            .push("has no namespace, so its worker must serve exactly one".into()),
+        namespace => entry.schedule["payload"]["namespace"] = json!(namespace),
+    }
+    // A further attempt only attaches to the same Job. With low limits, a worker's crashes would end a healthy run.
+    entry.schedule["retry"] = json!({
+        "max_attempts": 100, "max_lease_losses": 100, "initial_backoff": "1s", "max_backoff": "10s",
+    });
+}
+
+fn job(template: &YamlNode, entry: &mut Entry, draft: &ParsedObject) -> Result<(), LineError> {
+    let spec = template.need("spec")?;
     let mut job = json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec.json()});
     if let Some(metadata) = template.get("metadata") {
         // The CronJob controller copies only labels and annotations to the Job.

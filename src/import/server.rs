@@ -15,7 +15,9 @@ use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 use punctual_validate::declared::{PRUNED, changed_fields};
-use punctual_wire::{Json, Page, PauseSchedule, ResumeSchedule, ScheduleResult};
+use punctual_wire::{
+    ItemStatus, Json, Page, PauseSchedule, Problem, ResumeSchedule, ScheduleResult,
+};
 
 type Labels = BTreeMap<String, String>;
 
@@ -85,6 +87,22 @@ fn unreadable(why: &impl ToString) -> Error {
     Error::Unreadable {
         status: 200,
         detail: why.to_string(),
+    }
+}
+
+/// Whether the server rejected a write because a manifest manages the object.
+#[must_use]
+pub fn is_managed(problem: &Problem) -> bool {
+    problem.code == "managed_by_manifest"
+}
+
+/// The error that any change of the schedule would get, if a manifest manages it. Only a write shows that to every token.
+async fn managed_error(schedule: &str, client: &Client) -> Result<Option<Problem>, Error> {
+    let path = format!("/v1/tenants/{}/schedules/{schedule}", client.tenant());
+    let call = Call::new(Method::Delete, path).query("dry_run", Some(true));
+    match client.call::<Value>(call).await {
+        Err(Error::Problem(problem)) => Ok(Some(*problem).filter(is_managed)),
+        other => other.map(|_| None),
     }
 }
 
@@ -174,7 +192,10 @@ pub async fn changes<'a>(
             .get(entry.renamed_from.as_deref().unwrap_or(id))
             .copied();
         let schedule = match known {
-            Some(known) if loses_hidden_settings(known, &entry.schedule, apply, client).await? => {
+            Some(known)
+                if loses_hidden_settings(known, &entry.schedule, apply, client).await?
+                    && managed_error(&known.schedule_id, client).await?.is_none() =>
+            {
                 return Err(Failure::usage(format!(
                     "the schedule {id} has settings that this token cannot read, so the import would remove them; use a token with --payloads"
                 )));
@@ -192,13 +213,17 @@ pub async fn changes<'a>(
     Ok(changes)
 }
 
-/// Whether a schedule of another origin, or of none, has the entry's id.
+/// Whether a schedule of another origin, or of none, has the entry's id. A manifest need not keep the origin's label, so
+/// a managed schedule does not count. The server rejects only that entry.
 async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
     let labels = match client.v1().get_schedule(entry.id()).await {
         Err(error) if error.status() == Some(404) => return Ok(false),
         found => json!(found?.value.labels),
     };
-    Ok(labels[ORIGIN_LABEL] != entry.schedule["labels"][ORIGIN_LABEL])
+    Ok(
+        labels[ORIGIN_LABEL] != entry.schedule["labels"][ORIGIN_LABEL]
+            && managed_error(entry.id(), client).await?.is_none(),
+    )
 }
 
 /// The results so far, by the index of their change.
@@ -259,6 +284,27 @@ async fn update(
     Ok(results)
 }
 
+/// Rejects the changes that would rename a managed schedule. It cannot be deleted, so the job would run under both names.
+async fn managed_renames(changes: &[Change<'_>], client: &Client) -> Result<Results, Error> {
+    let mut results = Results::new();
+    for (at, change) in changes.iter().enumerate() {
+        if let Some(old) = &change.entry.renamed_from
+            && let Some(problem) = managed_error(old, client).await?
+        {
+            let rejected = ScheduleResult {
+                schedule_id: Some(old.clone()),
+                result: ItemStatus {
+                    status: problem.status,
+                    problem: Some(problem),
+                },
+                ..ScheduleResult::default()
+            };
+            results.insert(at, rejected);
+        }
+    }
+    Ok(results)
+}
+
 /// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run. New schedules come last,
 /// because a low disk rejects only them.
 pub async fn send(
@@ -267,8 +313,10 @@ pub async fn send(
     client: &Client,
     output: &Output,
 ) -> Result<Vec<ScheduleResult>, Failure> {
+    let rejected = managed_renames(changes, client).await?;
     let pause_all = async |existing: bool| {
-        for change in changes {
+        let all = changes.iter().enumerate();
+        for (_, change) in all.filter(|(at, _)| !rejected.contains_key(at)) {
             let exists = change.known.is_some() && change.entry.renamed_from.is_none();
             if let Some(reason) = change.new_pause().filter(|_| apply && exists == existing) {
                 pause(change.entry, exists, reason, client).await?;
@@ -279,6 +327,7 @@ pub async fn send(
     pause_all(true).await?;
     let mut outcomes = update(changes, apply, client, output).await?;
     pause_all(false).await?;
+    outcomes.extend(rejected);
     let whole: Vec<usize> = (0..changes.len())
         .filter(|at| !outcomes.contains_key(at))
         .collect();

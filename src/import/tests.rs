@@ -51,6 +51,7 @@ fn read_as(name: &str, bytes: &[u8], user: Option<&str>, zones: &ZoneData) -> Re
         time_zone: "UTC",
         user,
         wait_for_worker: Millis::minutes(1),
+        names_cronjobs: false,
         zones,
         now: NOW,
     };
@@ -151,4 +152,10 @@ fn utf_16_is_read_with_a_bom_and_reported_without_one() {
         read(text.as_bytes())
     );
     assert!(read(&utf16(&text)).refusals[0].reason.contains("UTF-16"));
+}
+
+#[test]
+fn the_job_past_the_limit_rejects_the_import() {
+    assert!(crate::crontabs::check_job_limit(10_000).is_ok());
+    assert!(crate::crontabs::check_job_limit(10_001).is_err());
 }

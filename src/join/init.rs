@@ -1,161 +1,242 @@
 //! Implements `punctual init`, which sets up the first node of a cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 
 use crate::address::{Address, Endpoints, Ports};
+use crate::complete_backups;
 use crate::first_start::JOINER_MARKER;
-use crate::machine::{AUTHORITY, Access, CERTIFICATE, CONFIG, Machine, SERVERS, file_error};
+use crate::machine::{AUTHORITY, Access, CERTIFICATE, CONFIG, Machine, SERVERS};
 use crate::node::{Node, existing_config, has_data, prepare_data_dir, render_config};
+use crate::restore::{Backup, was_restored_from};
 use punctual_api::invitations::greeting;
-use punctual_base::rt::{Runtime as _, SystemClock, TokioRuntime};
-use punctual_base::time::Clock as _;
-use punctual_config::ServeConfig;
+use punctual_backup::recovery::RecoveryKey;
 use punctual_http::tls::authority::Authority;
 use punctual_node::FOUNDER_MARKER;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
-/// A file in the data directory with the path of its backup, by which a repeated restore is recognised.
-const RESTORED_FROM: &str = "restored-from";
+const SET_UP: [&str; 5] = ["address", "restore", "port", "peer_port", "backups"];
 
 /// The arguments of `punctual init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
     /// DNS name or IP address at which other machines reach this one.
-    #[arg(long, value_name = "NAME", required_unless_present = "new_authority")]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["new_authority", "new_recovery_key", "backups"])]
     address: Option<Address>,
-    #[command(flatten)]
-    ports: Ports,
+    /// Port of this node's API and console (default: 7070, or with --recovery-key-file the old node's port).
+    #[arg(long, requires = "address", value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Port on which this node listens for other nodes (default: 7170, or with --recovery-key-file the old node's port).
+    #[arg(long, requires = "address", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    peer_port: Option<u16>,
+    /// Take a complete backup every day, and print its recovery key once. Also works on an existing node. DIR is
+    /// /var/backups/punctual with the Debian package, and otherwise `backups` beside the data directory.
+    #[arg(long, value_name = "DIR")]
+    backups: Option<Option<PathBuf>>,
     /// Start with the data of a backup, or of a stopped node's data directory.
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", requires = "address")]
     restore: Option<PathBuf>,
+    /// File with the recovery key, or - for standard input. The restore then also brings back the certificate authority
+    /// and the settings, so hosts and applications reconnect by themselves.
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    recovery_key_file: Option<PathBuf>,
     /// Replace this node's certificate authority after a theft. Afterwards, copy authority.pem and ca.pem to the other
-    /// nodes, restart all nodes, and invite each host again.
-    #[arg(long, conflicts_with_all = ["address", "restore", "port", "peer_port"])]
+    /// nodes, restart all nodes, and invite each host again. A cluster with a recovery key gets a new one.
+    #[arg(long, conflicts_with_all = SET_UP)]
     new_authority: bool,
+    /// Replace a lost recovery key, and keep the authority. Afterwards, copy authority.pem to the other nodes, and restart
+    /// all nodes.
+    #[arg(long, conflicts_with_all = SET_UP, conflicts_with = "new_authority")]
+    new_recovery_key: bool,
 }
 
 /// # Errors
 /// A message with the cause and the fix.
 pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
-    let machine = Machine::open()?;
-    let Some(address) = args.address.as_ref().filter(|_| !args.new_authority) else {
-        return replace_authority(&machine, output);
-    };
-    if let Some(node) = Node::existing(&machine, Some(address))? {
-        let data = &node.config.data_dir;
-        if let Some(backup) = &args.restore {
-            if std::fs::read_to_string(data.join(RESTORED_FROM))
-                .is_ok_and(|it| backup == Path::new(&it))
-            {
-                output.note(&format!("this node was already restored from that path, and keeps its data; to restore again, stop it and move {} away", data.display()));
-                return node.start(&machine, false, output).await;
+    let read = |path: &PathBuf| RecoveryKey::read(path, |prompt| output.note(prompt));
+    let key = args.recovery_key_file.as_ref().map(read).transpose();
+    let key = key.map_err(Failure::usage)?;
+    let mut machine = Machine::open()?;
+    let Some(address) = &args.address else {
+        match &args.backups {
+            Some(directory) => {
+                let mut node = complete_backups::existing_node(&machine)?;
+                complete_backups::turn_on(&mut machine, &mut node, directory.as_deref(), output)?;
             }
-            prepare_data_dir(&machine, data)?;
-            restore(&machine, &node.config, backup, output)?;
-        } else if !has_data(data)?
-            && ![FOUNDER_MARKER, JOINER_MARKER]
-                .iter()
-                .any(|it| data.join(it).exists())
-        {
+            None if args.new_authority => replace_authority(&mut machine, output)?,
+            None => complete_backups::replace_key(&mut machine, output)?,
+        }
+        if output.is_json() {
+            machine
+                .result_fields
+                .entry("changed")
+                .or_insert(true.into());
+            output.json(&machine.result_fields);
+        }
+        return Ok(());
+    };
+    let (node, has_changed) = match Node::existing(&machine, Some(address))? {
+        Some(mut node) => {
+            let is_restored = repeat(&mut machine, &node, args, key.as_ref(), output)?;
+            if let Some(directory) = &args.backups {
+                complete_backups::turn_on(&mut machine, &mut node, directory.as_deref(), output)?;
+            }
+            if is_restored {
+                machine.result_fields.remove("changed");
+            }
+            (node, is_restored)
+        }
+        None => {
+            let node = set_up(&mut machine, address, args, key.as_ref(), output).await?;
+            (node, true)
+        }
+    };
+    node.start(&machine, has_changed, output).await
+}
+
+/// Keeps the settings of a machine that is already a node. Returns whether data was restored.
+fn repeat(
+    machine: &mut Machine,
+    node: &Node,
+    args: &InitArgs,
+    key: Option<&RecoveryKey>,
+    output: &Output,
+) -> Result<bool, Failure> {
+    let data = &node.config.data_dir;
+    let Some(path) = &args.restore else {
+        let is_new = [FOUNDER_MARKER, JOINER_MARKER]
+            .iter()
+            .any(|it| data.join(it).exists());
+        if !has_data(data)? && !is_new {
             output.note(&format!(
                 "warning: this node has lost its data, and will wait for the other nodes. If there are none, add --restore \
                  BACKUP, or start over by removing {CONFIG} and {SERVERS} from {}",
                 machine.directory.display()
             ));
         }
-        return node.start(&machine, args.restore.is_some(), output).await;
-    }
-
-    // With a saved authority, hosts and applications keep working after a restore.
-    let authority = match args.restore.is_some() && machine.path(AUTHORITY).exists() {
-        true => Authority::read(&machine.path(AUTHORITY)),
-        false => Authority::generate(),
+        return Ok(false);
     };
-    let authority = authority.map_err(Failure::other)?;
+    if key.is_some_and(|it| !it.pins(&node.authority)) {
+        return Err(Failure::usage(format!(
+            "this machine is already a node, with another certificate authority than the recovery key; to restore here, \
+             stop the node, move {}, {} and {} away, and repeat this command",
+            data.display(),
+            machine.path(CONFIG).display(),
+            machine.path(SERVERS).display()
+        )));
+    }
+    if was_restored_from(data, path) {
+        output.note(&format!("this node was already restored from that path, and keeps its data; to restore again, stop it and move {} away", data.display()));
+        return Ok(false);
+    }
+    let (backup, bundle) = Backup::open(machine, data, path, key)?;
+    prepare_data_dir(machine, data)?;
+    backup.restore(machine, &node.config, output)?;
+    if bundle.is_some() {
+        output.note(&format!(
+            "this node keeps its own settings; to get the backup's instead, move {} away before you restore",
+            machine.path(CONFIG).display()
+        ));
+    }
+    backup.name_clients(
+        machine,
+        node,
+        bundle.as_ref().map(|it| &it.members[..]),
+        output,
+    )?;
+    Ok(true)
+}
+
+async fn set_up(
+    machine: &mut Machine,
+    address: &Address,
+    args: &InitArgs,
+    key: Option<&RecoveryKey>,
+    output: &Output,
+) -> Result<Node, Failure> {
+    let open = |path: &PathBuf| Backup::open(machine, &machine.data_dir, path, key);
+    let (backup, bundle) = args.restore.as_ref().map(open).transpose()?.unzip();
+    let bundle = bundle.flatten();
+    let authority = match &bundle {
+        Some(bundle) => Authority::from_pem(bundle.authority.to_pem().as_bytes())
+            .ok_or_else(|| "the backup's certificate authority is not valid".to_owned()),
+        // With a saved authority, hosts and applications keep working after a restore.
+        None if backup.is_some() && machine.path(AUTHORITY).exists() => {
+            Authority::read(&machine.path(AUTHORITY))
+        }
+        None => Authority::generate(),
+    };
+    let mut authority = authority.map_err(Failure::other)?;
     if machine.is_in_other_cluster(&authority.certificate())? {
         return Err(Failure::usage(format!(
             "this machine belongs to another cluster; to leave that cluster, remove {}",
             machine.path(SERVERS).display()
         )));
     }
-    prepare_data_dir(&machine, &machine.data_dir)?;
+    prepare_data_dir(machine, &machine.data_dir)?;
+    let members = bundle.as_ref().map(|it| &it.members[..]);
+    let old = crate::restore::old_ports(members.unwrap_or_default(), address, args.port);
+    let ports = Ports {
+        port: args.port.or(old.map(|it| it.port)).unwrap_or(7070),
+        peer_port: args
+            .peer_port
+            .or(old.map(|it| it.peer_port))
+            .unwrap_or(7170),
+    };
     let (endpoints, token) = (
-        Endpoints::resolve(address, args.ports, machine.is_packaged()).await?,
+        Endpoints::resolve(address, ports, machine.is_packaged()).await?,
         crate::new_token()?,
     );
     endpoints.check_locally(&greeting(&token)).await?;
-    let (text, config) = render_config(
-        &machine,
-        &endpoints,
-        (1, "punctual"),
-        "require_secret_list = true",
-    )?;
+    let (text, config) = match &bundle {
+        Some(bundle) => crate::restore::settings(machine, bundle, &endpoints, output)?,
+        None => render_config(
+            machine,
+            &endpoints,
+            (1, "punctual"),
+            "require_secret_list = true",
+        )?,
+    };
+    let needs_key = args.backups.is_some() && authority.recovery_recipient.is_none();
+    let new_key = needs_key.then(|| RecoveryKey::issue(&mut authority));
     let node = Node { config, authority };
-    node.write_secrets(&machine, &token)?;
-    match &args.restore {
-        Some(backup) => {
-            restore(&machine, &node.config, backup, output)?;
-            output.note(&format!(
-                "a backup has no node settings, such as [http_calls]; add yours to {CONFIG}"
-            ));
-        }
+    node.write_secrets(machine, &token)?;
+    match &backup {
+        Some(backup) => backup.restore(machine, &node.config, output)?,
         None => machine.write(machine.data_dir.join(FOUNDER_MARKER), "", Access::Node)?,
     }
-    machine.write(CONFIG, &text, Access::Config)?;
-    node.start(&machine, true, output).await
-}
-
-/// Also adds this machine's admin token, because the old ones may have been lost with their machines.
-fn restore(
-    machine: &Machine,
-    config: &ServeConfig,
-    backup: &Path,
-    output: &Output,
-) -> Result<(), Failure> {
-    let read = |path: &PathBuf| punctual_base::text::read_secret(path).map_err(file_error(path));
-    let token = config.admin_token_file.as_ref().map(read).transpose()?;
-    let cluster_id = TokioRuntime::new(
-        tokio::runtime::Handle::current(),
-        std::sync::Arc::new(SystemClock),
-    )
-    .random_u64();
-    let restored = punctual_backup::Source::open(backup).and_then(|source| {
-        punctual_backup::restore_with_admin(
-            &source.path,
-            config,
-            SystemClock.wall(),
-            cluster_id,
-            token.as_deref(),
-        )
-    });
-    let restored = restored.map_err(|why| Failure::other(why.to_string()))?;
-    output.note(&format!(
-        "restored the state of {}; later writes are lost, and jobs that already ran can run again",
-        restored.manifest.log_time
-    ));
-    for lease in &restored.renewed.leased {
-        output.note(&format!(
-            "the job {}/{} was running, and its lease has ended",
-            lease.tenant, lease.execution
-        ));
+    let mut settings = node.config.backup.clone();
+    if let Some(directory) = &args.backups {
+        complete_backups::make_daily(&mut settings, directory.as_deref(), output)?;
     }
-    machine.write(
-        config.data_dir.join(RESTORED_FROM),
-        &backup.to_string_lossy(),
-        Access::Node,
-    )?;
-    machine.give_to_node(&config.data_dir)
+    if let Some(table) = settings.to_toml() {
+        crate::inherited::write_backup_defaults(machine, Some(&table), output)?;
+    }
+    if let Some(backup) = &backup {
+        if bundle.is_none() {
+            output.note(&format!(
+                "no node settings were restored, such as [http_calls] and [backup]; add yours to {CONFIG}"
+            ));
+        }
+        backup.name_clients(machine, &node, members, output)?;
+    }
+    machine.write(CONFIG, &text, Access::Config)?;
+    if args.backups.is_some() {
+        complete_backups::show_key(machine, new_key.as_ref(), output);
+    }
+    Ok(node)
 }
 
-fn replace_authority(machine: &Machine, output: &Output) -> Result<(), Failure> {
+fn replace_authority(machine: &mut Machine, output: &Output) -> Result<(), Failure> {
     let path = existing_config(machine)?.and_then(|config| config.authority_file);
     let path = path.ok_or_else(|| {
         Failure::usage("this machine is not a node; run this command on a remaining node")
     })?;
-    let authority = Authority::generate().map_err(Failure::other)?;
+    let had_key = Authority::read(&path).is_ok_and(|old| old.recovery_recipient.is_some());
+    let mut authority = Authority::generate().map_err(Failure::other)?;
+    let key = had_key.then(|| RecoveryKey::issue(&mut authority));
     machine.write(&path, &authority.to_pem(), Access::Node)?;
     machine.write(CERTIFICATE, &authority.certificate(), Access::Public)?;
     output.note(&format!(
@@ -163,8 +244,12 @@ fn replace_authority(machine: &Machine, output: &Output) -> Result<(), Failure> 
         path.display(),
         machine.path(CERTIFICATE).display()
     ));
-    if output.is_json() {
-        output.json(&serde_json::json!({"changed": true}));
+    if had_key {
+        output.note(
+            "then take a backup with `punctual backup create DIR`. Stop using the old recovery key, because it trusts \
+             whatever the old authority signs",
+        );
+        complete_backups::show_key(machine, key.as_ref(), output);
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::address::{Address, Endpoints, Ports, dial, server_list};
 use crate::first_start::{JOINER_MARKER, admin_client};
+use crate::inherited::{name_left_out, write_backup_defaults};
 use crate::invitation::{Redemption, VerifiedCluster, use_up};
 use crate::machine::{Access, CONFIG, Machine, PENDING, SERVERS};
 use crate::node::{Node, prepare_data_dir, render_config};
@@ -161,9 +162,11 @@ async fn set_up_node(
     let settings = redemption.redeem().await?;
     let authority = settings
         .authority
+        .as_ref()
         .and_then(|pem| Authority::from_pem(pem.as_bytes()));
     let authority = authority.filter(|it| it.fingerprint() == text.fingerprint);
-    let (Some(authority), Some(id), Some(name)) = (authority, settings.node, settings.cluster_name)
+    let (Some(authority), Some(id), Some(name)) =
+        (authority, settings.node, &settings.cluster_name)
     else {
         return Err(Failure::other(
             "the cluster's response lacks a node's settings; install the same release on all machines",
@@ -172,15 +175,18 @@ async fn set_up_node(
     let (file, config) = render_config(
         machine,
         &endpoints,
-        (id, &name),
-        &settings.http_calls.unwrap_or_default(),
+        (id, name),
+        settings.http_calls.as_deref().unwrap_or_default(),
     )?;
-    if let Some(secrets) = &config.http_calls.secrets {
+    // A leader of an earlier release lists no files.
+    if let (Some(secrets), []) = (&config.http_calls.secrets, &settings.left_out_files[..]) {
         output.note(&format!(
             "warning: HTTP jobs need the secrets in {}; copy them from another node",
             secrets.display()
         ));
     }
+    write_backup_defaults(machine, settings.backup.as_deref(), output)?;
+    name_left_out(machine, &settings, output);
     let node = Node { config, authority };
     node.write_secrets(machine, &redemption.token)?;
     machine.write(

@@ -8,8 +8,10 @@
 //! 4. A node's data and edited configuration files are never overwritten.
 
 mod address;
+mod complete_backups;
 mod first_start;
 mod host;
+mod inherited;
 mod init;
 mod invitation;
 mod invite;
@@ -17,6 +19,7 @@ mod join;
 mod machine;
 mod node;
 mod pinning;
+mod restore;
 mod saved;
 
 pub use first_start::finish_first_start;

@@ -61,14 +61,14 @@ pub(crate) fn file_error(path: &Path) -> impl Fn(io::Error) -> Failure {
 /// Replaces a file atomically. Its content is never readable with wider permissions than `mode`.
 pub(crate) fn write_file(
     path: &Path,
-    text: &str,
+    content: &(impl AsRef<[u8]> + ?Sized),
     mode: u32,
     (user, group): (Option<u32>, Option<u32>),
 ) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     let prefix = if mode == 0o644 { ".tmp" } else { UNFINISHED };
     let mut file = tempfile::NamedTempFile::with_prefix_in(prefix, directory)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     fchown(file.as_file(), user, group)?;
     file.as_file()
         .set_permissions(Permissions::from_mode(mode))?;
@@ -82,6 +82,8 @@ pub(crate) struct Machine {
     pub(crate) data_dir: PathBuf,
     /// With the package: the user and group of the node.
     service_user: Option<(u32, u32)>,
+    /// Further fields of the JSON result.
+    pub(crate) result_fields: serde_json::Map<String, Value>,
     _lock: File,
 }
 
@@ -117,6 +119,7 @@ impl Machine {
             directory,
             data_dir,
             service_user,
+            result_fields: serde_json::Map::new(),
             _lock: lock,
         })
     }
@@ -140,7 +143,7 @@ impl Machine {
     pub(crate) fn write(
         &self,
         name: impl AsRef<Path>,
-        text: &str,
+        content: &(impl AsRef<[u8]> + ?Sized),
         access: Access,
     ) -> Result<(), Failure> {
         let (path, (user, group)) = (self.path(name), self.service_user.unzip());
@@ -150,7 +153,7 @@ impl Machine {
             Access::Private | Access::Config => (0o600, (None, None)),
             Access::Node => (0o600, (user, group)),
         };
-        write_file(&path, text, mode, owner).map_err(file_error(&path))
+        write_file(&path, content, mode, owner).map_err(file_error(&path))
     }
 
     /// Like [`Self::write`], but keeps the first file that it replaces as `NAME.old`, because the user may have made it.
@@ -233,6 +236,9 @@ impl Machine {
         if output.is_json() {
             result["started"] = has_started.into();
             result["command"] = command.into();
+            for (name, value) in &self.result_fields {
+                result[name] = value.clone();
+            }
             output.json(&result);
         } else if !has_started {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=".contains(c);

@@ -56,6 +56,8 @@ const DECIDED_WITHIN: Millis = Millis::secs(10);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MatchCount {
     pub matched: u64,
+    /// How many of the matches are schedules that the operation cannot change, because manifests manage them.
+    pub managed: u64,
     /// Whether the scan stopped early, so that `matched` is only a lower bound.
     pub at_least: bool,
     /// The first matches: execution ids, schedule names or scheduled times.

@@ -66,6 +66,8 @@ pub struct LeaderSettings {
     pub bytes_max: usize,
     /// Maximum number of claims that may wait at once.
     pub claims_max: usize,
+    /// Maximum number of queues that have metric series only because they have work.
+    pub busy_queues_max: usize,
     /// Maximum number of log entries in flight.
     pub in_flight_max: usize,
     pub memory: MemoryLimit,
@@ -97,6 +99,7 @@ impl LeaderSettings {
             commands_max: 50_000,
             bytes_max: 64 * 1024 * 1024,
             claims_max: 20_000,
+            busy_queues_max: 500,
             in_flight_max: 4,
             memory: MemoryLimit::UNLIMITED,
             burst_lead: Millis::secs(20),
@@ -233,7 +236,10 @@ impl Leader {
             burst_end: Mutex::default(),
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
-            metrics: Arc::new(MetricsRecorder::new(parts.settings.node)),
+            metrics: Arc::new(MetricsRecorder::new(
+                settings.node,
+                settings.busy_queues_max,
+            )),
             workers: Mutex::new(WorkerRegistry::within(settings.memory.bound(Part::Workers))),
             finals: CompletionWaiters::default(),
             is_leading: AtomicBool::new(false),
@@ -502,7 +508,18 @@ impl Leader {
         let retiming = self.shared.replica.memory().cluster.retiming;
         board.set(LeaderMetric::ClockReplanning, usize::from(retiming));
         board.set(LeaderMetric::ClockUnconfirmed, usize::from(!clock.accepted));
-        board.list(&self.shared.replica.memory(), now, self.is_leading())
+        let wall = self.shared.runtime.clock().wall();
+        board.list(&self.shared.replica.memory(), now, wall, self.is_leading())
+    }
+
+    /// Returns the queues that have metric series because they have work, and those that are over the limit.
+    #[must_use]
+    pub fn busy_queues(&self) -> crate::outcome_metrics::BusyQueues {
+        let (wall, memory) = (
+            self.shared.runtime.clock().wall(),
+            self.shared.replica.memory(),
+        );
+        self.shared.metrics.outcomes.lock().review(&memory, wall)
     }
 }
 

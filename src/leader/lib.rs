@@ -21,6 +21,7 @@ pub mod admission;
 mod batch_delay;
 pub mod bulk_steps;
 mod burst_prefetch;
+pub mod busy_series;
 mod chain_backfill;
 pub mod claims;
 pub mod cleanup;

@@ -1,8 +1,8 @@
 //! Defines the leader's metrics and stores their values. Metrics without labels are atomics in an array, so updates are
 //! cheap.
 //!
-//! Invariant: the number of series is limited by [`PAIRS_MAX`] and [`crate::outcome_metrics::QUEUES_MAX`]. Further
-//! queues and tenants are counted together.
+//! Invariant: the number of series is limited by [`PAIRS_MAX`], [`crate::outcome_metrics::QUEUES_MAX`] and
+//! [`crate::busy_series`]. Further queues and tenants are counted together.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 
+use crate::busy_series::BusySeries;
 use crate::metric::{Kind, MetricSample, Unit, Value};
 use crate::outcome_metrics::{OTHER, OutcomeMetrics};
 use crate::recent_activity::RecentActivity;
@@ -19,7 +20,7 @@ use punctual_base::width;
 use punctual_model::command::outcome::GroupEvent;
 use punctual_state::memory::MemoryState;
 
-/// Maximum number of queue and tenant pairs with their own series.
+/// Maximum number of queue and tenant pairs with permanent series.
 pub const PAIRS_MAX: usize = 200;
 /// Upper bounds of the lateness buckets, in seconds.
 const BOUNDS: [f64; 12] = [
@@ -38,7 +39,7 @@ crate::metrics! {
             "Finished executions, by final state and reason."
             => "Alert on the state `dead_lettered`: a job failed permanently. `punctual execution dead-letters` shows the errors.";
         TenantFinished: Counter "tenant_executions_finished_total" Count ["queue" "tenant" "state"]
-            "Finished executions, by tenant. Only the first 200 combinations of queue and tenant are counted separately.";
+            "Finished executions, by queue and tenant.";
         AttemptsEnded: Counter "attempts_ended_total" Count ["queue" "outcome"]
             "Finished attempts, by outcome."
             => "Many `lease_expired` mean that workers die or renew too late. Many `undelivered` mean that workers disconnect before their claim returns.";
@@ -144,19 +145,21 @@ pub struct MetricsRecorder {
 #[derive(Debug)]
 struct LatenessHistograms {
     pairs: BTreeMap<(QueueNo, TenantNo), Histogram>,
+    busy: BusySeries<(QueueNo, TenantNo), Histogram>,
     others: Histogram,
 }
 
 impl MetricsRecorder {
     #[must_use]
-    pub fn new(node: u64) -> Self {
+    pub fn new(node: u64, busy_max: usize) -> Self {
         Self {
             plain: std::array::from_fn(|_| AtomicU64::new(0)),
             lateness: Mutex::new(LatenessHistograms {
                 pairs: BTreeMap::new(),
+                busy: BusySeries::new(busy_max, || Histogram::new(BOUNDS)),
                 others: Histogram::new(BOUNDS),
             }),
-            outcomes: Mutex::new(OutcomeMetrics::new(node)),
+            outcomes: Mutex::new(OutcomeMetrics::new(node, busy_max)),
             hour: Mutex::default(),
             oldest_due: Mutex::new(None),
         }
@@ -194,23 +197,30 @@ impl MetricsRecorder {
     }
 
     /// Records how long after its due time an execution was first leased.
-    pub fn record_lateness(&self, queue: QueueNo, tenant: TenantNo, by: Millis) {
-        let mut lateness = self.lateness.lock();
-        let pair = (queue, tenant);
-        let has_space = lateness.pairs.len() < PAIRS_MAX;
-        let histogram = match has_space || lateness.pairs.contains_key(&pair) {
-            true => lateness
-                .pairs
+    pub fn record_lateness(&self, pair: (QueueNo, TenantNo), by: Millis, wall: Timestamp) {
+        let LatenessHistograms {
+            pairs,
+            busy,
+            others,
+        } = &mut *self.lateness.lock();
+        let histogram = match pairs.len() < PAIRS_MAX || pairs.contains_key(&pair) {
+            true => pairs
                 .entry(pair)
-                .or_insert_with(|| Histogram::new(BOUNDS)),
-            false => &lateness.others,
+                .or_insert_with(|| busy.remove(pair).unwrap_or_else(|| Histogram::new(BOUNDS))),
+            false => busy.touch(pair, wall).unwrap_or(others),
         };
         histogram.observe(by.to_duration().as_secs_f64());
     }
 
     /// Returns all metrics. Gauges are included only if `leads`, because a former leader's gauges are stale.
     #[must_use]
-    pub fn list(&self, memory: &MemoryState, now: Timestamp, leads: bool) -> Vec<MetricSample> {
+    pub fn list(
+        &self,
+        memory: &MemoryState,
+        now: Timestamp,
+        wall: Timestamp,
+        leads: bool,
+    ) -> Vec<MetricSample> {
         let oldest = self.oldest_due.lock().map_or(0, |at| now.since(at).0);
         self.set(LeaderMetric::OldestDue, width::to_usize(oldest));
         let mut all = Vec::new();
@@ -227,19 +237,23 @@ impl MetricsRecorder {
             };
             all.push(row.sample(&[], value));
         }
-        all.extend(self.lateness.lock().list(memory));
-        all.extend(self.outcomes.lock().list(memory));
-        all.extend(self.outcomes.lock().list_pairs(memory));
+        all.extend(self.lateness.lock().list(memory, wall));
+        let mut outcomes = self.outcomes.lock();
+        outcomes.review(memory, wall);
+        all.extend(outcomes.list(memory));
+        all.extend(outcomes.list_pairs(memory));
         all
     }
 }
 
 impl LatenessHistograms {
     /// Returns all series, after dropping those of deleted queues and tenants.
-    fn list(&mut self, memory: &MemoryState) -> Vec<MetricSample> {
-        self.pairs.retain(|(queue, tenant), _| {
-            memory.queues.contains_key(queue) && memory.tenants.contains_key(tenant)
-        });
+    fn list(&mut self, memory: &MemoryState, wall: Timestamp) -> Vec<MetricSample> {
+        let exists = |(queue, tenant): (QueueNo, TenantNo)| {
+            memory.queues.contains_key(&queue) && memory.tenants.contains_key(&tenant)
+        };
+        self.pairs.retain(|pair, _| exists(*pair));
+        self.busy.review(&[], exists, wall);
         let spread = |queue, tenant, histogram: &Histogram| {
             let value = Value::Histogram(histogram.clone());
             LeaderMetric::Lateness.sample(&[queue, tenant], value)
@@ -250,7 +264,7 @@ impl LatenessHistograms {
             Some(spread(queue, tenant, histogram))
         };
         let others = spread(OTHER, OTHER, &self.others);
-        let own = self.pairs.iter().filter_map(named);
+        let own = self.pairs.iter().chain(self.busy.iter()).filter_map(named);
         own.chain([others]).collect()
     }
 }
@@ -261,10 +275,11 @@ mod tests {
 
     #[test]
     fn pairs_over_the_series_limit_are_counted_together() {
-        let board = MetricsRecorder::new(1);
+        let board = MetricsRecorder::new(1, 50);
         for n in 0..400 {
-            board.record_lateness(QueueNo(1), TenantNo(n), Millis(60));
+            board.record_lateness((QueueNo(1), TenantNo(n)), Millis(60), Timestamp::EPOCH);
         }
         assert_eq!(board.lateness.lock().pairs.len(), PAIRS_MAX);
+        assert_eq!(board.lateness.lock().busy.iter().count(), 50);
     }
 }

@@ -4,20 +4,24 @@
 //! Invariants:
 //! 1. A log entry is counted only by the process that proposed it, when it applies the entry. So a leader change counts
 //!    nothing twice. If a process dies, counts that it had not yet applied or exported are lost.
-//! 2. At most [`QUEUES_MAX`] queues have their own series. The others are counted together.
+//! 2. [`QUEUES_MAX`] queues have permanent series, and a limited number of others have series while they have work. The rest
+//!    are counted together.
+//! 3. No series decreases, and neither does the sum of a metric's series.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::busy_series::{BusySeries, queues_with_work};
 use crate::metric::{MetricSample, Value};
 use crate::metrics::{LeaderMetric, PAIRS_MAX};
 use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
 use punctual_model::execution::{AttemptOutcome, ExecutionState, FinalReason};
 use punctual_model::schedule::SkipReason;
 use punctual_state::memory::MemoryState;
 use punctual_store::log::Position;
 
-/// Maximum number of queues with their own series in `/metrics`.
+/// Maximum number of queues with permanent series in `/metrics`.
 pub const QUEUES_MAX: usize = 100;
 /// The label value for all queues and tenants without their own series. It is not a valid queue or tenant name.
 pub const OTHER: &str = "_other";
@@ -111,6 +115,44 @@ fn zero_counts() -> OutcomeCounts {
     EXPECTED.iter().map(|end| (*end, 0)).collect()
 }
 
+fn add_all(total: &mut OutcomeCounts, counts: OutcomeCounts) {
+    for (end, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        let value = total.entry(end).or_default();
+        *value = value.saturating_add(count);
+    }
+}
+
+fn add_finals(total: &mut [u64; 4], more: [u64; 4]) {
+    for (count, more) in total.iter_mut().zip(more) {
+        *count += more;
+    }
+}
+
+/// The queues that have series because they have work.
+#[derive(Debug, Default)]
+pub struct BusyQueues {
+    /// The queues whose gauges are exported in addition to those of the oldest queues.
+    pub named: BTreeSet<QueueNo>,
+    /// The queues with work that some metric counts as [`OTHER`].
+    pub omitted: BTreeSet<QueueNo>,
+    pub limit: usize,
+}
+
+/// The counts of the series that have ended. Prometheus would take a rise for new events and alert again, so each addition
+/// starts series with a new label.
+#[derive(Debug, Default)]
+struct EndedSeries {
+    additions: u64,
+    outcomes: OutcomeCounts,
+    finals: [u64; 4],
+}
+
+impl EndedSeries {
+    fn label(&self) -> String {
+        format!("_idle_{}", self.additions)
+    }
+}
+
 #[derive(Debug)]
 pub struct OutcomeMetrics {
     node: u64,
@@ -121,17 +163,26 @@ pub struct OutcomeMetrics {
     /// Finished executions per queue and tenant, indexed like [`FINAL`]. The key `None` collects deleted pairs and
     /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
+    busy_max: usize,
+    /// A queue that is also in `queues` has an entry only to keep its gauges.
+    busy_queues: BusySeries<QueueNo, OutcomeCounts>,
+    busy_pairs: BusySeries<(QueueNo, TenantNo), [u64; 4]>,
+    ended: EndedSeries,
 }
 
 impl OutcomeMetrics {
     #[must_use]
-    pub fn new(node: u64) -> Self {
+    pub fn new(node: u64, busy_max: usize) -> Self {
         Self {
             node,
             since: None,
             queues: BTreeMap::new(),
             others: zero_counts(),
             pairs: BTreeMap::from([(None, [0; 4])]),
+            busy_max,
+            busy_queues: BusySeries::new(busy_max, zero_counts),
+            busy_pairs: BusySeries::new(busy_max, || [0; 4]),
+            ended: EndedSeries::default(),
         }
     }
 
@@ -142,7 +193,7 @@ impl OutcomeMetrics {
     }
 
     /// Counts the attempts, executions and skipped occurrences that an applied log entry reports as ended.
-    pub fn record(&mut self, entry: Position, effects: &[Effect]) {
+    pub fn record(&mut self, entry: Position, effects: &[Effect], now: Timestamp) {
         let is_own = entry.leader == self.node && self.since.is_some_and(|t| t <= entry.term);
         if !is_own {
             return;
@@ -155,9 +206,9 @@ impl OutcomeMetrics {
                     is_retried,
                     ..
                 } => {
-                    self.add(*queue, CountedOutcome::Attempt(*outcome), 1);
+                    self.add(*queue, CountedOutcome::Attempt(*outcome), 1, now);
                     if *is_retried {
-                        self.add(*queue, CountedOutcome::Retry, 1);
+                        self.add(*queue, CountedOutcome::Retry, 1, now);
                     }
                 }
                 Effect::AnnounceFinal {
@@ -167,37 +218,109 @@ impl OutcomeMetrics {
                     tenant,
                     ..
                 } => {
-                    self.add(*queue, CountedOutcome::Final(*state, *reason), 1);
-                    self.add_to_pair(
-                        Some((*queue, *tenant)),
-                        FINAL.map(|s| u64::from(s == *state)),
-                    );
+                    self.add(*queue, CountedOutcome::Final(*state, *reason), 1, now);
+                    let more = FINAL.map(|s| u64::from(s == *state));
+                    add_finals(self.of_pair((*queue, *tenant), now), more);
                 }
                 Effect::NoteSkipped {
                     queue,
                     reason,
                     count,
-                } => self.add(*queue, CountedOutcome::Skip(*reason), *count),
+                } => self.add(*queue, CountedOutcome::Skip(*reason), *count, now),
                 _ => {}
             }
         }
     }
 
-    pub fn add(&mut self, queue: QueueNo, end: CountedOutcome, count: u64) {
-        let value = self.of(queue).entry(end).or_default();
+    fn add(&mut self, queue: QueueNo, end: CountedOutcome, count: u64, now: Timestamp) {
+        let value = self.of(queue, Some(now)).entry(end).or_default();
         *value = value.saturating_add(count);
     }
 
-    fn add_to_pair(&mut self, pair: Option<(QueueNo, TenantNo)>, more: [u64; 4]) {
-        let has_space = self.pairs.len() <= PAIRS_MAX || self.pairs.contains_key(&pair);
-        let counts = self.pairs.entry(pair.filter(|_| has_space)).or_default();
-        for (count, more) in counts.iter_mut().zip(more) {
-            *count += more;
+    /// Counts executions that left the history. That is no work, so it neither starts nor prolongs a series.
+    pub fn add_removed(&mut self, queue: QueueNo, state: ExecutionState, count: u64) {
+        let value = self
+            .of(queue, None)
+            .entry(CountedOutcome::Removal(state))
+            .or_default();
+        *value = value.saturating_add(count);
+    }
+
+    /// Returns the queue's own counts, or the shared counts if the series limits are reached.
+    fn of(&mut self, queue: QueueNo, worked_at: Option<Timestamp>) -> &mut OutcomeCounts {
+        if self.queues.len() < QUEUES_MAX || self.queues.contains_key(&queue) {
+            let earlier = || self.busy_queues.remove(queue).unwrap_or_else(zero_counts);
+            return self.queues.entry(queue).or_insert_with(earlier);
+        }
+        let own = match worked_at {
+            Some(now) => self.busy_queues.touch(queue, now),
+            None => self.busy_queues.get_mut(queue),
+        };
+        own.unwrap_or(&mut self.others)
+    }
+
+    fn of_pair(&mut self, pair: (QueueNo, TenantNo), now: Timestamp) -> &mut [u64; 4] {
+        if self.pairs.len() <= PAIRS_MAX || self.pairs.contains_key(&Some(pair)) {
+            let earlier = || self.busy_pairs.remove(pair).unwrap_or_default();
+            return self.pairs.entry(Some(pair)).or_insert_with(earlier);
+        }
+        match self.busy_pairs.touch(pair, now) {
+            Some(own) => own,
+            None => self.pairs.entry(None).or_default(),
         }
     }
 
-    /// Returns the metrics for finished executions by queue, tenant and state.
-    pub fn list_pairs(&mut self, memory: &MemoryState) -> Vec<MetricSample> {
+    /// Ends the series of deleted and idle queues, and starts those of queues with work. The counts of a deleted queue's
+    /// permanent series move to [`OTHER`].
+    pub fn review(&mut self, memory: &MemoryState, now: Timestamp) -> BusyQueues {
+        let has_queue = |no: QueueNo| memory.queues.contains_key(&no);
+        let has_pair = |(queue, tenant): (QueueNo, TenantNo)| {
+            has_queue(queue) && memory.tenants.contains_key(&tenant)
+        };
+        for (_, counts) in self.queues.extract_if(.., |no, _| !has_queue(*no)) {
+            add_all(&mut self.others, counts);
+        }
+        let deleted = self
+            .pairs
+            .extract_if(.., |pair, _| pair.is_some_and(|it| !has_pair(it)));
+        for (_, counts) in Vec::from_iter(deleted) {
+            add_finals(self.pairs.entry(None).or_default(), counts);
+        }
+        for no in memory.queues.keys().take(QUEUES_MAX) {
+            self.of(*no, None);
+        }
+        let with_work = queues_with_work(memory);
+        let (wanted, rest) = with_work.split_at(with_work.len().min(self.busy_max));
+        let queues = self.busy_queues.review(wanted, has_queue, now);
+        let pairs = self.busy_pairs.review(&[], has_pair, now);
+        self.ended.additions += u64::from(!queues.is_empty() || !pairs.is_empty());
+        for counts in queues {
+            add_all(&mut self.ended.outcomes, counts);
+        }
+        for counts in pairs {
+            add_finals(&mut self.ended.finals, counts);
+        }
+        let mut named = BTreeSet::from_iter(wanted.iter().copied());
+        // A queue that has finished its work reports 0, so that an autoscaler stops its workers.
+        for (no, _) in self.busy_queues.iter() {
+            if named.len() < self.busy_max {
+                named.insert(*no);
+            }
+        }
+        let uncounted = self
+            .busy_queues
+            .omitted()
+            .filter(|no| !self.queues.contains_key(no));
+        BusyQueues {
+            named,
+            omitted: rest.iter().copied().chain(uncounted).collect(),
+            limit: self.busy_max,
+        }
+    }
+
+    /// Returns the metrics for finished executions by queue, tenant and state. Call [`Self::review`] first.
+    #[must_use]
+    pub fn list_pairs(&self, memory: &MemoryState) -> Vec<MetricSample> {
         let names = |pair: Option<(QueueNo, TenantNo)>| {
             let (queue, tenant) = pair?;
             Some((
@@ -205,12 +328,18 @@ impl OutcomeMetrics {
                 memory.tenants.get(&tenant)?.id.as_str(),
             ))
         };
-        for (pair, counts) in std::mem::take(&mut self.pairs) {
-            self.add_to_pair(names(pair).and(pair), counts);
-        }
+        let permanent = self.pairs.iter().map(|(pair, counts)| (*pair, counts));
+        let busy = self
+            .busy_pairs
+            .iter()
+            .map(|(pair, counts)| (Some(*pair), counts));
+        let own = permanent
+            .chain(busy)
+            .map(|(pair, counts)| (names(pair).unwrap_or((OTHER, OTHER)), counts));
+        let (label, finals) = (self.ended.label(), &self.ended.finals);
+        let ended = (*finals != [0; 4]).then_some(((label.as_str(), OTHER), finals));
         let mut all = Vec::new();
-        for (pair, counts) in &self.pairs {
-            let (queue, tenant) = names(*pair).unwrap_or((OTHER, OTHER));
+        for ((queue, tenant), counts) in own.chain(ended) {
             for (state, count) in FINAL.iter().zip(counts) {
                 all.push(
                     LeaderMetric::TenantFinished
@@ -221,33 +350,22 @@ impl OutcomeMetrics {
         all
     }
 
-    /// Returns the queue's own counts, or the shared counts if the series limit is reached.
-    fn of(&mut self, queue: QueueNo) -> &mut OutcomeCounts {
-        let has_space = self.queues.len() < QUEUES_MAX;
-        if has_space || self.queues.contains_key(&queue) {
-            self.queues.entry(queue).or_insert_with(zero_counts)
-        } else {
-            &mut self.others
-        }
-    }
-
-    /// Returns all counts as metrics. Counts of deleted queues move to [`OTHER`], so that totals never decrease.
-    pub fn list(&mut self, memory: &MemoryState) -> Vec<MetricSample> {
-        let is_deleted = |no: &QueueNo, _: &mut OutcomeCounts| !memory.queues.contains_key(no);
-        for (_, counts) in self.queues.extract_if(.., is_deleted) {
-            for (end, count) in counts {
-                let value = self.others.entry(end).or_default();
-                *value = value.saturating_add(count);
-            }
-        }
-        for no in memory.queues.keys().take(QUEUES_MAX) {
-            self.of(*no);
-        }
+    /// Returns the counts by queue as metrics. Call [`Self::review`] first.
+    #[must_use]
+    pub fn list(&self, memory: &MemoryState) -> Vec<MetricSample> {
         let named = |(no, counts)| Some((memory.queues.get(no)?.id.as_str(), counts));
-        let own = self.queues.iter().filter_map(named);
-        own.chain([(OTHER, &self.others)])
-            .flat_map(|(queue, counts)| counts.iter().map(move |(end, n)| end.sample(queue, *n)))
-            .collect()
+        let busy = self
+            .busy_queues
+            .iter()
+            .filter(|(no, _)| !self.queues.contains_key(no));
+        let label = self.ended.label();
+        let own = self.queues.iter().chain(busy).filter_map(named);
+        own.chain([
+            (OTHER, &self.others),
+            (label.as_str(), &self.ended.outcomes),
+        ])
+        .flat_map(|(queue, counts)| counts.iter().map(move |(end, n)| end.sample(queue, *n)))
+        .collect()
     }
 }
 
@@ -295,32 +413,33 @@ mod tests {
 
     #[test]
     fn only_entries_that_this_process_proposed_count() {
-        let mut ends = OutcomeMetrics::new(3);
-        ends.record(at(4, 3), &[skipped(1)]);
+        let mut ends = OutcomeMetrics::new(3, 0);
+        ends.record(at(4, 3), &[skipped(1)], Timestamp::EPOCH);
         assert!(
             ends.queues.is_empty(),
             "a former process of the node proposed it"
         );
         ends.begin(5);
         ends.begin(8);
-        ends.record(at(4, 3), &[skipped(1)]);
-        ends.record(at(6, 2), &[skipped(1)]);
+        ends.record(at(4, 3), &[skipped(1)], Timestamp::EPOCH);
+        ends.record(at(6, 2), &[skipped(1)], Timestamp::EPOCH);
         assert!(ends.queues.is_empty());
-        ends.record(at(5, 3), &[skipped(1)]);
-        ends.record(at(8, 3), &[skipped(1)]);
+        ends.record(at(5, 3), &[skipped(1)], Timestamp::EPOCH);
+        ends.record(at(8, 3), &[skipped(1)], Timestamp::EPOCH);
         assert_eq!(ends.queues[&QueueNo(1)][&SKIP], 4);
     }
 
     #[test]
     fn counts_survive_queue_deletion_and_the_series_limit() {
-        let mut ends = OutcomeMetrics::new(3);
+        let mut ends = OutcomeMetrics::new(3, 0);
         ends.begin(1);
         for queue in 0..300 {
-            ends.record(at(1, 3), &[skipped(queue)]);
+            ends.record(at(1, 3), &[skipped(queue)], Timestamp::EPOCH);
         }
         assert_eq!(ends.queues.len(), QUEUES_MAX);
         assert_eq!(ends.others[&SKIP], 400);
         // None of these queues exists in the state, so their counts move to `_other`.
+        ends.review(&MemoryState::default(), Timestamp::EPOCH);
         let all = ends.list(&MemoryState::default());
         assert_eq!(ends.others[&SKIP], 600);
         assert_eq!(all.len(), EXPECTED.len());

@@ -6,6 +6,7 @@
 //!    tenant's worker id has no effect on that tenant's worker.
 //! 2. The list holds at most [`WORKERS`] entries. When it is full, the tenant with the most entries loses its oldest
 //!    one.
+//! 3. Workers that have been silent for [`FORGET_AFTER`] leave the list while it has more than [`KEPT_MIN`] entries.
 
 mod hosts;
 
@@ -16,8 +17,8 @@ use crate::ready_queue::ClaimFilter;
 use crate::{Claim, KnownWorker};
 use punctual_base::ids::{QueueId, QueueNo, TenantNo, WorkerId};
 use punctual_base::limits::WORKERS;
-use punctual_base::time::Timestamp;
-use punctual_model::host::NoteHosts;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::host::{FORGET_AFTER, NoteHosts};
 use punctual_model::lease::Lease;
 
 /// For the worker list's size limit, a worker counts as one extra entry per this many bytes of its queues, kinds and
@@ -25,6 +26,10 @@ use punctual_model::lease::Lease;
 const ENTRY_BYTES: usize = 1_024;
 /// Approximate memory of a name in a set, besides its text.
 const NAME_OVERHEAD: usize = 32;
+/// A list of this length costs little, so it keeps showing its dead workers.
+const KEPT_MIN: usize = 100;
+/// How often the list is searched for workers to forget.
+const FORGET_EVERY: Millis = Millis::minutes(10);
 
 /// The scope of the token that a worker uses. `None`: it uses no token, like a node's built-in worker.
 pub type WorkerOwner = Option<Arc<TokenScope>>;
@@ -95,13 +100,9 @@ pub struct WorkerEntry {
 }
 
 impl WorkerEntry {
-    /// The queues, kinds and labels of the worker's last claim.
-    pub(crate) fn abilities(&self) -> punctual_model::host::HostWorker {
-        punctual_model::host::HostWorker {
-            queues: self.last_claim.queues.iter().cloned().collect(),
-            kinds: self.last_claim.filter.kinds.clone(),
-            labels: self.last_claim.filter.labels.clone(),
-        }
+    /// Whether the worker is polling, or has made a request within `span`.
+    pub(crate) fn is_seen_within(&self, span: Millis, now: Timestamp) -> bool {
+        self.polling > 0 || now.since(self.last_seen_at) < span
     }
 
     /// Converts the entry to its public type. The caller fills in `leased`.
@@ -135,6 +136,7 @@ pub struct WorkerRegistry {
     hosts: hosts::HostReports,
     bytes_max: Option<usize>,
     weight: usize,
+    searched_at: Timestamp,
 }
 
 fn share_of((_, owner): &WorkerKey) -> Option<Arc<str>> {
@@ -220,6 +222,24 @@ impl WorkerRegistry {
         oldest.is_some_and(|(_, key)| self.remove(&key).is_some())
     }
 
+    /// Removes the workers that died long ago, oldest first. No lease lasts that long without a request.
+    pub(crate) fn forget_silent(&mut self, now: Timestamp) {
+        if now.since(self.searched_at) < FORGET_EVERY {
+            return;
+        }
+        self.searched_at = now;
+        let dead = self
+            .seen
+            .iter()
+            .filter(|(_, it)| !it.is_seen_within(FORGET_AFTER, now));
+        let mut dead = Vec::from_iter(dead.map(|(key, it)| (it.last_seen_at, key.clone())));
+        dead.sort_unstable();
+        dead.truncate(self.seen.len().saturating_sub(KEPT_MIN));
+        for (_, key) in dead {
+            self.remove(&key);
+        }
+    }
+
     /// Removes a worker from the list.
     pub fn remove(&mut self, key: &WorkerKey) -> Option<WorkerEntry> {
         let seen = self.seen.remove(key)?;
@@ -283,8 +303,12 @@ impl WorkerRegistry {
     }
 
     /// The entries of the workers that claim `tenant`'s jobs from `queue`, or from any queue if that is `None`.
-    pub(crate) fn claiming(&self, tenant: TenantNo, queue: Option<&str>) -> Vec<WorkerEntry> {
-        let is_wanted = |seen: &&WorkerEntry| {
+    pub(crate) fn claiming(
+        &self,
+        tenant: TenantNo,
+        queue: Option<&str>,
+    ) -> Vec<(WorkerKey, WorkerEntry)> {
+        let is_wanted = |(_, seen): &(&WorkerKey, &WorkerEntry)| {
             let LastClaim {
                 has_claimed,
                 queues,
@@ -298,7 +322,10 @@ impl WorkerRegistry {
                 && (queues.is_empty()
                     || queue.is_none_or(|name| queues.iter().any(|it| it.as_str() == name)))
         };
-        self.seen.values().filter(is_wanted).cloned().collect()
+        let wanted = self.seen.iter().filter(is_wanted);
+        wanted
+            .map(|(key, seen)| (key.clone(), seen.clone()))
+            .collect()
     }
 
     /// Tenants that run a worker of their own under this worker's id. Leases record only the id, so the leases of those
@@ -317,7 +344,6 @@ impl WorkerRegistry {
 mod tests {
     use super::*;
     use crate::testing::a_claim;
-    use punctual_base::time::Millis;
 
     fn key(tenant: &str, n: usize) -> WorkerKey {
         let scope = TokenScope {
@@ -347,6 +373,21 @@ mod tests {
         assert!(workers.drain(&key("noisy", 0)));
         assert!(!workers.is_draining(&key("quiet", 0)));
         assert!(workers.drain(&key("quiet", 0)));
+    }
+
+    #[test]
+    fn dead_workers_leave_a_long_list_after_a_week() {
+        let mut workers = WorkerRegistry::default();
+        let polling = a_claim(&key("a", 9_999).0, "q", 1, Millis::ZERO);
+        workers.claim_started(&polling, at(0));
+        for n in 0..300 {
+            workers.record_request(&key("a", n), at(n));
+        }
+        workers.forget_silent(at(49).plus(FORGET_AFTER));
+        assert_eq!(workers.seen.len(), 251);
+        workers.forget_silent(at(0).plus(Millis::days(400)));
+        assert_eq!((workers.seen.len(), workers.weight), (KEPT_MIN, KEPT_MIN));
+        assert!(workers.drain(&key("a", 299)) && workers.drain(&polling.worker_key()));
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub mod external_jobs;
 pub mod policy;
 pub mod provider;
 pub mod queue_defaults;
+pub mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,6 +67,31 @@ pub fn add_nested_errors(issues: &mut ValidationErrors, pointer: &str, error: Er
 /// Validates the name of a collection, class, region or policy. These follow the rules for queue names.
 pub fn check_name(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> bool {
     punctual_validate::convert::queue_name(issues, at, text).is_some()
+}
+
+fn check_resource_name(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    kind: ResourceKind,
+    name: &str,
+) -> bool {
+    use ResourceKind::{Calendar, Channel, ConcurrencyKey, JobKind, Schedule};
+    match (kind, name.split_once('/')) {
+        (JobKind, _) => punctual_validate::convert::kind(issues, at, name).is_some(),
+        (ConcurrencyKey, Some((tenant, key))) => {
+            punctual_validate::convert::concurrency_key(issues, at, key);
+            check_name(issues, at, tenant)
+        }
+        (Schedule | Calendar | Channel, Some((tenant, id))) => {
+            check_name(issues, at, tenant) && check_name(issues, at, id)
+        }
+        (Schedule | Calendar | Channel | ConcurrencyKey, None) => {
+            let detail = "must be tenant/name, such as default/nightly";
+            issues.add(at, "invalid_name", detail);
+            false
+        }
+        _ => check_name(issues, at, name),
+    }
 }
 
 pub fn id<T>(made: Result<T, InvalidName>) -> Result<T, Error> {
@@ -230,22 +256,7 @@ impl ManifestChecker {
                 "is not valid for a policy or a provider, because these are always deleted with their manifest; remove this field",
             );
         }
-        let has_tenant = matches!(
-            kind,
-            ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
-        );
-        if has_tenant && !name.contains('/') {
-            issues.add(
-                &at.key("name"),
-                "invalid_name",
-                "must be tenant/name, such as default/nightly",
-            );
-            return None;
-        }
-        if !name
-            .splitn(1 + usize::from(has_tenant), '/')
-            .all(|part| check_name(issues, &at.key("name"), part))
-        {
+        if !check_resource_name(issues, &at.key("name"), kind, name) {
             return None;
         }
         let name = ResourceName::new(kind, name);
@@ -290,7 +301,12 @@ impl ManifestChecker {
             spec.to_string()
         };
         let (text, notify) = channels::split(name, text)?;
+        let (text, optional) = settings::split(name, text)?;
+        settings::check_level(name, &optional, self.level)?;
         let (whole, defaults) = match name.kind {
+            ResourceKind::ConcurrencyKey | ResourceKind::JobKind => {
+                (settings::canonical(name, &text)?, Value::Null)
+            }
             ResourceKind::Channel => (channels::canonical(name, &text, self.level)?, Value::Null),
             ResourceKind::Tenant => {
                 let id = id(TenantId::new(&name.name))?;
@@ -328,6 +344,7 @@ impl ManifestChecker {
             }
         };
         let mut whole = channels::join(whole, notify.as_ref())?;
+        settings::join(&mut whole, optional);
         strip(&mut whole, &defaults);
         let (text, mut issues) = (whole.to_string(), ValidationErrors::default());
         issues.length(

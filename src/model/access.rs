@@ -7,8 +7,15 @@
 use serde::{Deserialize, Serialize};
 
 use punctual_base::ids::{QueueId, Revision, TenantId, TokenId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::Role;
+
+/// A token is in use if it was used this long before its expiry, or later. That includes a monthly job's token from the
+/// first day of its two weeks' notice.
+const IN_USE_WITHIN: Millis = Millis::days(49);
+/// An expired token is reported for as long as it was valid, within these limits.
+const REPORTED_MIN: Millis = Millis::hours(1);
+const REPORTED_MAX: Millis = Millis::days(14);
 
 /// SHA-256 of a secret.
 pub type SecretHash = [u8; 32];
@@ -47,6 +54,8 @@ pub struct TokenSpec {
     pub grants: Vec<TokenGrant>,
     /// Set if this row is an invitation. It then has no roles and no `secrets`.
     pub invitation: Option<Box<Invitation>>,
+    /// The [holder](Token::holder) who created the token, or the invitation that it came from.
+    pub created_by: Option<TokenId>,
 }
 
 impl TokenSpec {
@@ -115,5 +124,28 @@ impl Token {
     #[must_use]
     pub fn is_valid_at(&self, now: Timestamp) -> bool {
         self.spec.expires_at.is_none_or(|end| now < end)
+    }
+
+    /// Names whoever acts with this token. A session or derived token acts for its parent.
+    #[must_use]
+    pub fn holder(&self) -> &TokenId {
+        self.spec.parent.as_ref().unwrap_or(&self.id)
+    }
+
+    /// The token's expiry, if a person must renew it. Sessions, derived tokens and invitations are meant to end.
+    #[must_use]
+    pub fn manual_expiry(&self) -> Option<Timestamp> {
+        let is_temporary =
+            self.spec.parent.is_some() || self.spec.invitation.is_some() || self.id.is_identity();
+        self.spec.expires_at.filter(|_| !is_temporary)
+    }
+
+    /// The token's expiry, if that will stop something or has recently done so.
+    #[must_use]
+    pub fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
+        let end = self.manual_expiry()?;
+        let reported_for = end.since(self.created_at).clamp(REPORTED_MIN, REPORTED_MAX);
+        let is_in_use = end.since(self.last_used_at?) <= IN_USE_WITHIN;
+        (is_in_use && now < end.plus(reported_for)).then_some(end)
     }
 }

@@ -1,5 +1,7 @@
 //! Defines alerts: the messages with which a channel follows the list of problems.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use punctual_base::ids::{ChannelId, ExecutionId, ScheduleId, TenantNo};
@@ -10,6 +12,16 @@ use punctual_base::time::Timestamp;
 pub const QUEUE: &str = "punctual.alerts";
 /// The source of an alert's notification is this prefix and the problem's id.
 pub const SOURCE_PREFIX: &str = "problem/";
+/// Takes the place of a problem's id in the message that names the jobs and errors that a channel has not heard of.
+pub const NEWS: &str = "news";
+/// Takes the place of a problem's id in the daily digest.
+pub const DIGEST: &str = "digest";
+
+/// Whether the alert `id` is a bulletin: a message about several problems, which no recovery follows.
+#[must_use]
+pub fn is_bulletin(id: &str) -> bool {
+    id == NEWS || id == DIGEST
+}
 
 /// The parts of a problem that a channel remembers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,4 +80,21 @@ pub struct AlertChange {
     /// The alert's delivery when the leader looked. If it differs now, the change is outdated.
     pub expected: Option<ExecutionId>,
     pub action: AlertAction,
+}
+
+/// Records that a message has told a channel of an open problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeardProblem {
+    /// The hashes of the problem's jobs and errors that the channel has heard of.
+    pub marks: BTreeSet<u64>,
+}
+
+/// Stores or deletes a [`HeardProblem`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeardChange {
+    pub tenant: TenantNo,
+    pub channel: ChannelId,
+    /// The problem's id.
+    pub problem: String,
+    pub heard: Option<HeardProblem>,
 }

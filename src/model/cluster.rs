@@ -77,6 +77,8 @@ pub struct ClusterState {
     pub original_id: Option<u64>,
     /// Whether the leader has yet to look for schedules that failed before the problem index existed.
     pub has_unexamined_outcomes: bool,
+    /// `None` until a node with a backup schedule has been the leader.
+    pub backup_expectation: Option<BackupExpectation>,
 }
 
 /// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
@@ -86,6 +88,15 @@ pub struct StateLimits {
     pub queues_in_use: u64,
     /// Memory for what all channels remember of their notifications.
     pub channel_bytes: u64,
+}
+
+/// Whether the cluster should be taking scheduled backups, whichever node leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupExpectation {
+    /// `false` if an admin has confirmed that backups are off.
+    pub is_expected: bool,
+    /// When that was recorded, on the cluster's replicated clock.
+    pub since: Timestamp,
 }
 
 /// One scheduled backup.
@@ -99,6 +110,8 @@ pub struct BackupAttempt {
     pub name: String,
     /// The error message, if the backup failed.
     pub error: Option<String>,
+    /// Whether `backup.command` stored a copy elsewhere. `None` if that was not recorded.
+    pub is_uploaded: Option<bool>,
 }
 
 impl ClusterState {
@@ -176,6 +189,7 @@ impl Default for ClusterState {
             state_limits: None,
             original_id: None,
             has_unexamined_outcomes: false,
+            backup_expectation: None,
         }
     }
 }

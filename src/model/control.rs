@@ -10,7 +10,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use punctual_base::ids::{CalendarId, ChannelId, Revision, ScheduleId, TenantId};
+use crate::circuit_breaker::BrakeScope;
+use punctual_base::ids::{CalendarId, ChannelId, Kind, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::managed::ResourceKind;
 pub use punctual_base::vocabulary::{
@@ -49,6 +50,7 @@ impl ResourceName {
     pub fn tenant(&self) -> Option<&str> {
         match self.kind {
             ResourceKind::Tenant => Some(&self.name),
+            ResourceKind::JobKind => None,
             _ => self.name.split_once('/').map(|(tenant, _)| tenant),
         }
     }
@@ -71,6 +73,39 @@ impl ResourceName {
             .split_once('/')
             .filter(|_| self.kind == ResourceKind::Channel)?;
         TenantId::new(tenant).ok().zip(ChannelId::new(id).ok())
+    }
+
+    /// The tenant and key, if the resource is a concurrency key.
+    #[must_use]
+    pub fn concurrency_key(&self) -> Option<(TenantId, String)> {
+        let (tenant, key) = self
+            .name
+            .split_once('/')
+            .filter(|_| self.kind == ResourceKind::ConcurrencyKey)?;
+        Some((TenantId::new(tenant).ok()?, key.to_owned()))
+    }
+
+    /// The jobs that the resource's circuit breaker monitors, if it can have one.
+    #[must_use]
+    pub fn brake_scope(&self) -> Option<BrakeScope> {
+        match self.kind {
+            ResourceKind::Queue => QueueId::new(&self.name).ok().map(BrakeScope::Queue),
+            ResourceKind::JobKind => Kind::new(&self.name).ok().map(BrakeScope::Kind),
+            _ => self
+                .concurrency_key()
+                .map(|(tenant, key)| BrakeScope::Key { tenant, key }),
+        }
+    }
+
+    /// The resource whose manifest can hold this circuit breaker.
+    #[must_use]
+    pub fn of_brake(scope: &BrakeScope) -> Self {
+        let kind = match scope {
+            BrakeScope::Queue(_) => ResourceKind::Queue,
+            BrakeScope::Kind(_) => ResourceKind::JobKind,
+            BrakeScope::Key { .. } => ResourceKind::ConcurrencyKey,
+        };
+        Self::new(kind, scope.name())
     }
 
     /// The tenant and schedule id, if the resource is a schedule.

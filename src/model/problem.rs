@@ -1,10 +1,10 @@
 //! Defines the stored evidence from which problems are derived, and the commands that acknowledge and announce them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::alert::AlertChange;
+use crate::alert::{AlertChange, HeardChange};
 use punctual_base::ids::{ChannelId, ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 pub use punctual_base::vocabulary::ProblemCause;
@@ -91,6 +91,10 @@ pub struct FailedJobs {
     pub execution: Option<ExecutionId>,
     /// The first line of the latest error.
     pub error: String,
+    /// When `execution` ended, on the replicated clock, if that is known.
+    pub last_at: Option<Timestamp>,
+    /// The kinds of earlier one-off jobs that differed from the next job's kind.
+    pub earlier_kinds: BTreeSet<String>,
 }
 
 /// Records that a person knows about a problem.
@@ -135,6 +139,7 @@ pub struct ReviewProblems {
     pub ended: Vec<(TenantNo, String, Acknowledgement)>,
     pub alerts: Vec<AlertChange>,
     pub evidence: Vec<EvidenceChange>,
+    pub heard: Vec<HeardChange>,
 }
 
 /// Evidence that only the leader can find. It is stored so that the next leader has it too.
@@ -159,5 +164,12 @@ pub enum EvidenceChange {
     ChannelFixed {
         tenant: TenantNo,
         channel: ChannelId,
+    },
+    /// Later operations have made good the provider steps that the [`FailedJobs`] row `name` counts.
+    StepsMadeGood {
+        tenant: TenantNo,
+        name: String,
+        /// The row's count when the leader looked. Another failure makes the change outdated.
+        count: u64,
     },
 }

@@ -88,6 +88,7 @@ stored! {
     255, 1: crate::host::Host;
     270, 1: crate::problem::FailedJobs;
     271, 1: crate::problem::Acknowledgement;
+    272, 1: crate::alert::HeardProblem;
     530, 1: crate::history::DeadGroup;
 }
 

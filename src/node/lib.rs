@@ -41,6 +41,7 @@ mod read_failures;
 mod reload;
 mod resource_limits;
 mod settings;
+mod shared_settings;
 mod stop;
 mod store_maintenance;
 mod token_file;

@@ -109,6 +109,7 @@ pub(super) async fn serve(
     });
     api.enable_sso(issuers);
     enable_invitations(&config, &api, &tls, &raft);
+    crate::shared_settings::publish(&config, &api);
     api.set_pages(Arc::new(Console::default()));
     late.0
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
@@ -150,6 +151,7 @@ fn enable_invitations(config: &ServeConfig, api: &Api, tls: &Certificates, raft:
             fingerprint: authority.fingerprint(),
             authority: authority.to_pem(),
             http_calls: crate::settings::http_calls_toml(config).into(),
+            settings: config.changed_settings().into(),
             last_node: Box::new(move || known.last_node()),
         });
     }
@@ -177,6 +179,8 @@ fn start_tasks(
     ];
     if config.peer_listen.is_some() {
         tasks.push(rt.spawn("members", Box::pin(audit_members(Arc::clone(api)))));
+        let reporting = punctual_api::node_settings::report_settings(Arc::clone(api));
+        tasks.push(rt.spawn("settings", Box::pin(reporting)));
         let watching = crate::moved_address::watch(Arc::clone(&api.consensus));
         tasks.push(rt.spawn("address", Box::pin(watching)));
     }

@@ -33,7 +33,13 @@ pub(super) fn install(config: &LogConfig) -> Result<(), String> {
     } else {
         ",openraft=error"
     };
-    let filter: Targets = format!("{}{quiet}", config.level).parse().map_err(|e| {
+    // rustls warns on every connection from a client that sends an IP address as the server name, which is harmless.
+    let quiet_tls = match config.level.contains("rustls") {
+        true => "",
+        false => ",rustls::msgs::handshake=error",
+    };
+    let directives = format!("{}{quiet}{quiet_tls}", config.level);
+    let filter: Targets = directives.parse().map_err(|e| {
         format!(
             "log level {:?}: {e}; try \"info\" or \"info,punctual_raft=debug\"",
             config.level

@@ -130,7 +130,9 @@ fn reload_settings(
     }
     if let Some(inviter) = api.inviter.get() {
         *inviter.http_calls.lock() = crate::settings::http_calls_toml(&new);
+        *inviter.settings.lock() = new.changed_settings();
     }
+    crate::shared_settings::publish(&new, api);
     api.enable_sso(issuers);
     Ok(new)
 }

@@ -99,6 +99,7 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
         commands_max: count(config.bounds.queued_commands_max),
         claims_max: count(config.bounds.waiting_claims_max),
         memory: crate::memory::limit(config),
+        busy_queues_max: count(config.metrics_busy_queues_max),
         purge_after: config.purge_after.map(Millis::from),
         clock: ClockLimits {
             skew: config.max_clock_skew.into(),

@@ -34,6 +34,7 @@ pub(crate) struct IssuerMetadata {
     /// The discovery document; `null` if `jwks_url` is configured.
     pub(crate) discovery: Value,
     keys: Vec<(Option<String>, DecodingKey)>,
+    has_more_keys: bool,
     read_at: Instant,
 }
 
@@ -138,8 +139,7 @@ impl Issuer {
             }
         };
         let set = self.get(&jwks_url).await?;
-        let listed = set["keys"].as_array().into_iter().flatten();
-        let keys: Vec<_> = listed.filter_map(signing_key).take(KEYS_MAX).collect();
+        let (keys, has_more_keys) = signing_keys(&set);
         if keys.is_empty() {
             return Err(Error::Unavailable(format!(
                 "{jwks_url} lists no usable signing key"
@@ -148,6 +148,7 @@ impl Issuer {
         Ok(IssuerMetadata {
             discovery,
             keys,
+            has_more_keys,
             read_at,
         })
     }
@@ -211,14 +212,20 @@ impl Issuer {
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         // `check_times` checks the expiry instead, because the library would use the system clock.
         validation.validate_exp = false;
-        let mut claims = self.metadata().await?.decode(jwt, &header, &validation)?;
+        let mut metadata = self.metadata().await?;
+        let mut claims = metadata.decode(jwt, &header, &validation)?;
         if claims.is_none() {
             // The issuer may have rotated its keys.
-            claims = self.refresh().await?.decode(jwt, &header, &validation)?;
+            metadata = self.refresh().await?;
+            claims = metadata.decode(jwt, &header, &validation)?;
         }
         let unsigned = || {
+            let which = match metadata.has_more_keys {
+                true => format!("none of the first {KEYS_MAX} keys"),
+                false => "no current key".to_owned(),
+            };
             Error::Invalid(format!(
-                "the JWT's signature matches no current key of {}",
+                "the JWT's signature matches {which} of {}",
                 self.url
             ))
         };
@@ -226,6 +233,14 @@ impl Issuer {
         claims.check_times(now)?;
         Ok(claims)
     }
+}
+
+/// Parses the first [`KEYS_MAX`] signing keys of a key set, and says whether it has more.
+pub(crate) fn signing_keys(set: &Value) -> (Vec<(Option<String>, DecodingKey)>, bool) {
+    let listed = set["keys"].as_array().into_iter().flatten();
+    let mut keys = listed.filter_map(signing_key);
+    let first = keys.by_ref().take(KEYS_MAX).collect();
+    (first, keys.next().is_some())
 }
 
 /// Parses a signing key. Returns `None` for encryption keys and unknown types, so that the rest of the key set stays

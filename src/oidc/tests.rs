@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::claims::Claims;
+use crate::issuer::{Issuer, signing_keys};
 use crate::machine_sign_in::accepts;
 use crate::user_sign_in::identify;
 use crate::{Error, MachineRule, Settings, SignInAttempt, http, loopback_port};
@@ -257,4 +258,35 @@ fn form_values_cannot_add_fields() {
         http::form(&[("code", "a&b=c d"), ("", "+")]),
         "code=a%26b%3Dc+d&=%2B"
     );
+}
+
+#[test]
+fn the_key_grant_or_sign_in_past_the_limit_is_reported() {
+    let key = json!({"kty": "OKP", "crv": "Ed25519", "x": "A".repeat(43)});
+    for count in [100, 101] {
+        let (keys, has_more) = signing_keys(&json!({"keys": vec![&key; count]}));
+        assert_eq!((keys.len(), has_more), (100, count == 101));
+    }
+
+    let rule =
+        |n| json!({"group": format!("g{n}"), "roles": ["viewer"], "queues": [format!("q{n}")]});
+    let many = Settings {
+        combine_groups: true,
+        groups: serde_json::from_value((0..33).map(rule).collect()).unwrap(),
+        ..settings()
+    };
+    for count in [32, 33] {
+        let groups = Vec::from_iter((0..count).map(|n| format!("g{n}")));
+        let claims = Claims(json!({"email": "a@example.com", "groups": groups}));
+        let is_rejected = matches!(identify(&many, &claims), Err(Error::NoAccess { detail, .. })
+            if detail.contains("more than 32"));
+        assert_eq!(is_rejected, count == 33);
+    }
+
+    let url = "http://127.0.0.1";
+    let issuer = Issuer::new(url, http::client(url, None).unwrap());
+    let slots = Vec::from_iter((0..256).map(|_| issuer.slot().unwrap()));
+    assert!(matches!(issuer.slot(), Err(Error::Busy)));
+    drop(slots);
+    assert!(issuer.slot().is_ok());
 }

@@ -10,10 +10,10 @@ mod parents;
 mod recommended;
 mod waits;
 
-pub use open_runs::silent_since;
 pub use punctual_state::problems::hangs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN};
-pub use waits::{ConnectedWorkers, LATE_IF_BUSY, Wait, waiting_since};
+pub use waits::{LATE_IF_BUSY, Wait, waiting_since};
 
+use crate::ConnectedWorkers;
 use crate::symptom::{Description, Title};
 use crate::{NextStep, Subject, Symptom, stored_error};
 use punctual_base::fault::Fault;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ConnectedWorkers;
-use punctual_base::ids::{QueueNo, TenantNo};
-use punctual_base::time::Timestamp;
+use punctual_base::ids::{QueueNo, TenantNo, TokenId};
+use punctual_base::time::{Millis, Timestamp};
 use punctual_budget::Part;
 use punctual_leader::KnownWorker;
 use punctual_model::policy::PauseInfo;
@@ -25,6 +25,8 @@ pub enum Access<'a> {
     /// The tenant's work in every queue.
     WholeTenant(&'a str),
     AllQueues,
+    /// The token is the caller's, or its parent.
+    OwnToken(&'a TokenId),
     Queue(&'a str, &'a str),
     Jobs(&'a str, &'a MemoryState, QueueNo),
     Payloads(&'a str, &'a MemoryState, QueueNo),
@@ -61,6 +63,7 @@ pub struct ClusterFacts {
     pub is_clock_unconfirmed: bool,
     pub lacks_memory_for_definitions: bool,
     pub backup_error: Option<String>,
+    pub missing_backup: Option<MissingBackup>,
     /// The number of files that wait for compaction.
     pub compaction_backlog: u64,
     /// Why `punctual cron` rejected the latest edit of its file.
@@ -70,6 +73,17 @@ pub struct ClusterFacts {
     pub nodes: Vec<NodeFacts>,
     /// Each member's address for other nodes.
     pub peer_addresses: Vec<(u64, String)>,
+}
+
+/// Why the cluster lacks a backup that it expects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MissingBackup {
+    /// This node leads, and has no backup schedule.
+    NoSchedule(u64),
+    /// A backup has been due for this long, and has neither succeeded nor failed.
+    Overdue(Millis),
+    /// The only copy of the newest backup was on a node that is no longer a member.
+    OnRemovedNode { name: String, node: u64 },
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +114,8 @@ pub struct ManagedGroup {
     pub count: usize,
     /// The names of the first few.
     pub names: Vec<String>,
+    /// The names of all of them.
+    pub members: Vec<String>,
     /// For a plan that is only partly applied, its collection.
     pub unfinished_in: Option<String>,
 }

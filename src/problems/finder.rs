@@ -5,20 +5,30 @@
 //!    schedules, and it takes the state lock separately for each object, because that lock blocks the state machine.
 //! 2. A cause that tenants share is found and acknowledged for each tenant apart. [`crate::merged`] joins the parts.
 
+mod backups;
 mod batches_and_hosts;
+mod beyond_limit;
 mod channels;
 mod cluster;
 mod dead_letters;
+mod deadlines;
 mod evidence;
+mod failed_jobs;
+mod host_cases;
 mod jobs;
 mod pauses;
+mod provider_steps;
+
+pub use failed_jobs::{CountedJobs, Described, OnlyCounted};
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::case::Case;
+use crate::deadlines::Deadline;
 use crate::diagnosis::{FORGOTTEN_AFTER, Wait};
 use crate::facts::{Access, JobFacts, SystemFacts, Viewer};
 use crate::symptom::SystemSymptom;
-use crate::{Diagnosis, FoundProblem, NextStep, Subject, Symptom, found};
+use crate::{Diagnosis, FoundProblem, NextStep, Subject, Symptom, found, text};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::PROBLEMS_EXAMINED;
@@ -55,12 +65,17 @@ pub(crate) fn concern(object: About, id: &str, cause: ProblemCause) -> Concern {
 
 /// Finds the problems that one caller may see.
 pub struct Finder<'a> {
-    replica: &'a Replica,
+    pub(crate) replica: &'a Replica,
     viewer: &'a dyn Viewer,
     facts: JobFacts,
     pub now: Timestamp,
     /// The tenants to examine.
     pub tenants: BTreeMap<TenantNo, TenantId>,
+    pub described: Described<'a>,
+    /// The problems that `described` has left out.
+    pub counted: BTreeMap<TenantNo, OnlyCounted>,
+    /// The tenants whose channels get news. That needs the cases of each problem, and samples beyond [`EXAMINED_MAX`].
+    pub tenants_with_news: BTreeSet<TenantNo>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
     found: BTreeMap<(TenantNo, String), FoundProblem>,
@@ -82,6 +97,8 @@ pub struct Finder<'a> {
     pub unreported_waits: BTreeMap<(TenantNo, ScheduleId), Wait>,
     /// The stored evidence that has turned out to be outdated.
     pub outdated: Vec<EvidenceChange>,
+    /// The deadlines that are not problems, nearest first.
+    pub deadlines: Vec<Deadline>,
 }
 
 impl<'a> Finder<'a> {
@@ -102,6 +119,9 @@ impl<'a> Finder<'a> {
             facts,
             now: now.max(memory.applied.now),
             tenants: tenants.map(|(no, row)| (*no, row.id.clone())).collect(),
+            described: Described::First(EXAMINED_MAX),
+            counted: BTreeMap::new(),
+            tenants_with_news: BTreeSet::new(),
             suspects: BTreeSet::new(),
             found: BTreeMap::new(),
             full_tenants: BTreeSet::new(),
@@ -113,6 +133,7 @@ impl<'a> Finder<'a> {
             oldest_waiting: BTreeMap::new(),
             unreported_waits: BTreeMap::new(),
             outdated: Vec::new(),
+            deadlines: Vec::new(),
         }
     }
 
@@ -132,12 +153,12 @@ impl<'a> Finder<'a> {
 
     /// Like [`Self::all`], but keeps every part of a paused cluster's problem.
     pub fn parts(&mut self, system: &SystemFacts) -> Result<Vec<FoundProblem>, Fault> {
-        for tenant in self.indexed_tenants()? {
-            if self.tenants.contains_key(&tenant) {
-                self.failed_jobs(tenant)?;
-                self.indexed_work(tenant)?;
-                self.suspect_pauses(tenant)?;
-            }
+        let mut indexed = self.indexed_tenants()?;
+        indexed.retain(|tenant| self.tenants.contains_key(tenant));
+        for &tenant in &indexed {
+            self.indexed_work(tenant)?;
+            self.failed_jobs(tenant)?;
+            self.suspect_pauses(tenant)?;
         }
         self.untracked_dead_letters()?;
         self.late_jobs()?;
@@ -153,6 +174,7 @@ impl<'a> Finder<'a> {
         if let Some(cluster) = &system.cluster {
             self.cluster(cluster);
         }
+        self.stored_deadlines(system.cluster.as_ref())?;
         for it in &system.operations {
             let about = Concern {
                 tenant: Some(it.tenant.clone()),
@@ -162,7 +184,13 @@ impl<'a> Finder<'a> {
             self.add_concern(about, SystemSymptom::OperationPaused(it.clone()));
         }
         self.channels();
-        let batches = batches_and_hosts::blocked_batches(self.replica, self.viewer)?;
+        let mut incomplete = Vec::new();
+        let batches =
+            batches_and_hosts::blocked_batches(self.replica, self.viewer, &mut incomplete)?;
+        incomplete.retain(|tenant| self.tenants.contains_key(tenant));
+        for tenant in incomplete {
+            self.add_too_many(tenant, SystemSymptom::TooManyBatches);
+        }
         let hosts = batches_and_hosts::shared_host_names(&system.workers, self.now);
         for (about, symptom) in batches.into_iter().chain(hosts) {
             self.add_concern(about, symptom);
@@ -192,9 +220,14 @@ impl<'a> Finder<'a> {
     /// Keeps a problem pending until the leader has seen it for `span`.
     fn must_last(&mut self, problem: &mut FoundProblem, span: Millis) {
         let key = (problem.tenant, problem.shown.id.clone());
+        problem.shown.pending |= self.is_recent(key, span);
+    }
+
+    /// Whether the leader has seen `key` for less than `span`. The first call starts that time.
+    fn is_recent(&mut self, key: (TenantNo, String), span: Millis) -> bool {
         let first_seen = self.facts.first_seen.get(&key).copied();
-        problem.shown.pending |= first_seen.is_none_or(|at| self.now.since(at) < span);
         self.timed.insert(key);
+        first_seen.is_none_or(|at| self.now.since(at) < span)
     }
 
     fn tenant_name(&self, tenant: TenantNo) -> Option<&str> {
@@ -229,12 +262,16 @@ impl<'a> Finder<'a> {
 
     /// Reads a part of the problem index, and reports it if that part is too long to examine.
     fn indexed(&mut self, tenant: TenantNo, kind: ProblemRow) -> Result<Vec<String>, Fault> {
-        let names = self
+        let mut names = self
             .replica
             .read()
             .problem_names(tenant, kind, EXAMINED_MAX + 1)?;
         if names.len() > EXAMINED_MAX {
             self.add_too_many(tenant, SystemSymptom::TooManyFailures);
+            if let Some(last) = names.last().filter(|_| self.needs_cases(tenant)) {
+                let samples = self.samples_after(tenant, kind, last)?;
+                names.extend(samples);
+            }
         }
         Ok(names)
     }
@@ -267,7 +304,34 @@ impl<'a> Finder<'a> {
         self.add_too_many(tenant, SystemSymptom::TooManyQueues);
     }
 
+    fn needs_cases(&self, tenant: TenantNo) -> bool {
+        self.tenants_with_news.contains(&tenant)
+            || (tenant == NO_TENANT && !self.tenants_with_news.is_empty())
+    }
+
+    /// Makes a case of each managed resource or plan. One that joins the problem must last as long as the first had to.
+    fn add_members(&mut self, problem: &mut FoundProblem, span: Millis) {
+        let Symptom::System(SystemSymptom::Managed(group)) = &problem.description.symptom else {
+            return;
+        };
+        let whole = Case::of(problem);
+        for name in &group.members {
+            let key = (problem.tenant, format!("{} {name}", problem.shown.id));
+            let mut case = whole.clone();
+            case.is_held = self.is_recent(key, span);
+            case = case.named(name);
+            match problem.may_name_other_tenants {
+                true => case.name.clone_from(&whole.name),
+                false => case.line = text::managed_member(name, &group.condition),
+            }
+            problem.cases.push(case);
+        }
+    }
+
     fn add(&mut self, mut problem: FoundProblem) {
+        if problem.cases.is_empty() && self.needs_cases(problem.tenant) {
+            problem.cases.push(Case::of(&problem));
+        }
         problem.shown.tenant = self.tenants.get(&problem.tenant).map(ToString::to_string);
         found::add_to(
             &mut self.found,
@@ -304,19 +368,19 @@ impl<'a> Finder<'a> {
         let is_paused = problem.cause() == Some(ProblemCause::Paused);
         let is_always_listed = problem.shown.object == About::Resources && is_paused;
         let is_decided_by_people = is_always_listed || problem.shown.object == About::Plans;
-        self.must_last(
-            &mut problem,
-            if is_decided_by_people {
-                FORGOTTEN_AFTER
-            } else {
-                LASTING
-            },
-        );
+        let span = match is_decided_by_people {
+            true => FORGOTTEN_AFTER,
+            false => LASTING,
+        };
+        self.must_last(&mut problem, span);
         problem.may_name_other_tenants = tenant == NO_TENANT
             && problem.shown.object != About::Provider
             && self.tenants.len() > 1;
         problem.incident = problem.shown.count.to_string();
         problem.shown.can_acknowledge = !is_always_listed && self.viewer.may(Access::AllQueues);
+        if self.needs_cases(tenant) {
+            self.add_members(&mut problem, span);
+        }
         self.add(problem);
     }
 

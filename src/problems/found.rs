@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::case::Case;
 use crate::finder::{NAMED_MAX, concern};
 use crate::symptom::{Description, SystemSymptom, Title};
 use crate::{NextStep, Subject, Symptom, text};
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::problem::{Acknowledgement, ProblemCause};
 use punctual_validate::convert::filters::group_name;
@@ -57,6 +58,10 @@ pub struct FoundProblem {
     pub(crate) queue_host: Option<String>,
     /// The program or kind of the affected one-off jobs, if they all have the same.
     pub(crate) job: Option<String>,
+    /// The queue of the affected jobs, if they all have the same.
+    pub queue: Option<QueueNo>,
+    /// The affected jobs. They are collected only for channels.
+    pub(crate) cases: Vec<Case>,
 }
 
 impl FoundProblem {
@@ -89,6 +94,8 @@ impl FoundProblem {
             host: None,
             queue_host: None,
             job: None,
+            queue: None,
+            cases: Vec::new(),
         }
     }
 
@@ -106,10 +113,12 @@ impl FoundProblem {
         )
     }
 
-    /// Stands for the problems that exceed a channel's limit of open alerts.
-    #[must_use]
-    pub fn summary(tenant: TenantNo, unsent: &[&Self]) -> Self {
+    /// Stands for the problems that exceed a channel's limit of open alerts: `unsent`, and `failed` more with that cause.
+    pub(crate) fn summary(tenant: TenantNo, unsent: &[&Self], failed: usize) -> Self {
         let mut counts = BTreeMap::new();
+        if failed > 0 {
+            counts.insert(ProblemCause::Failed.as_str().to_owned(), failed);
+        }
         for problem in unsent {
             *counts.entry(problem.shown.cause.clone()).or_default() += 1;
         }
@@ -160,6 +169,11 @@ impl FoundProblem {
             self.host.take_if(|it| Some(&*it) != other.host.as_ref());
             self.job.take_if(|it| Some(&*it) != other.job.as_ref());
         }
+        self.queue.take_if(|it| Some(*it) != other.queue);
+        if self.cases.len() < other.cases.len() {
+            std::mem::swap(&mut self.cases, &mut other.cases);
+        }
+        self.cases.append(&mut other.cases);
         self.is_muted &= other.is_muted || !is_equal;
         self.grew_at = self.grew_at.max(other.grew_at);
         self.missed_at = self.missed_at.max(other.missed_at);
@@ -200,7 +214,7 @@ impl FoundProblem {
 
     /// Converts to the overview's form, which keeps the objects and conditions that released clients know.
     pub fn into_concern(self) -> Concern {
-        use ProblemCause::{Failed, Hung, Late, Paused, PausedItself, Retrying};
+        use ProblemCause::{Failed, Hung, Late, Paused, PausedItself, Postponed, Retrying};
         let cause = self.cause();
         let it = self.shown;
         let (object, id, condition) = match (it.object, cause, self.error_group) {
@@ -208,7 +222,7 @@ impl FoundProblem {
                 (About::DeadLetters, group_name(group), Failed.as_str())
             }
             (object, Some(Paused | PausedItself), _) => (object, it.name, Paused.as_str()),
-            (About::Queue, cause, _) if !matches!(cause, Some(Retrying | Hung)) => {
+            (About::Queue, cause, _) if !matches!(cause, Some(Retrying | Hung | Postponed)) => {
                 (About::Queue, it.name, Late.as_str())
             }
             (About::Schedule, ..) if it.name.is_empty() => {

@@ -1,12 +1,15 @@
 //! Turns the stored state and the leader's [`facts`] into the list of problems that need attention.
 //!
 //! [`Finder`] looks for suspects, and [`Diagnosis`] examines each schedule or job. A problem has a [`Subject`], which
-//! determines its id, a cause with its [`Symptom`], and a [`NextStep`].
+//! determines its id, a cause with its [`Symptom`], and a [`NextStep`]. [`alerts`] decides what channels are told.
 //!
 //! Invariants:
 //! 1. The result depends only on the arguments. This crate reads no clock, sends no request and writes nothing.
 //! 2. Only [`text`] writes sentences, and only [`stored_error`] reads any. Rewording a message changes no decision.
 
+pub mod alerts;
+mod case;
+pub mod deadlines;
 pub mod diagnosis;
 pub mod facts;
 mod finder;
@@ -19,14 +22,16 @@ pub mod stored_error;
 mod subject;
 mod symptom;
 pub mod text;
+pub mod workers;
 
 #[cfg(test)]
 mod tests;
 
-pub use diagnosis::{ConnectedWorkers, Diagnosis};
-pub use finder::{EXAMINED_MAX, Finder, NO_TENANT};
+pub use diagnosis::Diagnosis;
+pub use finder::{CountedJobs, Described, EXAMINED_MAX, Finder, NO_TENANT, OnlyCounted};
 pub use found::{FoundProblem, merged};
 pub use next_step::NextStep;
 pub use other_program::other_program;
 pub use subject::{Scope, Subject};
 pub use symptom::Symptom;
+pub use workers::ConnectedWorkers;

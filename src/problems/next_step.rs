@@ -1,6 +1,8 @@
 //! Defines what a user should do about a problem.
 
 use crate::Scope;
+use crate::deadlines::Expiring;
+use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, ParentFault};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
@@ -66,8 +68,11 @@ pub enum NextStep {
     FreeDisk,
     FreeMemory(Part),
     ReplaceCertificate,
+    /// Move a deadline.
+    Renew(Expiring),
     SetPeerAddress,
     FixBackup,
+    ResumeBackups(MissingBackup),
 }
 
 impl NextStep {

@@ -54,3 +54,14 @@ pub fn essence(line: &str) -> &str {
         _ => message,
     }
 }
+
+/// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. A command's exit
+/// status and an HTTP status stay.
+pub(crate) fn pattern(line: &str) -> String {
+    let mut follows_status = false;
+    let words = line.split_whitespace().filter(|word| {
+        let is_status = std::mem::replace(&mut follows_status, matches!(*word, "status" | "Http:"));
+        is_status || !word.contains(|c: char| c.is_ascii_digit())
+    });
+    Vec::from_iter(words).join(" ")
+}

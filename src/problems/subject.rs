@@ -88,6 +88,14 @@ pub enum Subject {
         queue: String,
         kind: String,
     },
+    /// One-off jobs that workers keep giving back.
+    PostponedJobs {
+        tenant: TenantNo,
+        queue: String,
+        kind: String,
+    },
+    /// The deadline of the token, calendar or time zone release with this name.
+    Deadline(TenantNo, ProblemCause, String),
     /// The condition of a channel, batch, host name, operation, provider, plan or group of managed resources.
     Object {
         tenant: TenantNo,
@@ -112,6 +120,12 @@ impl Subject {
         problem_id(&self.key())
     }
 
+    /// Whether only the channels of tenants with the recommended rules may hear of the problem.
+    #[must_use]
+    pub const fn needs_recommended_rules(&self) -> bool {
+        matches!(self, Self::Deadline(..) | Self::PostponedJobs { .. })
+    }
+
     fn key(&self) -> String {
         match self {
             Self::Schedule(tenant, id) => schedule_subject(*tenant, id),
@@ -131,6 +145,14 @@ impl Subject {
                 queue,
                 kind,
             } => format!("queue {queue} hung {} {kind}", tenant.0),
+            Self::PostponedJobs {
+                tenant,
+                queue,
+                kind,
+            } => format!("queue {queue} postponed {} {kind}", tenant.0),
+            Self::Deadline(tenant, cause, name) => {
+                format!("{} deadline {} {name}", tenant.0, cause.as_str())
+            }
             Self::Object {
                 tenant,
                 object,

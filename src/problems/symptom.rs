@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::Scope;
+use crate::deadlines::Deadline;
 use crate::facts::{ManagedGroup, PausedOperation};
 use punctual_base::ids::{ExecutionId, ScheduleId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
@@ -97,6 +98,13 @@ pub enum Symptom {
         example: ExecutionId,
         symptom: Box<Self>,
     },
+    /// Workers keep giving one-off jobs back. They began with `example`, `age` ago.
+    PostponedJobs {
+        kind: String,
+        queue: String,
+        example: ExecutionId,
+        age: Millis,
+    },
     /// One-off jobs keep failing.
     RetryingJobs {
         queue: String,
@@ -118,6 +126,7 @@ pub enum SystemSymptom {
     FiringLate(Millis),
     ClockUnconfirmed,
     BackupFailed(String),
+    BackupMissing(crate::facts::MissingBackup),
     CompactionBehind,
     CrontabRejected(String),
     NoAddress(u64),
@@ -132,6 +141,7 @@ pub enum SystemSymptom {
     },
     /// A node's report about itself. It arrives as text, because the node may run another release.
     NodeWarning(String),
+    Deadline(Deadline),
     NoMemoryForDefinitions {
         is_of_tenant: bool,
     },
@@ -143,6 +153,7 @@ pub enum SystemSymptom {
     },
     TooManyFailures,
     TooManyQueues,
+    TooManyBatches,
     /// The number of problems by cause that a channel had no free alert for.
     TooManyAlerts(BTreeMap<String, usize>),
     OperationPaused(PausedOperation),

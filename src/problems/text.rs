@@ -1,15 +1,19 @@
 //! Renders problems as text: their descriptions, their next steps and the names of their alerts.
 
 mod advice;
+mod bulletins;
+mod deadlines;
 mod first_line;
 mod jobs;
 mod system;
 
 pub(crate) use advice::{joined, next_step_parts};
 pub use advice::{label_advice, next_step, outdated_runs_warning, remedy};
+pub(crate) use bulletins::{bulletin_line, digest_title, failed_kind, managed_member, news_title};
+pub use deadlines::{deadline_detail, deadline_out, holidays_warning};
 pub use first_line::first_line;
 pub use jobs::{sentence, unreported_wait};
-pub use system::{LEASE_SHORTAGE, certificate_warning, disk_warning};
+pub use system::{LEASE_SHORTAGE, disk_warning};
 
 use std::fmt;
 
@@ -19,6 +23,8 @@ use crate::symptom::{SystemSymptom, Title};
 use crate::{FoundProblem, Scope, Subject, Symptom};
 use punctual_model::problem::ProblemCause;
 use punctual_wire::ConcernObject as About;
+
+pub(crate) const LIST_OF_PROBLEMS: &str = "the list of problems";
 
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,7 +98,7 @@ pub fn alert_name(problem: &FoundProblem) -> String {
         (Some(Title::Node(node)), _) => format!("node {node}"),
         (None, Subject::ClusterPause) => Scope::Cluster.to_string(),
         (None, Subject::Crontab) => "the crontab".to_owned(),
-        (None, Subject::Summary) => "the list of problems".to_owned(),
+        (None, Subject::Summary) => LIST_OF_PROBLEMS.to_owned(),
         (None, _) => match (problem.shown.object, problem.cause()) {
             (About::Schedule, _) if name.is_empty() => "a group of schedules".to_owned(),
             (About::Schedule | About::DeadLetters, _) => name.clone(),

@@ -74,6 +74,18 @@ impl Context<'_> {
         self.write_audit(tenant, self.audit_record(action.to_owned(), target))
     }
 
+    /// Like [`Context::audit`], with a `detail`.
+    pub(crate) fn audit_detail(
+        &mut self,
+        tenant: TenantNo,
+        action: &str,
+        target: String,
+        detail: Option<String>,
+    ) -> Result<(), Fault> {
+        let record = self.audit_record(action.to_owned(), target);
+        self.write_audit(tenant, AuditRecord { detail, ..record })
+    }
+
     /// Like [`Context::audit`], but records the given `reason` instead of the one that the client sent.
     pub(crate) fn audit_note(
         &mut self,

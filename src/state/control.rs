@@ -26,9 +26,12 @@ pub use registry::ResourceRegistry;
 use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;
 use crate::desired_state::rules::guarding_pause;
+use crate::desired_state::settings::Setting;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
+use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::time::Timestamp;
 use punctual_model::channel::Subscriber;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PutQueue};
@@ -36,7 +39,8 @@ use punctual_model::command::control::{ControlRefusal, ForceWrite};
 use punctual_model::command::operations::OperationItem;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::control::{ResourceKind, ResourceName, Signed};
+use punctual_model::control::{ResourceKind, ResourceName, ResourceSpec, Signed};
+use punctual_model::operation::OperationAction;
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
@@ -48,8 +52,22 @@ pub(super) fn schedule(tenant: &TenantId, id: &ScheduleId) -> ResourceName {
 #[derive(Clone, Copy)]
 pub(super) enum Edit {
     Definition,
+    Setting(Setting),
     Pause,
     Resume,
+}
+
+impl Edit {
+    /// Whether the edit changes something that the resource's manifest defines.
+    fn contradicts(self, row: &ResourceSpec) -> bool {
+        match self {
+            Self::Definition => true,
+            Self::Setting(setting) => {
+                Setting::managed_by(row.name.kind, &row.desired.spec).contains(&setting)
+            }
+            Self::Pause | Self::Resume => false,
+        }
+    }
 }
 
 pub(super) fn edited_by(command: &Command) -> Option<(ResourceName, Edit)> {
@@ -60,6 +78,22 @@ pub(super) fn edited_by(command: &Command) -> Option<(ResourceName, Edit)> {
         Command::Schedule(ScheduleCommand::Resume(it)) => {
             (schedule(&it.tenant, &it.id), Edit::Resume)
         }
+        Command::Admin(AdminCommand::PutBrake(it)) => (
+            ResourceName::of_brake(&it.scope),
+            Edit::Setting(Setting::Brake),
+        ),
+        Command::Admin(AdminCommand::PutDeadLetterLimit(it)) => (
+            ResourceName::new(ResourceKind::Queue, &it.queue),
+            Edit::Setting(Setting::DeadLetterLimit),
+        ),
+        Command::Admin(AdminCommand::PutLogLimit(it)) => (
+            ResourceName::new(ResourceKind::Queue, &it.queue),
+            Edit::Setting(Setting::LogLimit),
+        ),
+        Command::Admin(AdminCommand::PutIndexedLabels(it)) => (
+            ResourceName::new(ResourceKind::Tenant, &it.tenant),
+            Edit::Setting(Setting::IndexedLabels),
+        ),
         _ => (defined_by(command)?, Edit::Definition),
     })
 }
@@ -76,6 +110,10 @@ fn defined_by(command: &Command) -> Option<ResourceName> {
         Command::Admin(AdminCommand::PutChannel(put)) => ResourceName::new(
             ResourceKind::Channel,
             format_args!("{}/{}", put.tenant, put.id),
+        ),
+        Command::Admin(AdminCommand::PutKey(put)) => ResourceName::new(
+            ResourceKind::ConcurrencyKey,
+            format_args!("{}/{}", put.tenant, put.key),
         ),
         Command::Admin(AdminCommand::PutSubscription(put)) => match &put.subscriber {
             Subscriber::Tenant(id) => ResourceName::new(ResourceKind::Tenant, id),
@@ -102,31 +140,58 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<(ResourceName, Edit
     })
 }
 
-/// Applies a command, or rejects it if only a plan may make this edit. Pauses need no check of the feature level,
-/// because the fields that restrict them cannot be stored below it.
+/// Applies a command, or rejects it if only a plan may make this edit. Pauses and optional settings need no check of
+/// the feature level, because the fields that restrict them cannot be stored below it.
 pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
     edited: Option<(ResourceName, Edit)>,
     command: &dyn Apply,
 ) -> ApplyResult {
-    let registry = ResourceRegistry(&context.txn);
     if let Some((name, edit)) = edited
-        && let Some(row) = registry.resource(&name)?
+        && let Some(refusal) = ResourceRegistry(&context.txn).refusal(&name, edit, context.now)?
     {
-        let refusal = match edit {
-            Edit::Definition => Some(ControlRefusal::Managed(row.collection)),
+        return Err(refusal.into());
+    }
+    command.apply(context)
+}
+
+impl ResourceRegistry<'_> {
+    /// Whether a bulk operation would skip this schedule because of its manifest.
+    pub fn blocks_operation(
+        self,
+        name: &ResourceName,
+        action: OperationAction,
+        now: Timestamp,
+    ) -> Result<bool, Fault> {
+        let edit = match action {
+            OperationAction::PauseSchedules => Edit::Pause,
+            OperationAction::ResumeSchedules => Edit::Resume,
+            _ => Edit::Definition,
+        };
+        Ok(self.refusal(name, edit, now)?.is_some())
+    }
+
+    fn refusal(
+        self,
+        name: &ResourceName,
+        edit: Edit,
+        now: Timestamp,
+    ) -> Result<Option<ControlRefusal>, Fault> {
+        let Some(row) = self.resource(name)? else {
+            return Ok(None);
+        };
+        Ok(match edit {
+            Edit::Definition | Edit::Setting(_) => edit
+                .contradicts(&row)
+                .then_some(ControlRefusal::Managed(row.collection)),
             // The manifest is gone, and its removal has passed the policies.
             _ if row.held_until.is_some() => None,
             _ if row.desired.paused => Some(ControlRefusal::Disabled(row.collection)),
-            Edit::Pause => guarding_pause(&registry.state()?, &row, context.now)
+            Edit::Pause => guarding_pause(&self.state()?, &row, now)
                 .map(|policy| ControlRefusal::PauseNeedsApproval(policy.policy_id.clone())),
             Edit::Resume => None,
-        };
-        if let Some(refusal) = refusal {
-            return Err(refusal.into());
-        }
+        })
     }
-    command.apply(context)
 }
 
 /// Records the current caller, time and reason.
@@ -152,8 +217,9 @@ impl Apply for ForceWrite {
         let answer = body(&command).apply(context)?;
         if let Outcome::Written { written, .. } | Outcome::Schedule { written, .. } = &answer
             && *written != Written::Unchanged
-            && let Some(name) = defined_by(&command)
+            && let Some((name, edit)) = edited_by(&command)
             && let Some(mut row) = ResourceRegistry(&context.txn).resource(&name)?
+            && edit.contradicts(&row)
         {
             row.drift.get_or_insert_with(|| signed(context));
             row.revision = context.revision();

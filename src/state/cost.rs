@@ -120,8 +120,10 @@ impl<'a> Cost<'a> {
             Admin::MaintainDeadLetters(it) => {
                 self.items(1 + it.expired.len() + it.over_limit.len() + it.ungrouped.len())
             }
-            Admin::ReviewProblems(it) => self
-                .items(1 + it.changes.len() + it.ended.len() + it.alerts.len() + it.evidence.len()),
+            Admin::ReviewProblems(it) => {
+                let alerts = it.alerts.len() + it.heard.len();
+                self.items(1 + it.changes.len() + it.ended.len() + alerts + it.evidence.len())
+            }
             // Signing in uses this command too, and must always work. So the routes that create tokens declare the growth.
             Admin::PutToken(_) => self,
             Admin::DeleteTenant(_) | Admin::DeleteQueue(_) | Admin::RevokeToken(_) => self,
@@ -132,6 +134,7 @@ impl<'a> Cost<'a> {
             Admin::PutDeadLetterLimit(_)
             | Admin::PutLogLimit(_)
             | Admin::PutStateLimits(_)
+            | Admin::ExpectBackups(_)
             | Admin::StartWriteEpoch(_) => self,
             Admin::PutThrottle(_) | Admin::PromoteParked(_) => self,
             Admin::SetMute(_) | Admin::AcknowledgeProblem(_) => self,

@@ -14,6 +14,7 @@ pub mod plan_status;
 mod policy_scope;
 pub mod rules;
 pub mod scope_counts;
+pub mod settings;
 pub mod steps;
 
 #[cfg(test)]

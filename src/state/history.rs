@@ -266,7 +266,7 @@ pub fn find_recent(
     Ok(None)
 }
 
-fn probe(
+pub(crate) fn probe(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
     class: RetentionClass,

@@ -71,7 +71,7 @@ pub(crate) fn known(
     Ok(hosts.filter_map(|host| host.known_at(now)).collect())
 }
 
-/// Reads the known workers that serve `tenant` on the host `name`.
+/// Reads the known workers that serve `tenant` on the host `name`, each with the time of its last report.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -80,13 +80,13 @@ pub(crate) fn workers(
     tenant: TenantNo,
     name: &str,
     now: Timestamp,
-) -> Result<Vec<HostWorker>, Fault> {
+) -> Result<Vec<(HostWorker, Timestamp)>, Fault> {
     let mut found = Vec::new();
     for scope in [None, Some(tenant)] {
         if let Some(bytes) = view.get(Family::Live, &keys::host(scope, name))?
             && let Some(host) = value::decode::<Host>(&bytes)?.known_at(now)
         {
-            found.extend(host.workers.into_iter().map(|(worker, _)| worker));
+            found.extend(host.workers);
         }
     }
     Ok(found)

@@ -8,6 +8,7 @@
 mod blockers;
 mod commands;
 pub mod failed_jobs;
+pub mod given_back;
 pub mod hangs;
 pub(crate) mod missed_hosts;
 mod other_commands;
@@ -25,8 +26,10 @@ use crate::firing::overlap::CANCELLED_BY_POLICY;
 use crate::history::first_row;
 use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
-use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX, PURGING, RECOMMENDED_ALERTS};
-use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::feature::{
+    POSTPONED_JOBS, PROBLEM_ALERTS, PROBLEM_INDEX, PURGING, RECOMMENDED_ALERTS,
+};
+use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::terminal;
 use punctual_base::time::{Millis, Timestamp};
@@ -458,7 +461,13 @@ pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_del
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let is_wanted = match execution.occurrence {
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
-        None => failures >= REPEATED,
+        // Other tenants' polling jobs must not fill the index, which would be a problem itself.
+        None => {
+            failures >= REPEATED
+                || (given_back::given_back_since(execution).is_some()
+                    && context.has(POSTPONED_JOBS)
+                    && has_recommended_rules(context.state, execution.tenant))
+        }
     };
     let may_have_hung =
         context.has(RECOMMENDED_ALERTS) && hangs::longest_attempt(execution) >= hangs::HUNG_MIN;
@@ -490,7 +499,20 @@ pub(crate) fn remove_tenant(context: &mut Context<'_>, tenant: TenantNo) -> Resu
 /// Returns the id of the problem that `subject` names.
 #[must_use]
 pub fn problem_id(subject: &str) -> String {
-    format!("{:016x}", xxhash_rust::xxh3::xxh3_64(subject.as_bytes()))
+    format!("{:016x}", fingerprint(subject))
+}
+
+/// Returns a hash that is the same in every release, so that it can be stored.
+#[must_use]
+pub fn fingerprint(text: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(text.as_bytes())
+}
+
+/// When a schedule's run ended, if it is one of the latest.
+#[must_use]
+pub fn end_of_run(status: &ScheduleStatus, id: &ExecutionId) -> Option<Timestamp> {
+    let run = status.recent.iter().rfind(|it| it.execution == *id);
+    run.map(|it| it.finished_at)
 }
 
 /// Names a problem that one schedule has alone, for [`problem_id`].

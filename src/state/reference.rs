@@ -488,6 +488,10 @@ impl Model {
     }
 
     fn audit(&mut self, tenant: u32, action: &str, target: String) {
+        self.audit_detail(tenant, action, target, None);
+    }
+
+    fn audit_detail(&mut self, tenant: u32, action: &str, target: String, detail: Option<String>) {
         self.feed_and_audit.audited(action, &target);
         let slot = self.slot();
         let bucket = class_bucket(DAYS_90, self.now);
@@ -495,7 +499,7 @@ impl Model {
         key.extend(self.log_index.to_be_bytes());
         key.extend(slot.to_be_bytes());
         let record = AuditRecord {
-            detail: None,
+            detail,
             at: self.now,
             actor: self.caller.actor.clone(),
             reason: self.caller.reason.clone(),

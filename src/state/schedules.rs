@@ -10,11 +10,13 @@
 
 mod clock_correction;
 mod create_many;
+mod edit_summary;
 mod pausing;
 mod put;
 mod removal;
 mod replan;
 
+pub(crate) use edit_summary::edit_summary;
 pub(super) use pausing::pause_itself;
 
 use crate::context::Context;

@@ -161,6 +161,20 @@ impl Owner {
     }
 }
 
+/// Names the owner of the schedule that a manifest's `spec` describes, if it has one.
+#[must_use]
+pub fn owner_in_spec(spec: &str) -> Option<String> {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    struct Marks {
+        labels: Labels,
+        requires: Labels,
+        queue: String,
+    }
+    let marks: Marks = serde_json::from_str(spec).ok()?;
+    Some(Owner::of(&marks.labels, &marks.requires)?.name(&marks.queue))
+}
+
 /// The warning for a user who deletes `schedule`, if it has an owner.
 #[must_use]
 pub fn deletion_warning(schedule: &v1::Schedule) -> Option<String> {
@@ -194,6 +208,11 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<St
         (
             source == "kubernetes" && differs("/overlap/policy"),
             "/overlap",
+        ),
+        // With `--by-name`, attempts only attach to a Job. Without it, they replace the Job's own retries.
+        (
+            source == "kubernetes" && differs("/payload/cronjob"),
+            "/retry",
         ),
         (
             source == "systemd" && differs("/misfire/policy"),

@@ -269,7 +269,12 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for StrictVisitor<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.inner.expecting(f)
+        // Keep a type's own description, but replace serde's default, which is only a Rust name.
+        let own = format!("{}", &self.inner as &dyn serde::de::Expected);
+        match own.starts_with("struct ") && !self.known.is_empty() {
+            true => write!(f, "an object with the fields {}", self.known.join(", ")),
+            false => f.write_str(&own),
+        }
     }
 
     visit! {

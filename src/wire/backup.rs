@@ -12,6 +12,8 @@ use crate::Instant;
 pub struct BackupStatus {
     /// Whether the responding node's configuration has a backup schedule.
     pub scheduled: bool,
+    /// Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem.
+    pub expected: bool,
     /// When the last good scheduled backup was taken; `null` if there is none.
     pub succeeded_at: Option<Instant>,
     /// The age of that backup in milliseconds.

@@ -148,6 +148,10 @@ object! {
         /// The tenant's work on the host. Returned only with `activity=true`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub activity: Option<HostActivity>,
+        /// `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
+        /// connected. More may be added.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub state: Option<String>,
     }
 }
 

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Instant;
+use crate::{Instant, Warning};
 
 /// A list of local dates on which the schedules that use it do not fire. Single dates take precedence over rules, and included
 /// days over excluded days.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct Calendar {
     /// The calendar's name. In a request, it must match the name in the path.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,6 +47,7 @@ pub struct Calendar {
 /// How many schedules use a calendar, and whether its latest change has reached them all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct CalendarStatus {
     /// When this definition was written.
     pub updated_at: Instant,
@@ -55,6 +57,9 @@ pub struct CalendarStatus {
     pub replanning: bool,
     /// In a dry run: the schedules whose times would change.
     pub moves: Option<Moves>,
+    /// A warning if the calendar's list of dates ends within two weeks, or has ended. Absent otherwise.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// Request body of `PUT /v1/tzdata`: a release of the IANA time zone database.

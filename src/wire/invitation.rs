@@ -86,6 +86,13 @@ pub struct JoinSettings {
     pub authority: Option<String>,
     /// With `node`: the keys of `[http_calls]`, in TOML.
     pub http_calls: Option<String>,
+    /// With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
+    /// uses its default one.
+    pub backup: Option<String>,
+    /// With `node`: the leader's other configuration keys that do not have their default values.
+    pub left_out_settings: Vec<String>,
+    /// With `node`: the files that the settings refer to, which must be copied by hand.
+    pub left_out_files: Vec<String>,
 }
 
 /// The settings that a client needs to connect, besides a token.

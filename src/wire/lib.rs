@@ -51,6 +51,7 @@ mod compat;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod cron_interop;
 mod dead_letters;
+mod deadline;
 mod drift;
 mod execution;
 mod explain;
@@ -93,7 +94,7 @@ pub use backup::BackupStatus;
 pub use batches::{
     Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host, HostActivity,
 };
-pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
+pub use calendar::{Move, Moves, PutTzdata, Tzdata};
 pub use chain::{Chain, ChainedSchedule, ParentResult};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
 pub use circuit_breaker::{Brake, BrakeStatus};
@@ -176,8 +177,7 @@ pub use schedule::{
 pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
 pub use submission::{SubmitExecution, Unique};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};
-pub use token::RotateToken;
-pub use worker::{SignedOff, Worker};
+pub use worker::SignedOff;
 
 pub use punctual_base::vocabulary::{
     AttemptOutcome, BrakeMode, BrakeState, CancelMode, Cause, DayMatch, Dialect, DstGap,

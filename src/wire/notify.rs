@@ -96,8 +96,8 @@ struct NotifyJson {
     /// `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit breaker, it is both of its
     /// events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit breaker.
     /// A tenant also has `problems`, which sends one message when a problem of `/v1/problems` opens and one when it closes.
-    /// Add `cluster_problems` (which needs a token for all tenants), `daily_reminder` or `recommended` (the recommended
-    /// rules, which include reminders) to extend it.
+    /// Add `cluster_problems` (which needs a token for all tenants), `daily_reminder`, `daily_digest` (one message a day in
+    /// place of the reminders) or `recommended` (the recommended rules, which include reminders) to extend it.
     #[serde(skip_serializing_if = "Option::is_none")]
     on: Option<Vec<String>>,
     /// Names of the channels to notify. They belong to the job's tenant.

@@ -294,6 +294,9 @@ object! {
         pub executions: OperationExecutions,
         /// In a dry run, the first matching items.
         pub sample: Vec<String>,
+        /// In a dry run, how many of the `matched` schedules would stay unchanged because manifests manage them. Absent if none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub managed: Option<u64>,
         /// Set if a dry run that sets jitter has not examined all schedules. Repeat the request with it to examine the next ones.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub scan_cursor: Option<String>,

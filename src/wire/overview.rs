@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Instant;
+use crate::deadline::Deadline;
 
 /// The subject of a [`Concern`], most severe first.
 #[derive(
@@ -86,6 +87,32 @@ pub struct Overview {
     /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_schedules: Option<u64>,
+    /// The nearest deadlines that are not listed as problems, up to 20. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deadlines: Vec<Deadline>,
+    /// The number of further deadlines. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_deadlines: Option<u64>,
+    /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<crate::Warning>,
+    /// The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is limited
+    /// to some tenants or queues.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub differing_settings: Vec<DifferingSettings>,
+}
+
+/// The settings in which a node differs from the leader, although they should be the same on every node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DifferingSettings {
+    /// The node's `node_id`.
+    pub node: u64,
+    /// The leader's `node_id`.
+    pub leader: u64,
+    /// The names of the settings, such as `backup.schedule`.
+    pub keys: Vec<String>,
 }
 
 /// The outcomes of a schedule's executions that were due on one day.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Concern, ConcernObject, Instant};
+use crate::deadline::Deadline;
+use crate::{Concern, ConcernObject, Instant, Span};
 use punctual_base::vocabulary::ProblemCause;
 
 /// A problem that has not been fixed.
@@ -84,6 +85,53 @@ pub struct OpenProblems {
     /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_schedules: Option<u64>,
+    /// The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deadlines: Vec<Deadline>,
+    /// The number of further deadlines. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_deadlines: Option<u64>,
+    /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<crate::Warning>,
+}
+
+/// A request to acknowledge the problems that match all of its filters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AcknowledgeProblems {
+    /// Only this tenant's problems. It must be combined with `all` or another filter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Only problems whose jobs are all in this queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    /// Only problems with this cause, such as `failed` or `missed_host`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Only problems that began at least this long ago, such as `30d`. A problem without `since` does not match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub older_than: Option<Span>,
+    /// Must be true if the request has no `queue`, `cause` or `older_than`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub all: Option<bool>,
+    /// A reason for the audit log, at most 1 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// The result of acknowledging several problems.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AcknowledgedProblems {
+    /// The number of problems that this request acknowledged. A replayed response has 0.
+    pub acknowledged: u64,
+    /// The number of matching problems that are always listed, or that the token may not acknowledge.
+    pub skipped: u64,
+    /// The number of further matching problems, beyond the limit of one request. Send a new request for them.
+    pub more: u64,
 }
 
 impl From<Concern> for OpenProblem {
@@ -108,6 +156,8 @@ fn suggested_command(concern: &Concern) -> String {
         ConcernObject::Cluster => match ProblemCause::from_word(&concern.condition) {
             Some(ProblemCause::Channel) => "channel test",
             Some(ProblemCause::Blocked) => "batch get",
+            Some(ProblemCause::Holidays) => "calendar get",
+            Some(ProblemCause::Token) => return "token list".to_owned(),
             Some(ProblemCause::Host) => return "worker list".to_owned(),
             Some(ProblemCause::Paused) => return "cluster resume".to_owned(),
             _ => return "cluster status".to_owned(),

@@ -40,6 +40,9 @@ object! {
         /// For a person whose groups add up: the permissions of each group. The other fields then show only a part of them.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub grants: Option<Vec<TokenGrant>>,
+        /// The token or person who created this token, or its invitation. Absent if that is not known.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub created_by: Option<String>,
     }
 }
 
@@ -96,9 +99,13 @@ object! {
 /// Request body of `:rotate`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct RotateToken {
     /// How long the old secret stays valid, so that clients can switch. Default: one hour.
     pub keep_old: Option<Span>,
+    /// How long the token is valid from now on; `null` keeps its expiry. A derived token never outlives its parent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<Span>,
 }
 
 object! {

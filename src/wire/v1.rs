@@ -5,8 +5,10 @@
 
 pub use crate::activity::{HourActivity, RecentActivity, ScheduleActivity};
 pub use crate::audit::AuditRecord;
+pub use crate::calendar::{Calendar, CalendarStatus};
 pub use crate::cluster::{Cluster, Member};
 pub use crate::dead_letters::DeadLetterResults;
+pub use crate::deadline::Deadline;
 pub use crate::drift::{ControlSummary, ResourceHealth};
 pub use crate::execution::Execution;
 pub use crate::forecast::{Forecast, ForecastBurst};
@@ -15,9 +17,10 @@ pub use crate::lease::{
     Claim, ClaimResult, CompleteLeases, FailLeases, Lease, ReleaseLeases, ReportLeases,
 };
 pub use crate::operation::{Backfill, CreateOperation, Operation, ScheduleChanges};
-pub use crate::overview::Overview;
+pub use crate::overview::{DifferingSettings, Overview};
 pub use crate::plan::Plan;
 pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
+pub use crate::problems::{AcknowledgeProblems, AcknowledgedProblems};
 pub use crate::problems::{NextStepPart, OpenProblem, OpenProblems};
 pub use crate::provider::{ProviderJob, ScanReport, StepReport};
 pub use crate::queue::{Queue, QueueStats};
@@ -25,4 +28,5 @@ pub use crate::schedule::{
     Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
     TriggerSchedule,
 };
-pub use crate::token::{CreateToken, NewToken, Token, TokenGrant};
+pub use crate::token::{CreateToken, NewToken, RotateToken, Token, TokenGrant};
+pub use crate::worker::Worker;

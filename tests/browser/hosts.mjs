@@ -33,7 +33,7 @@ export async function addHost({ base, browser, says, press, inspect }) {
     run('db1', join);
     assert.match(run('server', 'punctual host list'), /db1.*joined/);
     await follow('Back to the hosts');
-    await says(page, 'joined; start its worker');
+    await says(page, /joined.*start its worker.*Retire/s);
     start('db1', join);
     assert.throws(() => run('server', 'punctual schedule trigger backup --follow'));
 

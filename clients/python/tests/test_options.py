@@ -96,6 +96,18 @@ def test_a_key_is_read_once_and_needs_no_operator_role_if_it_matches(mock):
         work.options(key_limit=2).enqueue()
 
 
+def test_a_key_that_a_manifest_manages_keeps_its_limits_and_gets_its_jobs(mock, caplog):
+    def reply(request):
+        if "/keys/" not in request.path:
+            return 201, {"execution_id": "e"}
+        return (409, problem(409, "managed_by_manifest")) if request.body else (200, {"max_leased": 1})
+
+    app = punctual.App(client=punctual.Client(mock(reply).url))
+    work = app.task(name="work", concurrency_key="db", key_limit=2)(lambda: None)
+    assert [work.enqueue().id, work.enqueue().id] == ["e", "e"]
+    assert caplog.text.count("a manifest manages it") == 1
+
+
 OPTIONS = [
     {"priority": 9}, {"priority": 99}, {"priority": -1}, {"priority": "1"}, {"queue": "Mail"}, {"max_attempts": 0},
     {"delay": "1h30m"}, {"delay": "PT0.5S"}, {"delay": "soon"}, {"delay": "3651d"}, {"timeout": 0}, {"expires_after": "1y"},

@@ -27,8 +27,11 @@ export class Keys {
     this.#declared.set(key, limits);
   }
 
-  /** Reads first, so that a token without the operator role works once the limits are in place. */
-  async sync(signal?: AbortSignal): Promise<void> {
+  /**
+   * Reads first, so that a token without the operator role works once the limits are in place. With `log`, a key that a
+   * manifest manages causes a warning instead of an error.
+   */
+  async sync(signal?: AbortSignal, log?: Log): Promise<void> {
     for (const [key, limits] of this.#declared) {
       const { client, tenant } = this.#host;
       const path = `/v1/tenants/${encodeURIComponent(tenant)}/keys/${encodeURIComponent(key)}`;
@@ -38,6 +41,10 @@ export class Keys {
         });
         if (!current || !satisfies(current, limits)) await client.call("PUT", path, { body: limits, signal });
       } catch (error) {
+        if (log && error instanceof Refused && error.code === "managed_by_manifest") {
+          log.warn(`concurrency key "${key}": a manifest manages it, so this code does not change its limits`);
+          continue;
+        }
         if (error instanceof Refused) error.message = `the keyLimit of "${key}" cannot be written: ${error.message}`;
         if (error instanceof Refused && error.status === 403)
           error.message += "; call syncSchedules() with an operator's token, and run workers with syncSchedules: false";
@@ -50,7 +57,7 @@ export class Keys {
   async syncPatiently(log: Log, signal: AbortSignal): Promise<void> {
     for (const backoff = new Backoff(); !signal.aborted;) {
       try {
-        return await this.sync(signal);
+        return await this.sync(signal, log);
       } catch (error) {
         if (signal.aborted) return;
         if (!(error instanceof Unavailable)) throw error;

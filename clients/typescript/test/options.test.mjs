@@ -177,6 +177,17 @@ test("against a real node", async (t) => {
       assert.deepEqual(await job.result().then((key) => [key.max_leased, key.leased, key.rate.count]), [2, 2, 1_000]);
   });
 
+  await t.test("a worker keeps the limits of a key that a manifest manages", async (t) => {
+    const manifests = [{ kind: "ConcurrencyKey", name: "default/managed", spec: { max_leased: 3 } }];
+    const { plan_id, plan_hash } = await client.createPlan({ collection: "keys", manifests });
+    await client.applyPlan(plan_id, { plan_hash });
+    const app = new App({ server });
+    const task = app.task("managed", { queue: "managed", keyLimit: 1 }, () => client.getKey("default", "managed"));
+    await assert.rejects(app.syncSchedules(), { code: "managed_by_manifest" });
+    runApp(t, app);
+    assert.equal((await (await task.enqueue()).result()).max_leased, 3);
+  });
+
   await t.test("non_retryable matches an error class without a name of its own", async (t) => {
     class CardDeclined extends Error {}
     const app = new App({ server });

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::{AuthMode, PREFIX, hash};
 use crate::Api;
-use crate::access::recorder::flush_records;
+use crate::access::recorder::{flush_expiring, flush_records};
 use punctual_base::ids::TokenId;
 use punctual_base::rt::Runtime;
 use punctual_base::ticks::next_tick;
@@ -79,6 +79,7 @@ pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
             RETRY_INTERVAL
         };
         next_tick(pause).await;
+        flush_expiring(&api).await;
         since_notes += pause;
         if since_notes >= FLUSH_INTERVAL {
             since_notes = Duration::ZERO;

@@ -2,8 +2,8 @@
 //! request.
 //!
 //! Invariant: the buffer is limited. A token's use is recorded once an hour. The same denial is recorded once a minute,
-//! up to [`DENIALS_MAX`] different ones, but `/metrics` counts them all. Buffered records are lost when the process
-//! exits.
+//! up to [`DENIALS_MAX`] different ones, and one more record counts the others. Buffered records are lost when the
+//! process exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use crate::request::Request;
 use crate::routes::Route;
 use crate::{Api, forward};
 use punctual_base::ids::TokenId;
+use punctual_base::limits::TOKENS_MAX;
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_model::command::{Actor, Command, Envelope};
@@ -26,10 +27,12 @@ use punctual_validate::problem::{Code, Error};
 
 /// A token's `last_used_at` is updated at most this often.
 const USE_STEP: Millis = Millis::hours(1);
-/// Maximum number of token uses in the buffer.
-const USED_MAX: usize = 100;
+/// The state machine reads this many token uses of one command.
+const USES_PER_COMMAND: usize = 100;
 /// Maximum number of different denials in the buffer.
 const DENIALS_MAX: usize = 20;
+/// Stands for the denials beyond [`DENIALS_MAX`].
+const OTHER_DENIALS: &str = "other requests";
 /// Maximum number of lookups of unknown tokens per second.
 const FAILURES_MAX: u32 = 50;
 /// The path to which followers send their buffered records. It is not in the route table, so clients cannot use it.
@@ -38,6 +41,8 @@ pub const PATH: &str = "/peers/access-notes";
 #[derive(Debug, Default)]
 pub struct AccessRecorder {
     pending: Mutex<PendingAccessRecords>,
+    /// The used tokens that will expire. Their notice depends on this record, so it does not wait for the others.
+    expiring: Mutex<BTreeSet<TokenId>>,
     failures: Mutex<(u64, u32)>,
     denied: AtomicU64,
 }
@@ -83,11 +88,11 @@ impl PendingAccessRecords {
             })))
         };
         let mut commands = Vec::new();
-        if !self.used.is_empty() {
-            let used = self.used.into_iter().take(USED_MAX).collect();
-            commands.push(note(Actor::Leader, used, Vec::new()));
+        let used = Vec::from_iter(self.used.into_iter().take(TOKENS_MAX.longest()));
+        for some in used.chunks(USES_PER_COMMAND) {
+            commands.push(note(Actor::Leader, some.to_vec(), Vec::new()));
         }
-        for ((name, call), count) in self.denied.into_iter().take(DENIALS_MAX) {
+        for ((name, call), count) in self.denied.into_iter().take(DENIALS_MAX + 1) {
             let actor = match name.is_empty() {
                 true => Actor::Anonymous,
                 false => Actor::Named(name),
@@ -111,9 +116,14 @@ pub(super) fn note_use(api: &Api, rights: &CallerPermissions) {
     {
         return;
     }
-    let mut pending = api.access.pending.lock();
-    if pending.used.len() < USED_MAX {
-        pending.used.insert(token.id.clone());
+    let add = |used: &mut BTreeSet<TokenId>| {
+        if used.len() < TOKENS_MAX.longest() {
+            used.insert(token.id.clone());
+        }
+    };
+    match token.manual_expiry() {
+        Some(_) => add(&mut api.access.expiring.lock()),
+        None => add(&mut api.access.pending.lock().used),
     }
 }
 
@@ -130,17 +140,30 @@ pub fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
         "denied"
     );
     let mut pending = api.access.pending.lock();
-    let key = (name, format!("{} {}", route.id, code.as_str()));
-    if pending.denied.len() < DENIALS_MAX || pending.denied.contains_key(&key) {
-        *pending.denied.entry(key).or_default() += 1;
+    let mut key = (name, format!("{} {}", route.id, code.as_str()));
+    if pending.denied.len() >= DENIALS_MAX && !pending.denied.contains_key(&key) {
+        key = (String::new(), OTHER_DENIALS.to_owned());
     }
+    *pending.denied.entry(key).or_default() += 1;
 }
 
 /// Writes the buffered token uses and denied requests to the Raft log, or forwards them to the leader.
 pub(super) async fn flush_records(api: &Api) {
-    let Some(pending) = api.access.take() else {
-        return;
-    };
+    if let Some(pending) = api.access.take() {
+        send_records(api, pending).await;
+    }
+}
+
+/// Like [`flush_records`], for the uses of tokens that will expire.
+pub(super) async fn flush_expiring(api: &Api) {
+    let used = std::mem::take(&mut *api.access.expiring.lock());
+    if !used.is_empty() {
+        let denied = BTreeMap::new();
+        send_records(api, PendingAccessRecords { used, denied }).await;
+    }
+}
+
+async fn send_records(api: &Api, pending: PendingAccessRecords) {
     let status = api.consensus.status();
     if api.leader.is_leading() {
         write_records(api, pending).await;

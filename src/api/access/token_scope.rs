@@ -251,6 +251,12 @@ pub fn workers_of(
     let mut found = api
         .leader
         .find_workers(id, |owner| rights.any(|it| it.allows_owner(owner)));
-    found.retain(|seen| rights.any(|it| it.allows_owner(&seen.owner) && it.allows_queues_of(seen)));
+    found.retain(|seen| sees_worker(rights, seen));
     found
+}
+
+/// Whether the caller can see and stop a worker.
+#[must_use]
+pub fn sees_worker(rights: &CallerPermissions, seen: &KnownWorker) -> bool {
+    rights.any(|it| it.allows_owner(&seen.owner) && it.allows_queues_of(seen))
 }

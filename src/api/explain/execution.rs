@@ -13,6 +13,7 @@ use punctual_base::time::{Timestamp, duration};
 use punctual_model::dependency::DependencyStatus;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
+use punctual_problems::workers::silent_since;
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject, first_blocking};
 use punctual_state::memory::MemoryState;
 use punctual_state::overlap;
@@ -291,8 +292,15 @@ pub fn explain_execution(
         }
         StoredExecution::Open(_, Some(lease)) => {
             let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
-            let sentence =
-                format!("worker {worker} has been running it since {since}, as attempt {attempt}");
+            let sentence = match silent_since(&sight.reader, lease, sight.now) {
+                None => format!(
+                    "worker {worker} has been running it since {since}, as attempt {attempt}"
+                ),
+                Some(at) => format!(
+                    "worker {worker} started it at {since}, as attempt {attempt}, but has been silent since {}; check that its host is up",
+                    at.shown()
+                ),
+            };
             return Ok(sight.finish(state, Some(lease.granted_at), Vec::new(), &sentence));
         }
         StoredExecution::Open(execution, None) => execution,

@@ -64,6 +64,10 @@ pub fn explain_queue(
     let cut = (groups.len() > most)
         .then(|| format!("only the {most} largest groups of ready executions are listed"));
     groups.truncate(most);
+    let examined = limits::EXPLAIN_TENANTS.longest();
+    let unexamined = scan.tenants().nth(examined).map(|_| {
+        format!("only the executions of {examined} tenants were examined; `queue stats` lists the others")
+    });
     let shown = groups
         .into_iter()
         .map(|(need, group)| scan.shown(need, group));
@@ -94,6 +98,7 @@ pub fn explain_queue(
     let mut explanation = sight.finish(state, since, conditions, &otherwise);
     explanation.waiting = waiting;
     explanation.notes.extend(cut);
+    explanation.notes.extend(unexamined);
     explanation.notes.extend(turns);
     explanation.notes.extend(removed.and_then(removed_note));
     Ok(explanation)
@@ -164,28 +169,31 @@ struct QueueScan<'a> {
 }
 
 impl QueueScan<'_> {
-    /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
-    /// Also returns the jobs whose keys the scan did not reach.
-    fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
+    /// The tenants that the caller can access and that have waiting jobs, with the numbers of ready and parked ones.
+    fn tenants(&self) -> impl Iterator<Item = (TenantNo, u64, u64)> {
         let reader = &self.sight.reader;
         let by_tenant = reader.tenant_counts(self.queue);
-        let reached = by_tenant.filter(|(tenant, counts)| {
+        let reached = by_tenant.filter(move |(tenant, counts)| {
             let name = tenant_name(reader, Some(*tenant));
             counts.ready + counts.parked > 0 && self.sight.rights.allows_tenant(&name)
         });
-        let by_tenant: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
+        reached.map(|(tenant, counts)| (tenant, counts.ready, counts.parked))
+    }
+
+    /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
+    /// Also returns the jobs whose keys the scan did not reach.
+    fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
+        let by_tenant = Vec::from_iter(self.tenants().take(limits::EXPLAIN_TENANTS.longest()));
         let share = limits::EXPLAIN_READY.longest() / by_tenant.len().max(1);
         let parked_share = limits::EXPLAIN_PARKED.longest() / by_tenant.len().max(1);
         let mut groups: BTreeMap<JobRequirements, WaitingJobGroup> = BTreeMap::new();
         let mut unseen = Vec::new();
-        for (tenant, counts) in by_tenant {
-            if counts.ready > 0 {
-                self.ready(tenant, counts.ready, share, &mut groups)?;
+        for (tenant, ready, parked) in by_tenant {
+            if ready > 0 {
+                self.ready(tenant, ready, share, &mut groups)?;
             }
-            if counts.parked > 0
-                && !self.parked(tenant, counts.parked, parked_share, &mut groups)?
-            {
-                unseen.push(self.with_unknown_keys(tenant, counts.parked));
+            if parked > 0 && !self.parked(tenant, parked, parked_share, &mut groups)? {
+                unseen.push(self.with_unknown_keys(tenant, parked));
             }
         }
         let mut groups: Vec<_> = groups.into_iter().collect();

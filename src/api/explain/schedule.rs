@@ -9,7 +9,7 @@ use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_problems::{ConnectedWorkers, Diagnosis, text};
+use punctual_problems::{Diagnosis, text};
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_state::{overlap, quotas};
 use punctual_validate::problem::Error;
@@ -175,9 +175,8 @@ pub fn explain_schedule(
             waiting.push(sight.waiting(tenant, &found)?);
         }
     }
-    let workers = ConnectedWorkers::new(sight.workers.clone(), sight.now);
     let diagnosis = Diagnosis {
-        workers: Some(&workers),
+        workers: Some(&sight.workers),
         reader: &sight.reader,
         now: sight.now,
     };
@@ -186,6 +185,10 @@ pub fn explain_schedule(
         problem.map(|it| it.with_memory_shortage(api.lease_shortage(schedule.tenant).is_some()));
     sight.notes.extend(last_skip(&status));
     sight.notes.extend(chain_notes);
+    let open = status.open.len();
+    let cut = (open > OPEN_SHOWN)
+        .then(|| format!("only {OPEN_SHOWN} of its {open} unfinished executions are listed"));
+    sight.notes.extend(cut);
     let otherwise = "its next occurrence is firing now";
     let mut explanation = sight.finish(state, since, conditions, otherwise);
     explanation.waiting = waiting;

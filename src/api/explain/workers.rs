@@ -1,17 +1,19 @@
-//! Explains whether any worker can run a job, based on the claims that the leader has seen.
+//! Renders the answer to whether any worker can run a job, which [`availability`] gives.
 
 use super::{Explainer, failing, passing};
-use punctual_base::http_job;
 use punctual_base::ids::{Kind, QueueId, TenantNo};
-use punctual_base::time::{Millis, Timestamp};
+use punctual_base::time::Timestamp;
 use punctual_leader::KnownWorker;
 use punctual_model::execution::{Execution, Labels};
 use punctual_model::host::{PYTHON_TYPES, PYTHON_UNTYPED};
 use punctual_model::suspicion::Suspicion;
+use punctual_problems::ConnectedWorkers;
+use punctual_problems::workers::{
+    Availability, GONE_AFTER, Job, WorkerState, availability, serves, worker_state,
+};
+use punctual_state::memory::MemoryState;
 use punctual_wire as wire;
 
-/// A worker without leases counts as gone after this long without a request.
-const GONE_AFTER: Millis = Millis::minutes(1);
 /// Maximum number of names listed in one message.
 const NAMED_MAX: usize = 5;
 
@@ -47,26 +49,18 @@ impl WorkerRequirements<'_> {
             ))
         })
     }
-
-    fn kind_is_taken_by(&self, worker: &KnownWorker) -> bool {
-        // Without its label, an HTTP job would look like an application's own job, which HTTP workers do not take.
-        match http_job::has_label(self.requires) {
-            true => worker
-                .filter
-                .kinds
-                .as_ref()
-                .is_none_or(|it| it.contains(self.kind)),
-            false => worker.filter.admits(self.kind, &Labels::new()),
-        }
-    }
 }
 
 /// The workers of one queue.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct QueueWorkers<'a> {
     queue: &'a QueueId,
-    /// The active workers that have asked for this queue's jobs.
+    state: &'a MemoryState,
+    now: Timestamp,
+    /// The workers that serve this queue.
     present: Vec<&'a KnownWorker>,
+    /// The workers that still hold leases, but have stopped renewing them.
+    silent: Vec<&'a KnownWorker>,
     /// When the leader was elected, if that was so recent that it may not have seen all workers yet.
     watched_from: Option<Timestamp>,
     /// Whether the caller may see the kinds of other tenants' jobs.
@@ -75,20 +69,31 @@ pub(super) struct QueueWorkers<'a> {
 
 impl<'a> QueueWorkers<'a> {
     pub(super) fn of(sight: &'a Explainer<'_>, queue: &'a QueueId) -> Self {
-        let (now, leadership) = (sight.now, sight.reader.cluster.took_office_at);
-        let (reader, no) = (&sight.reader, sight.reader.queue_numbers.get(queue));
-        let mut present = present(&sight.workers, queue, now);
-        // Until a worker claims from this leader, only its leases show which queues it serves.
-        present.retain(|w| {
-            let held = reader.leases_by_worker.get(&w.worker).into_iter().flatten();
-            let mut leases = held.filter_map(|key| reader.leases.get(key));
-            w.has_claimed || leases.any(|lease| Some(&lease.queue) == no)
-        });
+        let names_kinds = sight.rights.is_unscoped();
+        Self::new(&sight.workers, queue, &sight.reader, sight.now, names_kinds)
+    }
+
+    fn new(
+        workers: &'a ConnectedWorkers,
+        queue: &'a QueueId,
+        state: &'a MemoryState,
+        now: Timestamp,
+        names_kinds: bool,
+    ) -> Self {
+        let serving = workers
+            .of_queue(queue)
+            .filter(|w| serves(w, queue.as_str(), state));
+        let (silent, present) =
+            serving.partition(|w| worker_state(w, state, now) == WorkerState::Silent);
+        let leadership = state.cluster.took_office_at;
         Self {
             queue,
+            state,
+            now,
             present,
+            silent,
             watched_from: (now.since(leadership) < GONE_AFTER).then_some(leadership),
-            names_kinds: sight.rights.is_unscoped(),
+            names_kinds,
         }
     }
 
@@ -122,15 +127,56 @@ impl<'a> QueueWorkers<'a> {
 
     /// Explains whether any active worker can run a job with the requirements `wanted`.
     pub(super) fn job_condition(&self, wanted: &WorkerRequirements<'_>) -> wire::ExplainedGate {
-        let takes_kind = |w: &&KnownWorker| wanted.kind_is_taken_by(w);
-        let is_own = |w: &&KnownWorker| !w.queues.is_empty();
-        if !self.present.iter().any(|w| is_own(w) || takes_kind(w)) {
-            return self.queue_condition();
-        }
-        match self.missing(wanted) {
-            None => passing("worker"),
-            Some(detail) => failing("worker", detail),
-        }
+        let (queue, kind) = (self.queue, wanted.kind);
+        let job = Job {
+            tenant: wanted.tenant,
+            queue: Some(queue.as_str()),
+            kind,
+            requires: Some(wanted.requires),
+        };
+        let among = |workers: &[&KnownWorker]| {
+            availability(workers.iter().copied(), job, self.state, self.now)
+        };
+        let silent = Some(among(&self.silent)).filter(|it| it.has_match());
+        let found = among(&self.present).max(silent.unwrap_or(Availability::NoWorker));
+        let detail = match found {
+            Availability::Free => return passing("worker"),
+            Availability::NoWorker => return self.queue_condition(),
+            Availability::LacksKind if self.present.iter().all(|w| w.queues.is_empty()) => {
+                return self.queue_condition();
+            }
+            Availability::LacksKind if self.names_kinds => {
+                format!(
+                    "no worker of queue {queue} takes kind {kind}; they take {}",
+                    self.kinds()
+                )
+            }
+            Availability::LacksKind => format!("no worker of queue {queue} takes kind {kind}"),
+            Availability::LacksLabels => {
+                let labels = wanted.requires.iter().take(NAMED_MAX);
+                let labels = Vec::from_iter(labels.map(|(name, value)| format!("{name}={value}")))
+                    .join(", ");
+                let fix = wanted.library_fix(&self.present).unwrap_or_default();
+                format!("no worker of queue {queue} has the required labels: {labels}{fix}")
+            }
+            Availability::LacksTenant => {
+                format!(
+                    "no worker of queue {queue} has an API token that allows the execution's tenant"
+                )
+            }
+            Availability::Silent(at) => format!(
+                "no worker that can run it has made a request since {}; check that its host is up",
+                at.shown()
+            ),
+            Availability::Draining { .. } => "every worker that can run it is draining".to_owned(),
+            Availability::BetweenPolls(at) => format!(
+                "no worker that can run it is polling now; the last poll was at {}",
+                at.shown()
+            ),
+            Availability::Busy(1) => "the worker that can run it is busy".to_owned(),
+            Availability::Busy(n) => format!("all {n} workers that can run it are busy"),
+        };
+        failing("worker", detail)
     }
 
     /// Explains that a job waits because crash suspects are kept apart.
@@ -171,59 +217,6 @@ impl<'a> QueueWorkers<'a> {
         is_kept_apart.then(|| failing("worker", detail.to_owned()))
     }
 
-    /// The reason why no worker can claim the job now, or `None` if one can.
-    fn missing(&self, wanted: &WorkerRequirements<'_>) -> Option<String> {
-        let (queue, kind) = (self.queue, wanted.kind);
-        let mut takers = self.present.clone();
-        takers.retain(|w| wanted.kind_is_taken_by(w));
-        if takers.is_empty() {
-            let others = match self.names_kinds {
-                true => format!("; they take {}", self.kinds()),
-                false => String::new(),
-            };
-            return Some(format!(
-                "no worker of queue {queue} takes kind {kind}{others}"
-            ));
-        }
-        let fix = wanted.library_fix(&takers).unwrap_or_default();
-        takers.retain(|w| w.filter.admits(kind, wanted.requires));
-        if takers.is_empty() {
-            let labels = wanted.requires.iter().take(NAMED_MAX);
-            let labels: Vec<_> = labels
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect();
-            let labels = labels.join(", ");
-            return Some(format!(
-                "no worker of queue {queue} has the required labels: {labels}{fix}"
-            ));
-        }
-        takers.retain(|w| {
-            let tenants = w.filter.tenants.as_ref();
-            tenants.is_none_or(|tenants| tenants.contains(&wanted.tenant))
-        });
-        if takers.is_empty() {
-            return Some(format!(
-                "no worker of queue {queue} has an API token that allows the execution's tenant"
-            ));
-        }
-        takers.retain(|w| !w.draining);
-        if takers.is_empty() {
-            return Some("every worker that can run it is draining".to_owned());
-        }
-        if takers.iter().any(|w| w.polling > 0) {
-            return None;
-        }
-        let busy = takers.iter().filter(|w| w.leased > 0).count();
-        let last = takers.iter().map(|w| w.last_seen_at.shown()).max();
-        Some(match (busy, last) {
-            (0, Some(at)) => {
-                format!("no worker that can run it is polling now; the last poll was at {at}")
-            }
-            (1, _) => "the worker that can run it is busy".to_owned(),
-            (n, _) => format!("all {n} workers that can run it are busy"),
-        })
-    }
-
     /// Lists the kinds that the workers accept, for a message.
     fn kinds(&self) -> String {
         let kinds = self.present.iter().filter_map(|w| w.filter.kinds.as_ref());
@@ -237,21 +230,13 @@ impl<'a> QueueWorkers<'a> {
     }
 }
 
-fn present<'a>(seen: &'a [KnownWorker], queue: &QueueId, now: Timestamp) -> Vec<&'a KnownWorker> {
-    let is_there = |w: &&KnownWorker| {
-        let is_busy = w.polling > 0 || w.leased > 0;
-        (w.queues.is_empty() || w.queues.contains(queue))
-            && (is_busy || now.since(w.last_seen_at) < GONE_AFTER)
-    };
-    seen.iter().filter(is_there).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
     use punctual_base::ids::WorkerId;
+    use punctual_base::time::Millis;
     use punctual_leader::ready_queue::ClaimFilter;
 
     const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
@@ -288,12 +273,11 @@ mod tests {
             .iter()
             .map(|(n, v)| ((*n).to_owned(), (*v).to_owned()));
         let queue = QueueId::new("q").unwrap();
-        let crew = QueueWorkers {
-            queue: &queue,
-            present: present(seen, &queue, now),
-            watched_from: None,
-            names_kinds: true,
-        };
+        let (workers, state) = (
+            ConnectedWorkers::new(seen.to_vec(), now),
+            MemoryState::default(),
+        );
+        let crew = QueueWorkers::new(&workers, &queue, &state, now, true);
         let wanted = WorkerRequirements {
             tenant: TenantNo::DEFAULT,
             kind: &Kind::new(kind).unwrap(),
@@ -380,10 +364,6 @@ mod tests {
         }
         let later = NOW.plus(Millis::minutes(1));
         assert!(explanation_for(&[idle], "mail", &[], later).starts_with("no worker has asked"));
-        assert!(
-            explanation_for(&[busy], "mail", &[], later).ends_with("is busy"),
-            "it holds a lease"
-        );
         let mut told_off = one.clone();
         told_off.draining = true;
         assert!(explanation_for(&[told_off], "mail", &[], NOW).contains("is draining"));

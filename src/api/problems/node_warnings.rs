@@ -8,14 +8,14 @@ use tokio::time::Instant;
 use crate::disk::DiskSpace;
 use crate::request::Request;
 use crate::{Api, forward};
-use punctual_base::time::Millis;
 use punctual_model::problem::ProblemCause;
-use punctual_problems::text::{certificate_warning, disk_warning};
+use punctual_problems::deadlines::Deadline;
+use punctual_problems::text::{deadline_detail, disk_warning};
+
+pub use punctual_problems::deadlines::NOTICE as CERTIFICATE_WARNING;
 
 /// The internal path of a report. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-warnings";
-/// A certificate that expires within this time is a problem.
-pub const CERTIFICATE_WARNING: Millis = Millis::days(14);
 /// A follower repeats its warnings while they apply, and sends nothing otherwise.
 const REPORT_VALID_FOR: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -51,6 +51,14 @@ impl NodeReports {
     }
 }
 
+/// The deadline of this node's certificates, if it is near.
+#[must_use]
+pub fn certificate_deadline(api: &Api) -> Option<Deadline> {
+    let node = punctual_raft::configured_id(api.consensus.status().id);
+    let now = api.runtime.clock().wall();
+    Deadline::of_certificate(node, (api.certificate_expiry)()?, now)
+}
+
 #[must_use]
 pub fn own_warnings(api: &Api) -> NodeWarnings {
     let node = punctual_raft::configured_id(api.consensus.status().id);
@@ -58,13 +66,8 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
     let disk =
         (api.free_bytes)().and_then(|free| DiskSpace::of(free, reserve).warning(free, reserve));
     let disk = disk.map(|warning| (ProblemCause::Disk, disk_warning(node, &warning)));
-    let soon = api.runtime.clock().wall().plus(CERTIFICATE_WARNING);
-    let certificate = (api.certificate_expiry)()
-        .filter(|end| *end < soon)
-        .map(|end| {
-            let text = certificate_warning(node, end);
-            (ProblemCause::Certificate, text)
-        });
+    let certificate =
+        certificate_deadline(api).map(|it| (ProblemCause::Certificate, deadline_detail(&it)));
     disk.into_iter().chain(certificate).collect()
 }
 

@@ -280,6 +280,24 @@ const ROWS: &[Added] = &[
     row("Selection", "", 9, 6),
     row("ScheduleChanges", "", 4, 6),
     row("UpdateSchedule", "", 3, 6),
+    // Added in feature level 7.
+    row("TokenSpec", "", 11, 7),
+    row("NoticeEvent", "DailyDigest", 0, 7),
+    row("FailedJobs", "", 7, 7),
+    row("HeardProblem", "", 0, 7),
+    row("HeardChange", "", 0, 7),
+    row("ReviewProblems", "", 4, 7),
+    row("EvidenceChange", "StepsMadeGood", 0, 7),
+    row("ResourceKind", "ConcurrencyKey", 0, 7),
+    row("ResourceKind", "JobKind", 0, 7),
+    row("ObjectWrite", "PutKey", 0, 7),
+    row("ObjectWrite", "PutLogLimit", 0, 7),
+    row("ObjectWrite", "PutDeadLetterLimit", 0, 7),
+    row("ObjectWrite", "PutIndexedLabels", 0, 7),
+    row("ClusterState", "", 27, 7),
+    row("BackupExpectation", "", 0, 7),
+    row("BackupAttempt", "", 4, 7),
+    row("ExpectBackups", "", 0, 7),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

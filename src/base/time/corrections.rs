@@ -125,4 +125,15 @@ mod tests {
         let inside = Corrections::during(Some(&Arc::new(corrections)), || at(100).shown());
         assert_eq!((inside, at(100).shown()), (at(70), at(100)));
     }
+
+    #[test]
+    fn the_correction_past_the_limit_replaces_the_oldest() {
+        let at = Timestamp::from_millis;
+        let mut corrections = Corrections::default();
+        for n in 1..=65 {
+            corrections.push(at(1_000 * n), n);
+        }
+        let shown = [1_000, 2_000, 65_000].map(|ms| corrections.shown(at(ms)).millis());
+        assert_eq!(shown, [1_000, 1_998, 64_935]);
+    }
 }

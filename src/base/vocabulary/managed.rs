@@ -25,6 +25,10 @@ words! {
         Provider: "Provider",
         /// A destination for notifications; named `tenant/name`.
         Channel: "Channel",
+        /// Limits and circuit breaker of a concurrency key; named `tenant/key`.
+        ConcurrencyKey: "ConcurrencyKey",
+        /// Circuit breaker of all jobs of one kind.
+        JobKind: "JobKind",
     }
 }
 

@@ -75,7 +75,11 @@ words! {
         Behind: "behind",
         /// The cluster has no address at which other machines can reach a member.
         Address: "address",
-        /// The active time zone data is older than the leader's bundled data.
+        /// The active time zone data is older than the leader's bundled data, or over a year old.
         Tzdata: "tzdata",
+        /// A token that is in use expires soon, or has just expired.
+        Token: "token",
+        /// A calendar's list of dates ends soon, or has ended.
+        Holidays: "holidays",
     }
 }

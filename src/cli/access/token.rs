@@ -11,9 +11,10 @@ use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
 use punctual_base::command_job::{ALL_HOSTS_QUEUE, DIRECTORY_LABEL, host_of, host_queue};
-use punctual_client::{Answer, Call, Client, Method};
-use punctual_wire::v1::{CreateToken, NewToken, Token};
-use punctual_wire::{Fields, Page, Role, RotateToken, Span, Worker};
+use punctual_client::{Answer, Call, Client, Error, Method};
+use punctual_wire::v1::Worker;
+use punctual_wire::v1::{CreateToken, NewToken, RotateToken, Token};
+use punctual_wire::{Fields, Page, Role, Span};
 
 /// The subcommands of `punctual token`.
 #[derive(Debug, Subcommand)]
@@ -34,8 +35,11 @@ Example: create a token for one team's applications, and save it in a file:
         /// How long the old secret stays valid.
         #[arg(long, default_value = "1h", value_parser = span, value_name = "DURATION")]
         keep_old: Duration,
+        /// Expire after this duration from now (default: keep the expiry).
+        #[arg(long, value_parser = span, value_name = "DURATION")]
+        expires_in: Option<Duration>,
     },
-    /// Revoke a token and all tokens derived from it, immediately.
+    /// Revoke a token and all tokens derived from it, immediately. Names the other tokens that its holder created.
     Revoke {
         /// Token name.
         token: String,
@@ -120,18 +124,74 @@ pub(crate) async fn run(
                 output.record(&pairs.collect::<Vec<_>>());
             });
         }
-        TokenCommand::Rotate { token, keep_old } => {
-            let body = RotateToken {
-                keep_old: Some(Span(keep_old.into())),
-            };
-            print_secret(&client.v1().rotate_token(&token, &body).await?, output);
+        TokenCommand::Rotate {
+            token,
+            keep_old,
+            expires_in,
+        } => {
+            let mut body = RotateToken::default();
+            body.keep_old = Some(Span(keep_old.into()));
+            body.expires_in = expires_in.map(|d| Span(d.into()));
+            let answer = client.v1().rotate_token_with(&token, &body).await?;
+            print_secret(&answer, output);
+            let end = answer.value.token.expires_at;
+            if end.is_some() && expires_in.is_none() {
+                output.note(&format!(
+                    "{token} still expires at {}; to change that, rotate it with --expires-in",
+                    format_time(end)
+                ));
+            }
         }
-        TokenCommand::Revoke { token } => {
-            let answer = client.revoke_token(&token).await?;
-            output.response(&answer, |_| output.line(&format!("revoked {token}")));
-        }
+        TokenCommand::Revoke { token } => revoke(&token, client, output).await?,
     }
     Ok(Code::Ok)
+}
+
+async fn revoke(name: &str, client: &Client, output: &Output) -> Result<(), Failure> {
+    // Only an admin may list tokens, and a denial would go to the audit log.
+    let own = client.v1().own_token().await.ok().map(|it| it.value);
+    let is_admin = own
+        .as_ref()
+        .is_none_or(|it| it.roles.contains(&Role::Admin));
+    let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
+    // The list is complete only after the revocation, but that may end the caller's own token.
+    let mut created = Ok(Vec::new());
+    if is_admin && is_own {
+        created = created_by(name, client).await;
+    }
+    let answer = client.revoke_token(name).await?;
+    output.response(&answer, |_| output.line(&format!("revoked {name}")));
+    if is_admin && !is_own {
+        created = created_by(name, client).await;
+    }
+    match created {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => output.note(&format!(
+            "warning: {name} created tokens that are still valid: {}; revoke or rotate those whose secret its holder may know",
+            names.join(", ")
+        )),
+        Err(error) => output.note(&format!(
+            "warning: cannot list the tokens that {name} created ({error}); see the column CREATOR of `punctual token list`"
+        )),
+    }
+    Ok(())
+}
+
+/// Returns the names of the tokens that `holder` created, apart from derived ones, which end with their parent.
+async fn created_by(holder: &str, client: &Client) -> Result<Vec<String>, Error> {
+    let (mut names, mut cursor) = (Vec::new(), None::<String>);
+    loop {
+        let page = client.v1().list_tokens(Some(1_000), cursor.as_deref());
+        let page = page.await?.value;
+        let created = page.items.into_iter().filter(|it| {
+            it.created_by.as_deref() == Some(holder) && it.parent.is_none() && it.token != holder
+        });
+        names.extend(created.map(|it| it.token));
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(names);
+        }
+    }
 }
 
 /// Warns if an application or a team could use the token to run commands on a host.
@@ -188,8 +248,8 @@ fn print_secret(answer: &Answer<NewToken>, output: &Output) {
     });
 }
 
-const HEADINGS: [&str; 7] = [
-    "TOKEN", "ROLES", "TENANTS", "QUEUES", "PAYLOADS", "EXPIRES", "USED",
+const HEADINGS: [&str; 8] = [
+    "TOKEN", "ROLES", "TENANTS", "QUEUES", "PAYLOADS", "EXPIRES", "USED", "CREATOR",
 ];
 
 fn cells(token: &Token) -> Vec<String> {
@@ -210,6 +270,7 @@ fn cells(token: &Token) -> Vec<String> {
         each(&|it| if it.payloads { "yes" } else { "no" }.to_owned()),
         format_time(token.expires_at),
         format_time(token.last_used_at),
+        token.created_by.clone().unwrap_or_else(|| "-".to_owned()),
     ]
 }
 

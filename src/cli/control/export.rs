@@ -1,6 +1,9 @@
 //! Implements `punctual export`, which writes a YAML manifest for each existing object.
 //!
-//! Invariant: running `punctual adopt` on the exported manifests changes no object.
+//! Invariant: running `punctual adopt` on the exported manifests changes no object, unless `--hide-credentials` has
+//! replaced a channel's credentials.
+
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,9 +13,10 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use self::settings::SettingsExport;
 use super::lists::fetch_all;
 use super::manifest_files::checker;
-use super::providers;
+use super::{credentials, providers};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -22,9 +26,12 @@ use punctual_manifest::SET_BY_SERVER;
 use punctual_manifest::queue_defaults::spell_out;
 use punctual_model::control::{NATIVE, ResourceKind, ResourceName};
 use punctual_validate::convert::json::is_readable;
+use punctual_validate::declared::owner_in_spec;
 use punctual_wire::{Json, Manifest, system};
 
 const KEY_MAX: usize = 1_000;
+/// Length above which a file name is shortened, because file systems allow only 255 bytes.
+const FILE_STEM_MAX: usize = 200;
 
 /// The fields of an object, as JSON text.
 type JsonFields = BTreeMap<String, Json>;
@@ -50,6 +57,69 @@ pub(crate) struct ExportArgs {
         hide_default_value = true
     )]
     prefix: String,
+    /// Also write concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels. Without this,
+    /// they are only named. Tokens, invitations and throttles are never exported.
+    #[arg(long, conflicts_with = "provider")]
+    all_settings: bool,
+    /// Leave out the schedules that an application, Celery's beat, `punctual cron` or an import declares.
+    #[arg(long, conflicts_with = "provider")]
+    skip_declared: bool,
+    /// Write a reference to a secret, ${NAME}, in place of each credential of a channel.
+    #[arg(long, conflicts_with = "provider")]
+    hide_credentials: bool,
+}
+
+/// A schedule that a program or file declares.
+#[derive(serde::Serialize)]
+struct Declared {
+    schedule: String,
+    owner: String,
+}
+
+impl Declared {
+    fn of(manifest: &Manifest) -> Option<Self> {
+        let is_native = manifest.provider.as_deref().is_none_or(|it| it == NATIVE);
+        let is_schedule = is_native && manifest.kind == ResourceKind::Schedule.released();
+        Some(Self {
+            owner: is_schedule.then(|| owner_in_spec(manifest.spec.text()))??,
+            schedule: manifest.name.clone(),
+        })
+    }
+
+    fn note(&self, is_skipped: bool) -> String {
+        let Self { schedule, owner } = self;
+        match is_skipped {
+            true => format!("left out the schedule {schedule}, which {owner} declares"),
+            false => format!(
+                "warning: {owner} declares the schedule {schedule}, but cannot change it while a manifest manages it; to \
+                 leave it out, pass --skip-declared"
+            ),
+        }
+    }
+}
+
+/// The path of a manifest's file, without its ending. Keys and job kinds can contain characters that paths cannot.
+fn file_stem(kind: ResourceKind, name: &str) -> String {
+    let directory = kind.as_str().to_lowercase();
+    let (directory, name) = match (kind, name.split_once('/')) {
+        (ResourceKind::ConcurrencyKey, Some((tenant, key))) => {
+            (format!("{directory}/{tenant}"), key)
+        }
+        (ResourceKind::JobKind, _) => (directory, name),
+        _ => return format!("{directory}/{name}"),
+    };
+    // Files whose names start with a dot are not read as manifests.
+    let encode = |(place, byte): (usize, u8)| match byte {
+        b'.' if place > 0 => ".".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    let mut stem: String = name.bytes().enumerate().map(encode).collect();
+    if stem.len() > FILE_STEM_MAX {
+        stem.truncate(FILE_STEM_MAX);
+        stem.push_str(&punctual_crontab::schedule_id("key", &[name]));
+    }
+    format!("{directory}/{stem}")
 }
 
 fn payloads_hidden_error() -> Failure {
@@ -66,21 +136,24 @@ impl ExportArgs {
                 .await
         })
         .await?;
-        let managed = managed
+        let managed: BTreeMap<_, _> = managed
             .into_iter()
-            .filter(|row| row.resource.starts_with(&self.prefix));
+            .filter(|row| row.resource.starts_with(&self.prefix))
+            .map(|row| (row.resource.clone(), row))
+            .collect();
         let mut outdated = OutdatedFields::new();
         let mut manifests: Vec<Manifest> = match self.collection {
             Some(_) => managed
+                .values()
                 .filter(|row| row.held_until.is_none())
-                .map(|row| row.desired_state)
+                .map(|row| row.desired_state.clone())
                 .collect(),
             None if !self.provider.is_empty() => {
-                let taken = managed.map(|row| row.resource).collect();
+                let taken = managed.keys().cloned().collect();
                 providers::unmanaged(&self.provider, taken, client, output).await?
             }
             None => {
-                let managed = managed.map(|row| row.resource).collect();
+                let managed = managed.keys().cloned().collect();
                 self.unmanaged(client, &managed, &mut outdated).await?
             }
         };
@@ -96,7 +169,40 @@ impl ExportArgs {
         manifests
             .iter_mut()
             .for_each(|manifest| spell_out(manifest, &defaults));
-        self.write(&manifests, &outdated, output)
+        let declared: Vec<_> = manifests.iter().filter_map(Declared::of).collect();
+        manifests.retain(|it| !self.skip_declared || Declared::of(it).is_none());
+        let settings = SettingsExport {
+            client,
+            prefix: &self.prefix,
+            managed: &managed,
+            is_of_collection: self.collection.is_some(),
+            writes: self.all_settings,
+        };
+        let (left_out, feed) = match self.provider.is_empty() {
+            true => (
+                settings.run(&mut manifests).await?,
+                settings.feed_note().await?,
+            ),
+            false => (Vec::new(), None),
+        };
+        let of_channels = credentials::check_manifests(&mut manifests, self.hide_credentials);
+        let paths = self.write(&manifests, &outdated, output)?;
+        let files: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+        match output.is_json() {
+            true => {
+                output.json(&json!({"files": files, "declared": declared, "left_out": left_out}))
+            }
+            false => files.iter().for_each(|file| output.line(file)),
+        }
+        let of_owners = declared.iter().map(|it| it.note(self.skip_declared));
+        for note in of_owners
+            .chain(settings::warnings(&left_out))
+            .chain(feed)
+            .chain(of_channels)
+        {
+            output.note(&note);
+        }
+        Ok(Code::Ok)
     }
 
     fn write(
@@ -104,13 +210,13 @@ impl ExportArgs {
         manifests: &[Manifest],
         outdated: &OutdatedFields,
         output: &Output,
-    ) -> Result<Code, Failure> {
+    ) -> Result<Vec<PathBuf>, Failure> {
         let mut paths = Vec::new();
         for manifest in manifests {
             let (kind, name) = manifest.resource().unwrap_or_default();
-            let kind = kind.as_str().to_lowercase();
-            let path = self.dir.join(format!("{kind}/{name}.yaml"));
-            if path.exists() || manifest.name.split('/').any(|part| part == "..") {
+            let stem = file_stem(kind, name);
+            let path = self.dir.join(format!("{stem}.yaml"));
+            if path.exists() || stem.split('/').any(|part| part == "..") {
                 return Err(Failure::usage(format!(
                     "{} already exists; export into another directory",
                     path.display()
@@ -141,11 +247,7 @@ impl ExportArgs {
                 Failure::other(format!("{} cannot be written: {why}", path.display()))
             })?;
         }
-        match output.is_json() {
-            true => output.json(&json!({"files": paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>()})),
-            false => paths.iter().for_each(|path| output.line(&path.to_string_lossy())),
-        }
-        Ok(Code::Ok)
+        Ok(paths)
     }
 
     async fn unmanaged(

@@ -6,6 +6,7 @@
 //! 2. For [`PLAN_COMMANDS`], exit codes 2 to 5 report the plan's status, so every other failure exits with 1.
 
 mod apply_progress;
+mod credentials;
 mod export;
 mod health;
 mod lists;
@@ -138,6 +139,9 @@ pub(super) struct PlanArgs {
     /// Output format for the plan.
     #[arg(long, value_enum, default_value_t)]
     format: PlanFormat,
+    /// Mask the credentials of channels in the printed plan: URLs, keys, passwords and headers.
+    #[arg(long)]
+    hide_credentials: bool,
 }
 
 #[derive(Debug, Args)]
@@ -209,7 +213,8 @@ pub(super) async fn run(
             return manifest_files::validate(dir.as_deref(), output);
         }
         ControlCommand::Diff(planning) | ControlCommand::Plan(planning) => {
-            let (plan, warnings) = planning.plan(client, is_diff, output).await?;
+            let (mut plan, warnings) = planning.plan(client, is_diff, output).await?;
+            planning.check_credentials(&mut plan, output);
             return unhealthy_resources::report_plan(
                 &plan, warnings, is_diff, &planning, client, output,
             )
@@ -280,6 +285,15 @@ impl PlanArgs {
         }
     }
 
+    /// Markdown is meant for a pull request, where more people can read it than the channel.
+    fn check_credentials(&self, plan: &mut Plan, output: &Output) {
+        if self.hide_credentials {
+            credentials::mask(plan);
+        } else if matches!(self.format, PlanFormat::Md) && !output.is_json() {
+            credentials::warn(plan, output);
+        }
+    }
+
     async fn matches_plan(now: &Plan, hash: &str, client: &Client) -> Result<bool, Failure> {
         let stored = client.v1().get_plan(hash).await?.value;
         if stored.applied_count == 0 {
@@ -302,7 +316,7 @@ impl PlanArgs {
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
-        let (plan, warnings) = match hash {
+        let (mut plan, warnings) = match hash {
             None => {
                 let (plan, warnings) = self.plan(client, false, output).await?;
                 (apply_if_allowed(plan, wait, client).await?, warnings)
@@ -322,6 +336,7 @@ impl PlanArgs {
             }
         };
         outdated_runs::warn(&plan, client, output).await;
+        self.check_credentials(&mut plan, output);
         wait.report(
             (&plan, warnings),
             self.format,
@@ -336,9 +351,13 @@ impl PlanArgs {
 }
 
 fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
-    // Warnings about rules are common, and scripts parse standard error as JSON after a failure.
+    // These warnings are common, and scripts parse standard error as JSON after a failure.
+    let is_common = |code: &str| {
+        punctual_calendar::WARNINGS.contains(&code)
+            || ["declared_schedule", "channel_cannot_send"].contains(&code)
+    };
     for warning in warnings {
-        if !output.is_json() || !punctual_calendar::WARNINGS.contains(&&*warning.code) {
+        if !output.is_json() || !is_common(&warning.code) {
             output.note(&format!("warning: {}", warning.detail));
         }
     }

@@ -18,6 +18,7 @@ use super::{apply_if_allowed, print_preview, providers};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
+use punctual_base::command_job::{OWN_USER_LABEL, USER_LABEL};
 use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
@@ -39,6 +40,9 @@ pub(crate) struct MoveArgs {
     /// Connection string for psql when moving from pg_cron. Keep passwords in ~/.pgpass [default: service=PROVIDER].
     #[arg(long, value_name = "CONNINFO")]
     database: Option<String>,
+    /// Operating system user that runs the command in Punctual [default: the crontab line's user; none for pg_cron].
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
     /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
@@ -108,6 +112,59 @@ fn of_pg_cron(job: &Value, time_zone: &str, queue: &str, database: &str) -> Valu
         "retry": {"max_attempts": 1},
         "overlap": {"policy": "buffer"},
     })
+}
+
+/// Rewrites the manifest of a command in Punctual so that it has the field `command`, optionally with another user.
+/// Returns `None` for any other schedule.
+fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifest> {
+    if manifest.provider.as_deref().is_some_and(|it| it != NATIVE) {
+        return None;
+    }
+    let mut spec: serde_json::Map<String, Value> = manifest.spec.parse().ok()?;
+    if !spec.contains_key("command") {
+        spec.remove("kind").filter(|kind| kind == crontab::KIND)?;
+        let payload = spec.remove("payload")?;
+        spec.insert("command".to_owned(), payload);
+        // The server derives these labels from the command.
+        if let Some(Value::Object(labels)) = spec.get_mut("requires") {
+            labels.retain(|name, _| ![USER_LABEL, OWN_USER_LABEL.0].contains(&name.as_str()));
+        }
+        spec.retain(|name, value| name != "requires" || *value != json!({}));
+    }
+    let command = spec.get_mut("command")?.as_object_mut()?;
+    command.extend(user.map(|user| ("user".to_owned(), user.into())));
+    Some(Manifest {
+        spec: Json::from_stored(Value::Object(spec).to_string().as_bytes()),
+        ..manifest.clone()
+    })
+}
+
+/// Warns if no known worker can run the moved command. A nightly job may not run before its original is deleted, so a
+/// failed run would not undo the move.
+async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output) {
+    // The server checks the workers only for the field `command`.
+    let commands = body.manifests.iter();
+    let probe = CreatePlan {
+        manifests: commands
+            .filter_map(|it| with_command_field(it, None))
+            .collect(),
+        ..body.clone()
+    };
+    if probe.manifests.is_empty() {
+        return;
+    }
+    // The real plan reports any error.
+    let Ok(answer) = client.v1().create_plan(&probe, true).await else {
+        return;
+    };
+    for warning in answer.warnings() {
+        if matches!(
+            &*warning.code,
+            "no_command_worker" | "command_worker_silent"
+        ) {
+            output.note(&format!("warning: {}", warning.detail));
+        }
+    }
 }
 
 impl MoveArgs {
@@ -210,12 +267,20 @@ impl MoveArgs {
             .get_resource(&format!("Schedule/{}", old.name))
             .await?
             .value;
-        let new = self.translated(old, client, output).await?;
+        let mut new = self.translated(old, client, output).await?;
+        if let Some(user) = &self.user {
+            new = with_command_field(&new, Some(user)).ok_or_else(|| {
+                Failure::usage(
+                    "--user applies only to a command that moves into Punctual, with --to native",
+                )
+            })?;
+        }
         let body = CreatePlan {
             collection: row.collection,
             manifests: vec![new.clone()],
             ..CreatePlan::default()
         };
+        warn_without_worker(&body, client, output).await;
         let mut plan = client
             .v1()
             .create_plan(&body, self.dry_run || self.edit_only)
@@ -245,6 +310,26 @@ impl MoveArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_replaces_that_of_the_original() {
+        let job = json!({"cron": "5 4 * * *", "user": "www", "command": "date", "sql": "select 1"});
+        let of_database = of_pg_cron(&job, "UTC", "q", "db");
+        for spec in [of_crontab(&job, "UTC", "q").unwrap(), of_database] {
+            let moved = Manifest {
+                spec: Json::from_stored(spec.to_string().as_bytes()),
+                ..Manifest::default()
+            };
+            let new = with_command_field(&moved, Some("ada")).unwrap();
+            let spec: Value = new.spec.parse().unwrap();
+            assert_eq!(spec["command"]["user"], "ada");
+            assert!(
+                spec["payload"].is_null() && spec["requires"].is_null(),
+                "{spec}"
+            );
+            assert_eq!(with_command_field(&new, Some("ada")), Some(new));
+        }
+    }
 
     #[test]
     fn a_crontab_line_keeps_its_meaning() {

@@ -130,6 +130,9 @@ pub(super) fn field(field: &PlanField, is_new: bool) -> String {
         }
     });
     let path = &field.path;
+    if let Some(setting) = path.strip_prefix("managed.") {
+        return format!("    spec.{setting}: no longer managed; it keeps its value");
+    }
     match (field.hidden, is_new) {
         (true, _) => format!("    {path}: (hidden: this token cannot read payloads)"),
         (_, true) => format!("    {path}: {after}"),

@@ -246,6 +246,9 @@ pub(crate) struct SubscribeArgs {
     /// Repeat each unacknowledged problem once a day.
     #[arg(long, requires = "problems")]
     remind: bool,
+    /// Send one message a day that lists the unacknowledged problems, instead of a reminder for each.
+    #[arg(long, requires = "problems")]
+    digest: bool,
     /// Use the recommended rules: respect each schedule's timeouts and --notify-after-failures, ignore short reboots and runs
     /// of another command, report schedules that are paused for a week, and remind daily.
     #[arg(long, requires = "problems")]
@@ -309,6 +312,7 @@ impl SubscribeArgs {
             (self.cluster, "cluster_problems"),
             (self.remind, "daily_reminder"),
             (self.recommended, "recommended"),
+            (self.digest, "daily_digest"),
         ];
         let mut on = self.on;
         on.extend(options.iter().filter(|it| it.0).map(|it| it.1.to_owned()));

@@ -8,10 +8,11 @@ use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_client::{Call, Client, Method};
 use punctual_wire::BackupStatus;
-use punctual_wire::v1::OpenProblems;
+use punctual_wire::v1::{OpenProblems, Overview};
 
 pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
-    let answer = client.overview().await?;
+    let overview = Call::new(Method::Get, "/v1/overview");
+    let answer = client.call::<Overview>(overview).await?;
     // An older server does not have these two endpoints.
     let problems = Call::new(Method::Get, "/v1/problems").query("limit", Some(20));
     let problems = client.call_once::<OpenProblems>(problems).await.ok();
@@ -23,13 +24,24 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         plain.more = overview.more;
         let paused = problems.as_ref().and_then(|it| it.value.paused_schedules);
         crate::everyday::problem::print(&problems.map_or(plain, |it| it.value), client, output);
+        for warning in &overview.warnings {
+            output.line(&format!("warning: {}", warning.detail));
+        }
         if let Some(count @ 1..) = paused {
             output.line(&format!(
                 "paused schedules: {count}; see `punctual schedule list --state paused`"
             ));
         }
-        if let Some(backup) = backup.filter(|backup| backup.value.scheduled) {
+        if let Some(backup) = backup.filter(|backup| backup.value.scheduled || backup.value.expected) {
             output.line(&last_backup(&backup.value));
+        }
+        for it in &overview.differing_settings {
+            output.line(&format!(
+                "settings differ between node {} and the leader, node {}: {}; compare them with `punctual config dump`",
+                it.node,
+                it.leader,
+                it.keys.join(", ")
+            ));
         }
         if let Some(hour) = &overview.hour {
             output.line(&format!(

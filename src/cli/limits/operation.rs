@@ -420,10 +420,16 @@ fn report_refusals(o: &Operation, output: &Output) {
 
 fn show_started(answer: &Answer<Operation>, output: &Output) {
     output.response(answer, |o| {
+        let affected = count(o.matched.saturating_sub(o.managed.unwrap_or(0)), o.at_least);
         let count = count(o.matched, o.at_least);
         let Some(id) = &o.operation else {
             let such_as = if o.sample.is_empty() { "" } else { ", such as" };
-            output.line(&format!("{count} would be affected{such_as}"));
+            output.line(&match o.managed {
+                None => format!("{count} would be affected{such_as}"),
+                Some(managed) => format!(
+                    "{affected} would be affected, because manifests manage {managed} of the {count} matches{such_as}"
+                ),
+            });
             for one in &o.sample {
                 output.line(&format!("  {one}"));
             }

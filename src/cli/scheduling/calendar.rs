@@ -16,8 +16,8 @@ use punctual_base::text;
 use punctual_base::time::Clock;
 use punctual_client::{Answer, Client, Error};
 use punctual_import::holidays;
-use punctual_wire::v1::Schedule;
-use punctual_wire::{Calendar, Move, Moves};
+use punctual_wire::v1::{Calendar, Schedule};
+use punctual_wire::{Move, Moves};
 
 /// The subcommands of `punctual calendar`.
 #[derive(Debug, Subcommand)]
@@ -123,28 +123,34 @@ pub(crate) async fn run(
             put(days, body, base, client, output).await?;
         }
         CalendarCommand::Add(days) => {
-            let base = client.get_calendar(&days.calendar).await?.value;
+            let base = client.v1().get_calendar(&days.calendar).await?.value;
             put(days, Body::default(), base, client, output).await?;
         }
         CalendarCommand::Get(which) => {
-            let answer = client.get_calendar(&which.calendar).await?;
-            output.response(&answer, |it| output.record(&facts(it)));
+            let answer = client.v1().get_calendar(&which.calendar).await?;
+            output.response(&answer, |it| {
+                output.record(&facts(it));
+                show_warnings(it, output);
+            });
         }
         CalendarCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
-                client.list_calendars(Some(size), cursor.as_deref()).await
+                client
+                    .v1()
+                    .list_calendars(Some(size), cursor.as_deref())
+                    .await
             };
             paging::list(&page, output, &HEADINGS, fetch, row).await?;
         }
         CalendarCommand::Generations(which) => {
-            let answer = client.calendar_generations(&which.calendar).await?;
+            let answer = client.v1().calendar_generations(&which.calendar).await?;
             output.response(&answer, |page| {
                 output.table(&HEADINGS, &page.items.iter().map(row).collect::<Vec<_>>())
             });
         }
         CalendarCommand::Schedules { which, page } => {
             let name = &which.calendar;
-            client.get_calendar(name).await?;
+            client.v1().get_calendar(name).await?;
             let fetch = |size, cursor: Option<String>| async move {
                 client
                     .v1()
@@ -162,6 +168,12 @@ pub(crate) async fn run(
         }
     }
     Ok(Code::Ok)
+}
+
+fn show_warnings(calendar: &Calendar, output: &Output) {
+    for warning in calendar.status.iter().flat_map(|it| &it.warnings) {
+        output.note(&format!("warning: {}", warning.detail));
+    }
 }
 
 fn schedule_row(it: &Schedule) -> Vec<String> {
@@ -240,17 +252,19 @@ async fn put(
     let (name, body) = (&days.calendar, &body);
     let before = match output.is_json() {
         true => None,
-        false => client.get_calendar(name).await.ok(),
+        false => client.v1().get_calendar(name).await.ok(),
     };
     let show = &|after: &Answer<Calendar>| {
         const READ_ONLY: &[&str] = &["calendar", "generation", "revision", "status"];
         field_diff::headline(after.outcome.as_deref(), name, days.dry_run, output);
         let before = before.as_ref().map_or("{}", |read| &read.text);
         field_diff::show(before, &after.text, READ_ONLY, output);
+        show_warnings(&after.value, output);
     };
     if days.dry_run {
         let fetch = |cursor: Option<String>| async move {
             let answer = client
+                .v1()
                 .put_calendar(name, body, true, cursor.as_deref())
                 .await?;
             if cursor.is_none() && !output.is_json() {
@@ -260,7 +274,7 @@ async fn put(
         };
         return show_moves(fetch, output).await;
     }
-    let answer = client.put_calendar(name, body, false, None).await?;
+    let answer = client.v1().put_calendar(name, body, false, None).await?;
     output.response(&answer, |_| show(&answer));
     Ok(())
 }

@@ -8,13 +8,12 @@ use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
 use punctual_base::rt::SystemClock;
-use punctual_base::time::{Clock, Millis};
+use punctual_base::time::Clock;
 use punctual_client::worker::HOST_LABEL;
 use punctual_client::{Client, ListFilter};
+use punctual_problems::workers::{OFFLINE_AFTER, host_state};
 use punctual_wire::Host;
 
-/// A live host's record is updated about once a minute.
-const OFFLINE_AFTER: Millis = Millis::minutes(3);
 /// `retire` names about this many schedules.
 const NAMES_MAX: u32 = 20;
 /// `retire` searches this many pages, for each of which the server examines up to 10,000 schedules.
@@ -103,11 +102,14 @@ async fn note_schedules(host: &str, client: &Client, output: &Output) {
 fn row(host: &Host) -> Vec<String> {
     let labels = host.labels.iter().filter(|(name, _)| *name != HOST_LABEL);
     let labels: Vec<_> = labels.map(|(k, v)| format!("{k}={v}")).collect();
-    let state = match host.last_seen_at {
-        None => "joined",
-        Some(at) if SystemClock.wall().since(at.0) < OFFLINE_AFTER => "online",
-        Some(_) => "offline",
-    };
+    // An older server sends no state.
+    let assumed = host_state(
+        host.last_seen_at.map(|at| at.0),
+        [],
+        OFFLINE_AFTER,
+        SystemClock.wall(),
+    );
+    let state = host.state.as_deref().unwrap_or(assumed.as_str());
     vec![
         host.host.clone(),
         host.queues.join(","),

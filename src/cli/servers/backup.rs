@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::servers::serve::secrets_of_environment;
 use crate::servers::store;
+use punctual_backup::recovery::{self, RecoveryKey};
 use punctual_backup::{Found, Incoming, Restored, Source, check_with_cache, list, restore};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
@@ -51,9 +52,15 @@ pub(crate) enum BackupCommand {
         /// Size of the block cache. A node with a memory limit sets it for its scheduled backups.
         #[arg(long, value_name = "BYTES", hide = true)]
         cache_bytes: Option<usize>,
+        /// File with the recovery key, or - for standard input. Also checks that the key opens the backup, and that the
+        /// cluster's certificate authority signed it.
+        #[arg(long, value_name = "FILE")]
+        recovery_key_file: Option<PathBuf>,
     },
     /// Restore a backup as the data directory of a new cluster's first node.
     Restore(RestoreArgs),
+    /// Confirm that scheduled backups were switched off on purpose, so that missing ones are no longer a problem.
+    ConfirmOff,
 }
 
 /// The arguments of `punctual backup restore`.
@@ -91,7 +98,9 @@ pub(crate) async fn run(
         BackupCommand::Verify {
             backup,
             cache_bytes,
-        } => verify(&backup, cache_bytes, output),
+            recovery_key_file,
+        } => verify(&backup, cache_bytes, recovery_key_file.as_deref(), output),
+        BackupCommand::ConfirmOff => confirm_off(&connection.client()?, output).await,
         BackupCommand::Restore(args) => run_restore(&args, output),
     }
 }
@@ -163,6 +172,17 @@ async fn create(
     Ok(Code::Ok)
 }
 
+async fn confirm_off(client: &Client, output: &Output) -> Result<Code, Failure> {
+    let answer = client.confirm_backups_off().await?;
+    output.response(&answer, |status| {
+        output.line("scheduled backups are no longer expected");
+        if status.scheduled {
+            output.note("warning: the leader still has a backup schedule, and its next backup makes them expected again; remove the schedule from every node");
+        }
+    });
+    Ok(Code::Ok)
+}
+
 fn size(bytes: u64) -> String {
     match bytes >> 20 {
         0 => format!("{} KiB", bytes.div_ceil(1 << 10)),
@@ -181,6 +201,7 @@ fn described(path: &Path, manifest: &Manifest) -> Value {
         "feature_level": manifest.level,
         "tzdata": manifest.zones,
         "bytes": manifest.bytes(),
+        "complete": recovery::is_complete(manifest),
     })
 }
 
@@ -222,8 +243,28 @@ fn show_list(found: &[Found], output: &Output) {
     );
 }
 
-fn verify(backup: &Path, cache_bytes: Option<usize>, output: &Output) -> Result<Code, Failure> {
+fn verify(
+    backup: &Path,
+    cache_bytes: Option<usize>,
+    key_file: Option<&Path>,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let key = key_file.map(|path| RecoveryKey::read(path, |prompt| output.note(prompt)));
+    let key = key.transpose().map_err(Failure::usage)?;
     let source = Source::open(backup).map_err(failed)?;
+    if let Some(key) = key {
+        let bundle = recovery::open(&source.path, &key).map_err(failed)?;
+        let addresses = Vec::from_iter(bundle.members.iter().map(|it| it.api.as_str()));
+        output.note(&format!(
+            "the recovery key opens this backup, and the cluster's authority signed it. Its nodes were at {}",
+            addresses.join(", ")
+        ));
+        for why in &bundle.left_out {
+            output.note(&format!(
+                "warning: the backup lacks files that the settings name, because on its node {why}"
+            ));
+        }
+    }
     let report = check_with_cache(&source.path, cache_bytes).map_err(failed)?;
     // A backup contains no Raft log, so there are no entries to replay.
     store::show(&report, &store::UnappliedEntries::default(), output);
@@ -267,6 +308,12 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
 
 fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
     let Restored { manifest, renewed } = made;
+    if recovery::is_complete(manifest) {
+        output.note(
+            "this command restores only the data; `punctual init --restore` with the recovery key also restores the \
+             certificate authority and the settings",
+        );
+    }
     let held = |held: &InterruptedLease| {
         json!({
             "tenant": held.tenant, "execution_id": held.execution.to_string(), "queue": held.queue,

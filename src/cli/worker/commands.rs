@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
 use crate::worker::{conformance, replacement, run};
-use punctual_wire::Worker;
+use punctual_wire::v1::Worker;
 
 /// The arguments of `punctual worker`: a subcommand, or the arguments of `worker run`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ enum WorkerCommand {
     Replace(replacement::ReplaceArgs),
     /// Run lease protocol conformance tests against your own worker program.
     Test(conformance::WorkerTestArgs),
-    /// List the workers that the leader has seen, and their leases.
+    /// List the workers that the leader has seen, and their leases. A worker that has stopped making requests is silent.
     List(PageArgs),
     /// Ask a worker to finish its current jobs and exit.
     Drain {
@@ -61,13 +61,15 @@ pub(crate) async fn run(
         WorkerCommand::Test(test) => return conformance::run(test, output).await,
         WorkerCommand::List(page) => {
             let fetch = |_, cursor: Option<String>| async move {
-                client.list_workers(cursor.as_deref()).await
+                client.v1().list_workers(cursor.as_deref()).await
             };
             let headings = [
                 "WORKER", "STATE", "QUEUES", "TAKES", "LEASED", "POLLING", "SEEN",
             ];
             paging::list(&page, output, &headings, fetch, |w: &Worker| {
-                let state = if w.draining { "draining" } else { "active" };
+                // An older server sends no state.
+                let assumed = if w.draining { "draining" } else { "active" };
+                let state = w.state.as_deref().unwrap_or(assumed);
                 vec![
                     w.worker_id.clone(),
                     state.to_owned(),

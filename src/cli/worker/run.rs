@@ -1,4 +1,4 @@
-//! Implements `punctual worker run`, which runs a command or sends an HTTP request for each job.
+//! Implements `punctual worker run`, which runs a command, an HTTP request or a Kubernetes Job for each job.
 //!
 //! This module handles flags and output. The client library's `worker` module does the rest.
 
@@ -13,7 +13,9 @@ use crate::args::{Connection, pair, span};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::worker::kubernetes::{self, KubernetesArgs};
 use crate::worker::replacement::{is_replacement, replaceable, take_over};
+use crate::worker::reporting::Reporting;
 use crate::worker::signals::drain_on_hangup;
 pub(crate) use crate::worker::signals::on_signals;
 use crate::worker::token;
@@ -27,9 +29,7 @@ use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::process::{
     AsCron, Ending, Observer, ProcessHandler, Source, Stream, USER_LABEL,
 };
-use punctual_client::worker::{
-    self, Drain, HOST_LABEL, Handler, Outcome, Settings, Summary, Work, Worker,
-};
+use punctual_client::worker::{self, Drain, HOST_LABEL, Handler, Settings, Summary, Work, Worker};
 
 /// The arguments of `punctual worker run`.
 #[derive(Debug, Args)]
@@ -53,11 +53,12 @@ pub(crate) struct RunWorkerArgs {
     /// Name of this machine, as given to `schedule put --host`. Sets the label `host`, and the default queue cron-NAME.
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     host: Option<String>,
-    /// Number of commands to run at once. The default is 1, or 100 with --run-payload-commands.
+    /// Number of commands to run at once. The default is 1, or 100 with --run-payload-commands or --kubernetes.
     #[arg(
         long,
         default_value_t = 1,
         default_value_if("run_payload_commands", "true", "100"),
+        default_value_if("kubernetes", "true", "100"),
         hide_default_value = true
     )]
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -133,6 +134,8 @@ pub(crate) struct RunWorkerArgs {
     /// A host that bypasses the proxy, such as api.internal or '*.svc.cluster.local'. Repeatable.
     #[arg(long, requires = "proxy", conflicts_with_all = ["command", "run_payload_commands"], value_name = "HOST")]
     no_proxy: Vec<String>,
+    #[command(flatten)]
+    kubernetes: KubernetesArgs,
     /// Delay before retrying a command that exited with 75.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     retry_later: Duration,
@@ -163,7 +166,7 @@ pub(crate) struct RunWorkerArgs {
     #[arg(
         last = true,
         value_name = "CMD",
-        required_unless_present_any = ["run_payload_commands", "http"]
+        required_unless_present_any = ["run_payload_commands", "http", "kubernetes"]
     )]
     command: Vec<String>,
 }
@@ -260,6 +263,7 @@ impl RunWorkerArgs {
         if self.http {
             http::claim_calls(&mut settings);
         }
+        self.kubernetes.adjust(&mut settings);
         if let Source::Payload(cron) = self.source() {
             let users = cron
                 .announced()
@@ -339,7 +343,7 @@ impl RunWorkerArgs {
         &self,
         connection: &Connection,
         watch: JobReporter,
-    ) -> Result<ReportingHttpHandler, Failure> {
+    ) -> Result<Reporting<HttpHandler>, Failure> {
         let mut handler = HttpHandler::new(http::Settings {
             // Even if one host hangs, a quarter of the slots stay free for other hosts.
             per_host: self.slots - self.slots / 4,
@@ -357,7 +361,7 @@ impl RunWorkerArgs {
                 .map_err(|why| Failure::usage(format!("--proxy {why}")))?;
             handler = handler.with_proxy(&proxy, self.no_proxy.clone())?;
         }
-        Ok(ReportingHttpHandler { handler, watch })
+        Ok(Reporting::new(handler, watch))
     }
 }
 
@@ -403,6 +407,12 @@ pub(crate) async fn run(
         if args.http {
             let worker = Worker::new(settings, client, args.http_handler(connection, watch)?);
             serve(worker, drain, &args, connection, output).await
+        } else if let Some(runner) = args.kubernetes.runner(&client)? {
+            let handler = Reporting::new(runner, watch);
+            let runner = Arc::clone(&handler.handler);
+            let worker = Worker::new(settings, client, handler);
+            let work = Box::pin(serve(worker, drain, &args, connection, output));
+            kubernetes::sweep_during(&runner, shared.tenant(), work).await
         } else {
             let worker = Worker::new(settings, client, args.process_handler(watch));
             serve(worker, drain, &args, connection, output).await
@@ -497,26 +507,6 @@ fn as_json(s: &Summary) -> serde_json::Value {
     })
 }
 
-/// Runs HTTP jobs, and prints the outcome of each.
-struct ReportingHttpHandler {
-    handler: HttpHandler,
-    watch: JobReporter,
-}
-
-impl Handler for ReportingHttpHandler {
-    async fn run(&self, work: Work) -> Outcome {
-        let began = tokio::time::Instant::now();
-        let outcome = self.handler.run(work.clone()).await;
-        let ending = match &outcome {
-            Outcome::Success { .. } => "succeeded",
-            Outcome::Failure { error, .. } => error.message.as_deref().unwrap_or("failed"),
-            Outcome::Release { reason, .. } => reason,
-        };
-        self.watch.print_end(&work, ending, began.elapsed());
-        outcome
-    }
-}
-
 /// Prints the start, output and end of each job.
 pub(crate) struct JobReporter {
     /// A handle from [`Output::for_worker`].
@@ -558,7 +548,7 @@ impl Observer for JobReporter {
 }
 
 impl JobReporter {
-    fn print_end(&self, work: &Work, ending: &str, took: Duration) {
+    pub(super) fn print_end(&self, work: &Work, ending: &str, took: Duration) {
         let lease = work.lease();
         let took_ms = Millis::from(took).0;
         if self.output.is_json() {

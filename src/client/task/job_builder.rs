@@ -238,7 +238,15 @@ async fn limit_key(client: &Client, key: &str, slots: u32) -> Result<(), Error> 
             rate: stored.rate,
             ..KeyLimits::default()
         };
-        client.put_key(key, &limits).await?;
+        match client.put_key(key, &limits).await {
+            Err(Error::Problem(problem)) if problem.code == "managed_by_manifest" => {
+                tracing::warn!(
+                    key,
+                    "a manifest manages the concurrency key, so this code does not change its limits"
+                );
+            }
+            written => drop(written?),
+        }
     }
     let mut cache = client.key_limits.0.lock();
     if cache.len() >= CACHED_KEYS_MAX {

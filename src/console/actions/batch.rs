@@ -32,7 +32,7 @@ pub(super) const ACTIONS: &[Action] = &[
         ..action(
             "retireHost",
             "Retire",
-            "The host was retired. It is added again if one of its workers is still running.",
+            "The host was retired. It is added again if one of its workers is still running. An invited host is listed until its token is revoked.",
             &[REASON],
         )
     },

@@ -10,11 +10,12 @@ use crate::pages::redirect_to;
 use crate::visitor::{PageError, RequestContext, read};
 
 /// The switch's event, followed by those of its options.
-const EVENTS: [&str; 4] = [
+const EVENTS: [&str; 5] = [
     "problems",
     "cluster_problems",
     "daily_reminder",
     "recommended",
+    "daily_digest",
 ];
 
 #[derive(Template)]

@@ -6,8 +6,9 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::command_job::{CRONTAB_LABEL, USER_LABEL, host_of, host_queue};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_wire::v1::Token;
-use punctual_wire::{Batch, BatchMember, Host, HostActivity, Instant, Page, Worker};
+use punctual_problems::workers::{Contact, host_state};
+use punctual_wire::v1::{Token, Worker};
+use punctual_wire::{Batch, BatchMember, Host, HostActivity, Page};
 
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, of_tenant, render};
@@ -17,11 +18,6 @@ use crate::visitor::{PageError, RequestContext};
 /// The number of runs and hosts in a schedule's grid of outcomes. A run's own page lists all of its hosts.
 const GRID_RUNS: &str = "12";
 const GRID_HOSTS: usize = 50;
-
-/// A live worker that is not waiting for jobs makes a request at least this often.
-const WORKER_SILENCE: Millis = Millis::minutes(1);
-/// The same for a host's stored record, which is updated about once a minute.
-const HOST_SILENCE: Millis = Millis::minutes(3);
 
 #[derive(Template)]
 #[template(path = "hosts.html")]
@@ -34,7 +30,7 @@ struct HostListPage<'a> {
 struct HostRow {
     host: Host,
     work: HostActivity,
-    state: &'static str,
+    state: String,
     /// The queue whose schedules and jobs the row links to.
     queue: String,
     retire: Button,
@@ -55,7 +51,6 @@ impl HostRow {
     /// `workers` is `None` if the visitor cannot see all workers that may be on the host.
     fn new(mut host: Host, workers: Option<&[Worker]>, now: Timestamp, retire: Button) -> Self {
         let mut work = host.activity.take().unwrap_or_default();
-        let is_within = |at: Option<Instant>, span| at.is_some_and(|at| now.since(at.0) < span);
         // A new leader does not know the labels of a worker that has been busy since the election.
         let live: Vec<&Worker> = workers
             .into_iter()
@@ -64,13 +59,19 @@ impl HostRow {
                 it.labels.get("host") == Some(&host.host)
                     || (it.labels.is_empty() && work.workers.contains(&it.worker_id))
             })
-            .filter(|it| it.polling > 0 || is_within(it.last_seen_at, WORKER_SILENCE))
+            .filter(|it| contact(it).is_recent(now))
             .collect();
         let state = match workers {
-            None if is_within(host.last_seen_at, HOST_SILENCE) => "online",
-            _ if live.is_empty() => "offline",
-            _ if live.iter().all(|it| it.draining) => "draining",
-            _ => "online",
+            None => host.state.clone().unwrap_or_default(),
+            Some(_) => {
+                let (recorded_at, contacts) = (
+                    host.last_seen_at.map(|at| at.0),
+                    live.iter().map(|it| contact(it)),
+                );
+                host_state(recorded_at, contacts, Millis::ZERO, now)
+                    .as_str()
+                    .to_owned()
+            }
         };
         let own = host.queues.iter().find(|it| host_of(it).is_some());
         if own.is_none() {
@@ -88,6 +89,14 @@ impl HostRow {
             queue,
             retire,
         }
+    }
+}
+
+fn contact(worker: &Worker) -> Contact {
+    Contact {
+        last_seen_at: worker.last_seen_at.map_or(Timestamp::EPOCH, |at| at.0),
+        is_polling: worker.polling > 0,
+        is_draining: worker.draining,
     }
 }
 

@@ -134,8 +134,10 @@ async fn usage(visitor: &RequestContext, tenants: &[String]) -> Option<[u64; 3]>
 
 impl OverviewPage<'_> {
     fn heading(&self) -> String {
+        let has_deadlines = self.problems.iter().any(|it| !it.deadlines.is_empty());
         match self.problems.as_ref().map(ProblemList::count) {
             None => "The cluster needs attention".to_owned(),
+            Some(0) if has_deadlines => "Nothing needs attention except deadlines".to_owned(),
             Some(0) => "Nothing needs attention".to_owned(),
             Some(1) => "1 problem needs attention".to_owned(),
             Some(count) => format!("{} problems need attention", grouped(count)),

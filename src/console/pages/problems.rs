@@ -6,7 +6,7 @@ use punctual_api::reply::Reply;
 use punctual_base::vocabulary::ProblemCause;
 use punctual_base::width;
 use punctual_wire::ConcernObject;
-use punctual_wire::v1::{OpenProblem, OpenProblems, Schedule};
+use punctual_wire::v1::{Deadline, OpenProblem, OpenProblems, Schedule};
 
 use super::render;
 use crate::formatting::encoded;
@@ -76,6 +76,9 @@ fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'st
         (ConcernObject::Cluster, Some(ProblemCause::Blocked)) => {
             format!("/t/{tenant}/batches/{name}")
         }
+        (ConcernObject::Cluster, Some(ProblemCause::Token | ProblemCause::Holidays)) => {
+            return None;
+        }
         (ConcernObject::Cluster, Some(ProblemCause::Host)) => "/workers".to_owned(),
         (ConcernObject::Schedule, Some(ProblemCause::Removed)) => format!("/t/{tenant}/executions"),
         (ConcernObject::Schedule, _) if !name.is_empty() => format!("/t/{tenant}/schedules/{name}"),
@@ -99,6 +102,9 @@ pub(super) struct ProblemList {
     pub(super) more: u64,
     pub(super) acknowledged: u64,
     pub(super) paused_schedules: u64,
+    pub(super) warnings: Vec<punctual_wire::Warning>,
+    pub(super) deadlines: Vec<Deadline>,
+    pub(super) more_deadlines: u64,
 }
 
 impl ProblemList {
@@ -127,6 +133,9 @@ impl ProblemList {
             more: found.more,
             acknowledged: found.acknowledged,
             paused_schedules: found.paused_schedules.unwrap_or(0),
+            warnings: found.warnings,
+            deadlines: found.deadlines,
+            more_deadlines: found.more_deadlines.unwrap_or(0),
         })
     }
 
@@ -229,11 +238,15 @@ impl HealthLookup {
 struct ProblemsPage<'a> {
     f: &'a Layout,
     problems: ProblemList,
+    acknowledge_many: Button,
 }
 
 pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let tenant = visitor.param("tenant").unwrap_or_default();
+    let named = [("tenant", tenant), ("/tenant", tenant)];
+    let named = if tenant.is_empty() { &[][..] } else { &named };
     render(&ProblemsPage {
+        acknowledge_many: visitor.button("acknowledgeProblems", named),
         problems: ProblemList::read(visitor, tenant, &ALL).await?,
         f: &Layout::new(visitor, "Overview", "Problems").await.every(0),
     })

@@ -170,6 +170,17 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .any(has_children)
         .then(|| body.manifests.clone());
     let plan = create_plan(&api, &call, PlanSource::Manifests(body)).await?;
+    if plan.counts.contains_key("adopt") {
+        let (hash, copy) = (plan.plan_hash.clone(), call.dry_run.clone());
+        let look = move |api: &Api| match &copy {
+            Some(copy) => crate::adoption_warnings::of_plan(copy.read().registry(), &hash),
+            None => {
+                let (view, ..) = api.replica.view();
+                crate::adoption_warnings::of_plan(ResourceRegistry(view.as_ref()), &hash)
+            }
+        };
+        warnings.extend(api.long_read(look).await?);
+    }
     // Compute these warnings after planning, which has checked the size of each manifest.
     if let Some(manifests) = chained {
         let look = move |api: &Api| crate::chains::warnings(api, &call.rights, &manifests);
@@ -193,7 +204,8 @@ async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 fn created(plan: &v1::Plan) -> Result<Reply, Error> {
-    Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)
+    let reply = Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)?;
+    Ok(reply.created_at(format_args!("/v1/plans/{}", plan.plan_id)))
 }
 
 async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

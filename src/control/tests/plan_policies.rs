@@ -423,3 +423,38 @@ async fn the_command_field_is_applied_hidden_and_checked_by_policies() {
         json!([])
     );
 }
+
+#[tokio::test]
+async fn a_plan_stops_waiting_for_approval_once_it_is_stale() {
+    let admin = TestUser::admin().await;
+    let ada = admin.add_user("ada", "operator").await;
+    admin.apply(jobs(150, 1), &[]).await;
+    policy(&admin, "p", json!({"rules": {"approvers": {}}})).await;
+    let waiting = async || {
+        let problems = admin.get("/v1/problems").await.to_string();
+        let count = admin.get("/v1/drift:summary").await["awaiting_approval"].as_u64();
+        assert_eq!(problems.contains("awaiting_approval"), count > Some(0));
+        count
+    };
+    let status = async |plan: &Value| {
+        let path = format!("/v1/plans/{}", plan["plan_id"].as_str().unwrap());
+        admin.get(&path).await["status"].take()
+    };
+    // The second plan overtakes a change that is not in the first stored part of the first plan.
+    let first = admin.plan(jobs(150, 2), &[]).await;
+    let mut last = jobs(150, 3).as_array().unwrap().clone();
+    last.sort_by_key(|it| it["name"].to_string());
+    let second = admin.plan(json!([last.pop()]), &[]).await;
+    let unrelated = admin.plan(json!([job("unrelated", 1)]), &[]).await;
+    assert_eq!(waiting().await, Some(3));
+
+    assert_eq!(ada.decide("approve", &second).await, "approved");
+    assert_eq!(admin.decide("apply", &second).await, "succeeded");
+    assert_eq!(waiting().await, Some(1));
+    assert_eq!(status(&first).await, "stale");
+    assert_eq!(status(&unrelated).await, "awaiting_approval");
+    assert_eq!(ada.decide("approve", &first).await, "base_moved");
+
+    assert_eq!(ada.decide("approve", &unrelated).await, "approved");
+    assert_eq!(waiting().await, Some(0));
+}

@@ -5,6 +5,7 @@ mod drift;
 mod health;
 mod health_under_faults;
 mod job_migration;
+mod made_good;
 mod policy_checks;
 mod tenant_tokens;
 

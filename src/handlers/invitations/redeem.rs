@@ -6,6 +6,7 @@
 //! 3. A repeat does not bring back a token that was revoked after the machine had joined.
 //! 4. A machine whose secret is already a valid token uses the invitation up, and gets nothing new.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use punctual_api::Api;
 use punctual_api::access::recorder::note_denial;
 use punctual_api::access::{Credential, hash, unauthenticated};
 use punctual_api::actions::WriteContext;
+use punctual_api::expected_backups::are_expected;
 use punctual_api::invitations::{InvitationText, greeting};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -75,10 +77,26 @@ pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
         settings.cluster_name = Some(api.config.cluster.clone());
         settings.authority = Some(inviter.authority.clone());
         settings.http_calls = Some(inviter.http_calls.lock().clone());
+        add_inherited(&api, &mut settings);
     }
     settings.servers = servers(&api);
     settings.server_time = Some(wire::Instant(api.runtime.clock().wall()));
     Ok(Reply::json(200, &settings)?.with("cache-control", "no-store"))
+}
+
+fn add_inherited(api: &Api, settings: &mut wire::JoinSettings) {
+    let own = Arc::clone(&api.settings.own.lock());
+    // A leader that lacks the cluster's schedule must not pass that fault on.
+    let lacks_schedule =
+        !own.backup.as_ref().is_some_and(|it| it.has_schedule) && are_expected(api);
+    let of_another = lacks_schedule.then(|| api.settings.backup_of_another_member(api));
+    let mut files = BTreeSet::from_iter(own.files.clone());
+    if let Some(backup) = of_another.flatten().or_else(|| own.backup.clone()) {
+        settings.backup = Some(backup.table);
+        files.extend(backup.files);
+    }
+    settings.left_out_settings.clone_from(&own.left_out);
+    settings.left_out_files = files.into_iter().collect();
 }
 
 fn validate(body: &wire::RedeemInvitation) -> Result<(InvitationText, SecretHash), Error> {
@@ -216,7 +234,7 @@ impl Redemption<'_> {
 
     async fn issue_token(&self, invitation: &Invitation) -> Result<(), Error> {
         let (api, call) = (self.api, self.call);
-        let (name, spec) = match &invitation.host {
+        let (name, mut spec) = match &invitation.host {
             None => (
                 node_token(invitation.node.unwrap_or(0)),
                 TokenSpec::admin(self.machine),
@@ -235,6 +253,8 @@ impl Redemption<'_> {
                 (host.queue.to_string(), spec)
             }
         };
+        let inviter = api.rights_of(&invitation.creator);
+        spec.created_by = inviter.and_then(|it| crate::tokens::creator(api, &it));
         let (token, context) = (
             token_id(&name)?,
             WriteContext::unkeyed(Some("joined by invitation".to_owned())),

@@ -24,9 +24,16 @@ const ANY: &str = "#/components/schemas/Json";
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Member", &["status"]),
     ("Attempt", &["lease_expires_at"]),
+    ("BackupStatus", &["expected"]),
     ("Batch", &["hosts"]),
+    (
+        "JoinSettings",
+        &["backup", "left_out_settings", "left_out_files"],
+    ),
+    ("CalendarStatus", &["warnings"]),
     ("ChannelStatus", &["muted_until"]),
-    ("Host", &["version", "activity"]),
+    ("Host", &["version", "activity", "state"]),
+    ("Worker", &["state"]),
     ("CommandSummary", &["host"]),
     (
         "Execution",
@@ -68,17 +75,41 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "counted_until",
         ],
     ),
-    ("Operation", &["jitter", "all_tenants", "scan_cursor"]),
+    (
+        "Operation",
+        &["jitter", "all_tenants", "managed", "scan_cursor"],
+    ),
     (
         "OccurrenceRecord",
         &["parent_reason", "parent", "other_program"],
     ),
     ("OpenProblem", &["pending", "next_step_parts"]),
-    ("OpenProblems", &["acknowledged", "paused_schedules"]),
-    ("Overview", &["paused_schedules"]),
+    (
+        "OpenProblems",
+        &[
+            "acknowledged",
+            "paused_schedules",
+            "deadlines",
+            "more_deadlines",
+            "warnings",
+        ],
+    ),
+    (
+        "Overview",
+        &[
+            "paused_schedules",
+            "differing_settings",
+            "deadlines",
+            "more_deadlines",
+            "warnings",
+        ],
+    ),
     ("ParentResult", &["expired", "kind", "result_types"]),
     ("Plan", &["outcome"]),
-    ("Token", &["collections", "providers", "grants"]),
+    (
+        "Token",
+        &["collections", "providers", "grants", "created_by"],
+    ),
     (
         "Problem",
         &[

@@ -10,11 +10,11 @@ use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::excerpt::excerpt;
-use punctual_base::ids::ScheduleId;
+use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::limits::PROBLEMS_LISTED;
 use punctual_base::{feature, width};
 use punctual_model::problem::AcknowledgeProblem;
-use punctual_problems::merged;
+use punctual_problems::{CountedJobs, Described, Finder, FoundProblem, merged};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::OpenProblems;
 
@@ -63,7 +63,29 @@ pub(crate) fn routes() -> Vec<Route> {
         .scoped()
         .raw_response(204, "Acknowledged.", "")
         .errors(&[Code::ProblemNotFound]),
+        super::bulk::route(),
     ]
+}
+
+pub(super) fn keep_only_tenant(finder: &mut Finder<'_>, name: &str) -> Result<TenantNo, Error> {
+    finder.tenants.retain(|_, id| id.as_str() == name);
+    let missing = || {
+        Error::new(
+            Code::TenantNotFound,
+            format!("tenant {:?} does not exist", excerpt(name)),
+        )
+    };
+    finder.tenants.keys().next().copied().ok_or_else(missing)
+}
+
+pub(super) fn acknowledgement(part: FoundProblem) -> AcknowledgeProblem {
+    AcknowledgeProblem {
+        tenant: part.tenant,
+        subject: format!("{}:{}", part.shown.cause, part.shown.name),
+        id: part.shown.id,
+        incident: part.incident,
+        failed_jobs: part.failed_jobs,
+    }
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -76,20 +98,17 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     api.consensus.read_barrier().await?;
     let found = api.long_read(move |api| {
         let (mut finder, mut tenant) = (finder(api, &call.rights), None);
+        finder.described = Described::First(limit);
         if let Some(name) = call.param("tenant")? {
-            finder.tenants.retain(|_, id| id.as_str() == name);
-            let missing = || {
-                Error::new(
-                    Code::TenantNotFound,
-                    format!("tenant {:?} does not exist", excerpt(name)),
-                )
-            };
-            tenant = Some(*finder.tenants.keys().next().ok_or_else(missing)?);
+            tenant = Some(keep_only_tenant(&mut finder, name)?);
         }
         let Some(name) = call.param("schedule")? else {
             return Ok((
                 finder.all(&system_facts(api, &call.rights)?)?,
+                finder.only_counted(),
                 finder.count_paused()?,
+                super::deadlines_out(&finder.deadlines, limit),
+                super::warnings(api, &call.rights, call.param("tenant")?),
             ));
         };
         let tenant = tenant
@@ -97,12 +116,14 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let id = ScheduleId::new(name)
             .map_err(|why| Error::parameter("query:schedule", why.to_string()))?;
         finder.schedule(tenant, &id)?;
-        Ok((finder.finish()?, None))
+        Ok((finder.finish()?, 0, None, (Vec::new(), None), Vec::new()))
     });
-    let (parts, paused) = found.await?;
+    let (parts, only_counted, paused, deadlines, warnings) = found.await?;
     let all = merged(parts);
     let mut list = OpenProblems::default();
     list.paused_schedules = paused;
+    list.warnings = warnings;
+    (list.deadlines, list.more_deadlines) = deadlines;
     list.acknowledged = width::to_u64(
         all.iter()
             .filter(|it| it.shown.acknowledged_by.is_some())
@@ -111,7 +132,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let all = all.into_iter().map(|problem| problem.shown);
     let mut all = all.filter(|it| with_acknowledged || it.acknowledged_by.is_none());
     list.items = all.by_ref().take(limit).collect();
-    list.more = width::to_u64(all.count());
+    list.more = width::to_u64(all.count()) + only_counted;
     Reply::json(200, &list)
 }
 
@@ -126,9 +147,14 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Ok(reply(WriteResult::of(outcome)?));
     }
     let (id, rights) = (call.part("problem"), Arc::clone(&call.rights));
-    let mut parts = api
-        .long_read(move |api| Ok(finder(api, &rights).parts(&system_facts(api, &rights)?)?))
-        .await?;
+    let wanted = id.to_owned();
+    let search = move |api: &Api| {
+        let is_wanted = |it: &CountedJobs<'_>| it.id == wanted;
+        let mut finder = finder(api, &rights);
+        finder.described = Described::Matching(&is_wanted);
+        Ok(finder.parts(&system_facts(api, &rights)?)?)
+    };
+    let mut parts = api.long_read(search).await?;
     parts.retain(|part| part.shown.id == id);
     // Below that level, the leader rejects the command and says why.
     let is_possible = api.replica.memory().cluster.has(feature::PROBLEM_INDEX);
@@ -138,13 +164,7 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let unkeyed = WriteContext::unkeyed(purpose.reason.clone());
     while let Some(part) = parts.pop() {
-        let command = AcknowledgeProblem {
-            tenant: part.tenant,
-            subject: format!("{}:{}", part.shown.cause, part.shown.name),
-            id: part.shown.id,
-            incident: part.incident,
-            failed_jobs: part.failed_jobs,
-        };
+        let command = acknowledgement(part);
         // Only the last command has the idempotency key, so that a retry finishes the work.
         if parts.is_empty() {
             return Ok(reply(

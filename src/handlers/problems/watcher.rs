@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::alerts::AlertReview;
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::http_jobs::http_worker_runs;
@@ -18,13 +17,16 @@ use punctual_base::feature;
 use punctual_leader::metric::{MetricSample, Value};
 use punctual_leader::outcome_metrics::OTHER;
 use punctual_model::command::Envelope;
+use punctual_model::command::outcome::Outcome;
 use punctual_model::notification::NoticeEvent;
 use punctual_model::problem::{Acknowledgement, ProblemCause, ReviewProblems};
+use punctual_problems::alerts::{AlertReview, Followers};
 use punctual_problems::diagnosis::LATE_IF_BUSY;
 use punctual_problems::observations::Observations;
-use punctual_problems::{EXAMINED_MAX, Finder, text};
+use punctual_problems::{CountedJobs, Described, EXAMINED_MAX, Finder, FoundProblem, text};
 use punctual_state::problems::ProblemRow;
 use punctual_validate::problem::Error;
+use punctual_wire::ConcernObject;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After a search for problems, the next one waits this many times as long as it took.
@@ -89,11 +91,16 @@ async fn run_round(api: &Arc<Api>) -> Duration {
     let took = began.elapsed();
     match commands {
         Ok(commands) => {
+            // The next round repeats a command that fails. But a message that was not created must not count as heard.
+            let mut has_failed = false;
             for command in commands {
-                let _repeated_in_the_next_round = api
-                    .leader
-                    .submit(vec![Envelope::leader(command.into())])
-                    .await;
+                if has_failed && !command.heard.is_empty() {
+                    continue;
+                }
+                let results = api.leader.submit(vec![Envelope::leader(command.into())]);
+                has_failed |= !results
+                    .await
+                    .is_ok_and(|all| all.iter().all(|it| it.outcome == Outcome::Done));
             }
         }
         Err(error) => tracing::warn!(?error, "cannot check for problems"),
@@ -134,9 +141,14 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     forget_old_observations(api);
     let rights = CallerPermissions::everything();
     let mut finder = super::finder(api, &rights);
+    let indexed = finder.indexed_tenants()?;
+    let followers = Followers::read(&api.replica, &indexed, finder.now)?;
+    let may_need = |it: &CountedJobs<'_>| followers.may_need(it);
+    finder.described = Described::Matching(&may_need);
+    finder.tenants_with_news = followers.tenants_with_news();
     // Read the acknowledgements first, so that one given during the search is kept.
     let mut ended: Vec<(_, String, Acknowledgement)> = Vec::new();
-    for tenant in finder.indexed_tenants()? {
+    for tenant in indexed {
         let ids =
             api.replica
                 .read()
@@ -173,22 +185,39 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
         let mut evidence = std::mem::take(&mut finder.outdated);
         evidence.extend(finder.backlog_changes(&mut seen)?);
         evidence.extend(finder.old_outcomes(&mut seen)?);
-        let mut alerts = AlertReview {
-            api,
+        let review = AlertReview {
             finder: &finder,
+            problems: &all,
             reopened: ended
                 .iter()
                 .map(|(tenant, id, _)| (*tenant, id.as_str()))
                 .collect(),
-            flapping: &mut seen.flapping,
+            provider_users: provider_users(api, &all)?,
         };
-        commands.extend(in_commands(&alerts.changes(&all)?, |it| &mut it.alerts));
+        let decided = review.decide(&followers, &mut seen.flapping)?;
+        commands.extend(in_commands(&decided.alerts, |it| &mut it.alerts));
+        commands.extend(in_commands(&decided.heard, |it| &mut it.heard));
         commands.extend(in_commands(&evidence, |it| &mut it.evidence));
     }
     commands.extend(in_commands(&finder.changes, |it| &mut it.changes));
     commands.extend(in_commands(&ended, |it| &mut it.ended));
     *api.problems.observations.lock() = seen;
     Ok(commands)
+}
+
+/// For each provider with a problem, the tenants that have jobs there.
+fn provider_users(
+    api: &Api,
+    all: &[FoundProblem],
+) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let mut users = BTreeMap::new();
+    for it in all.iter().map(|it| &it.shown) {
+        if it.object == ConcernObject::Provider {
+            let tenants = punctual_control::concerns::tenants_of_provider(api, &it.name)?;
+            users.insert(it.name.clone(), tenants);
+        }
+    }
+    Ok(users)
 }
 
 /// Spreads `items` over commands of a limited size.
@@ -202,6 +231,23 @@ fn in_commands<T: Clone>(
         command
     };
     items.chunks(ITEMS_PER_COMMAND).map(command).collect()
+}
+
+/// Returns numbers of unacknowledged problems, each with its tenant and cause.
+fn count_problems(api: &Api) -> Result<Vec<([String; 2], u64)>, Error> {
+    let rights = CallerPermissions::everything();
+    let mut finder = super::finder(api, &rights);
+    finder.described = Described::First(0);
+    let found = finder.all(&super::system_facts(api, &rights)?)?.into_iter();
+    let open = found
+        .map(|it| it.shown)
+        .filter(|it| it.acknowledged_by.is_none());
+    let open = open.map(|it| ([it.tenant.unwrap_or_default(), it.cause], 1));
+    let counted = finder.counted.iter().filter_map(|(no, it)| {
+        let cause = ProblemCause::Failed.as_str().to_owned();
+        Some(([finder.tenants.get(no)?.to_string(), cause], it.count))
+    });
+    Ok(open.chain(counted).collect())
 }
 
 /// Adds the number of unacknowledged problems by tenant and cause. Only the leader reports them.
@@ -220,18 +266,11 @@ pub(crate) fn problem_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<
             ],
             0,
         )]);
-        let found = super::find_all(api, &CallerPermissions::everything())?;
-        for it in found
-            .into_iter()
-            .map(|it| it.shown)
-            .filter(|it| it.acknowledged_by.is_none())
-        {
-            let tenant = if counts.len() < SERIES_MAX {
-                it.tenant.unwrap_or_default()
-            } else {
-                OTHER.to_owned()
-            };
-            *counts.entry([tenant, it.cause]).or_default() += 1;
+        for (mut labels, count) in count_problems(api)? {
+            if counts.len() >= SERIES_MAX && !counts.contains_key(&labels) {
+                OTHER.clone_into(&mut labels[0]);
+            }
+            *counts.entry(labels).or_default() += count;
         }
         let ended = clock.monotonic().0;
         let rest = rest_after(Duration::from_millis(ended.saturating_sub(began)));

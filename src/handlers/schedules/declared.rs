@@ -117,7 +117,8 @@ pub(crate) struct MatchedOwners(BTreeSet<(Owner, QueueNo)>);
 
 impl MatchedOwners {
     pub(crate) fn add(&mut self, row: &Schedule) {
-        if self.0.len() < OWNERS_MAX {
+        // One more shows that the list is incomplete.
+        if self.0.len() <= OWNERS_MAX {
             self.0.extend(owner_of(row).map(|owner| (owner, row.queue)));
         }
     }
@@ -132,7 +133,8 @@ impl MatchedOwners {
             ]
         });
         let changed: Vec<String> = fields.flatten().map(str::to_owned).collect();
-        let details = self.0.iter().filter_map(|(owner, queue)| {
+        let named = self.0.iter().take(OWNERS_MAX);
+        let details = named.filter_map(|(owner, queue)| {
             let consequence = match operation.action {
                 OperationAction::DeleteSchedules => owner.after_deletion(),
                 _ => owner.after_edit(changed.clone(), &Value::Null, &Value::Null)?,
@@ -143,6 +145,8 @@ impl MatchedOwners {
             ))
         });
         let details: BTreeSet<String> = details.collect();
-        details.into_iter().map(warning).collect()
+        let more = (self.0.len() > OWNERS_MAX && !details.is_empty())
+            .then(|| "further apps or files declare matching schedules too".to_owned());
+        details.into_iter().chain(more).map(warning).collect()
     }
 }

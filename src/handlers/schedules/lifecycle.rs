@@ -98,7 +98,12 @@ pub(super) async fn trigger(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let answer = wire::TriggerResult {
         execution_id: id.and_then(|id| call.shown_id(id)),
     };
-    Ok(Reply::json(201, &answer)?
+    let mut reply = Reply::json(201, &answer)?;
+    if let Some(id) = id {
+        let tenant = call.part("tenant");
+        reply = reply.created_at(format_args!("/v1/tenants/{tenant}/executions/{id}"));
+    }
+    Ok(reply
         .at_index(done.index)
         .outcome(Written::Created)
         .replayed(done.is_replayed))

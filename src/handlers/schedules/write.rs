@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::declared::{BodyForm, edit_warning};
 use super::edits::removal_warning;
+use super::history_hint::history_hint;
 use crate::{precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::schedule_batch::BatchContext;
@@ -107,6 +108,10 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
             status.warnings.extend(warning);
         }
     }
+    if let Some(status) = &mut shown.0.status {
+        let hint = history_hint(api, call, (&tenant, &id), &done);
+        status.warnings.extend(hint);
+    }
     written_reply(&done, &shown)
 }
 
@@ -175,11 +180,16 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, &tenant, &id, &done)?;
+    if let Some(status) = &mut shown.0.status {
+        let hint = history_hint(&api, &call, (&tenant, &id), &done);
+        status.warnings.extend(hint);
+    }
     if is_drawn && call.dry_run.is_some() {
         // A dry run omits the generated schedule name, because the real write will generate a different one.
         shown.0.schedule_id = None;
     }
-    written_reply(&done, &shown)
+    let reply = written_reply(&done, &shown)?;
+    Ok(reply.created_at(format_args!("/v1/tenants/{tenant}/schedules/{id}")))
 }
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -19,6 +19,7 @@ const MUTE: &str = r#"{"duration":"2h"}"#;
 /// depends on. [`UNCOMPARED`] lists the other writes.
 pub(super) const WRITES: &[(&str, &str, &str)] = &[
     ("POST", "/v1/problems/{problem}:acknowledge", ""),
+    ("POST", "/v1/problems:acknowledge", r#"{"cause":"missed_host"}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
     ("POST", "/v1/tenants/acme:pause", r#"{"reason":"audit"}"#),
@@ -408,6 +409,7 @@ const UNCOMPARED: &[(&str, &str, &str)] = &[
     ("transferLeadership", "", "false"),
     ("acceptClock", "", "confirmed"),
     ("takeSnapshot", "", ""),
+    ("confirmBackupsOff", "", r#""expected":false"#),
     ("advanceClock", r#"{"by":"1d"}"#, "2026-03-02"),
     ("revokeToken", "", ""),
 ];

@@ -333,3 +333,23 @@ async fn a_token_gets_the_events_in_its_scope_until_it_is_revoked() {
     }
     assert!(text.contains("unauthenticated"), "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_position_before_the_oldest_kept_period_has_expired() {
+    let node = TestNode::leading();
+    let keep = async |retention: &str| {
+        let body = json!({"retention": retention}).to_string();
+        node.ask("PUT", "/v1/feed", &body).await.must(200)
+    };
+    let start = keep("1h").await;
+    let poll = format!("/v1/events:poll?after={}", start.header("x-log-index"));
+    for (changes, status) in [(120, 200), (10, 410)] {
+        for retention in ["30d", "1h"].into_iter().cycle().take(changes) {
+            keep(retention).await;
+            node.ask("POST", EXECUTIONS, r#"{"kind":"a"}"#)
+                .await
+                .must(201);
+        }
+        node.ask("GET", &poll, "").await.must(status);
+    }
+}

@@ -18,6 +18,7 @@ pub(super) fn add_authority(node: &TestNode) {
         fingerprint: "the fingerprint".into(),
         authority: "the key".into(),
         http_calls: String::new().into(),
+        settings: String::new().into(),
         last_node: Box::new(|| Some(7)),
     });
 }
@@ -233,4 +234,23 @@ async fn inviting_needs_a_token_a_valid_name_and_consent_to_existing_jobs() {
         &HOST.replace('}', r#", "accept_existing_jobs": true}"#),
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_token_names_the_holder_who_created_or_invited_it() {
+    let (node, root) = cluster().await;
+    let ann = created(&node, &root, r#"{"token": "ann", "roles": ["admin"]}"#).await;
+    let derived = ask(&node, &ann, "POST", "/v1/tokens:mint", r#"{"token": "ci"}"#).await;
+    let derived = derived.must(201).body["secret"].clone();
+    let derived = derived.as_str().unwrap();
+    created(&node, derived, r#"{"token": "spare", "roles": ["admin"]}"#).await;
+    let invitation = invite(&node, derived, HOST).await;
+    redeem(&node, &invitation, 1).await.must(200);
+    let rotated = ask(&node, &root, "POST", "/v1/tokens/spare:rotate", "{}").await;
+    rotated.must(201);
+    let list = ask(&node, &root, "GET", "/v1/tokens", "").await.must(200);
+    let items = list.body["items"].as_array().unwrap();
+    let field = |name| crate::testing::each(items, name);
+    assert_eq!(field("token"), ["ann", "ci", "cron-db1", "root", "spare"]);
+    assert_eq!(field("created_by"), ["root", "ann", "ann", "", "ann"]);
 }

@@ -22,8 +22,9 @@ scraping, alerts and a dashboard.
 - **Counters** start at 0 with each process. An event of a job is counted once, by the node that was leader at the time.
   Apply `rate` or `increase`, then `sum` over the nodes. If a node dies, its counts since the last scrape are lost.
 - **Gauges** of the leader appear only on the leader, so use `max` over the nodes.
-- **Labels** are limited. The first 100 queues have their own series, as do the first 200 pairs of queue and tenant. The rest
-  are combined under `_other`. Ages of ready executions cover the first 2,000 pairs. Execution and worker ids are never labels.
+- **Labels** are limited. The first 100 queues always have their own series, as do the first 200 pairs of queue and tenant.
+  [Further ones have series while they have work](../guides/monitoring.md#many-queues), and the rest are combined under `_other`.
+  Ages of ready executions cover the first 2,000 pairs. Execution and worker ids are never labels.
 ";
 
 fn all() -> impl Iterator<Item = &'static Metric> {
@@ -113,7 +114,7 @@ fn names_say_unit_and_kind_and_every_help_is_its_own() {
 }
 
 /// Parses Prometheus text into a map from series name, with labels, to value.
-fn series(text: &str) -> BTreeMap<&str, f64> {
+pub(super) fn series(text: &str) -> BTreeMap<&str, f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let mut found = BTreeMap::new();
     for line in lines {

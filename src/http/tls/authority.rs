@@ -10,13 +10,15 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, SigningKey as _,
+    date_time_ymd,
 };
+use rustls::SignatureScheme;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{CertificateFiles, PemContents, Tls};
-use punctual_api::invitations::fingerprint;
+use super::{CertificateFiles, PemContents, Tls, provider};
+use punctual_api::invitations::{RECIPIENT_LINE, fingerprint, recovery_recipient};
 use punctual_base::time::{Millis, Timestamp};
 
 const LIFE: Millis = Millis::days(90);
@@ -27,6 +29,8 @@ const BACKDATE: Millis = Millis::days(1);
 pub struct Authority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
+    /// The public half of the recovery key. It is stored with the authority, so that every node that gets one has both.
+    pub recovery_recipient: Option<String>,
 }
 
 /// The name follows from the key, so that a client can trust several clusters. It must stay the same in all releases.
@@ -62,6 +66,7 @@ impl Authority {
         Ok(Self {
             certificate,
             issuer: Issuer::new(params, key),
+            recovery_recipient: None,
         })
     }
 
@@ -73,6 +78,8 @@ impl Authority {
         Some(Self {
             certificate,
             issuer: Issuer::new(authority_params(&key), key),
+            recovery_recipient: recovery_recipient(&String::from_utf8_lossy(pem))
+                .map(str::to_owned),
         })
     }
 
@@ -87,10 +94,14 @@ impl Authority {
         })
     }
 
-    /// The certificate and the private key.
+    /// The certificate, the private key and the recovery recipient.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        self.certificate() + &self.issuer.key().serialize_pem()
+        let pem = self.certificate() + &self.issuer.key().serialize_pem();
+        match &self.recovery_recipient {
+            Some(recipient) => format!("{pem}{RECIPIENT_LINE}{recipient}\n"),
+            None => pem,
+        }
     }
 
     /// The public certificate, in PEM.
@@ -102,6 +113,35 @@ impl Authority {
     #[must_use]
     pub fn fingerprint(&self) -> String {
         fingerprint(&self.certificate)
+    }
+
+    #[must_use]
+    pub fn certificate_der(&self) -> &[u8] {
+        &self.certificate
+    }
+
+    /// Signs a message. It must begin with a fixed text, so that the signature cannot pass for a certificate's.
+    ///
+    /// # Errors
+    /// If the system has no random numbers.
+    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+        let signature = self.issuer.key().sign(message);
+        signature.map_err(|error| format!("the authority cannot sign: {error}"))
+    }
+
+    /// Checks a signature with the certificate's public key. The private key proves nothing, because anyone can put a key
+    /// of their own beside the certificate.
+    #[must_use]
+    pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&self.certificate) else {
+            return false;
+        };
+        let key = &parsed.public_key().subject_public_key.data;
+        let schemes = provider().signature_verification_algorithms.mapping.iter();
+        schemes
+            .filter(|(scheme, _)| *scheme == SignatureScheme::ECDSA_NISTP384_SHA384)
+            .flat_map(|(_, algorithms)| algorithms.iter())
+            .any(|it| it.verify_signature(key, message, signature).is_ok())
     }
 }
 

@@ -113,6 +113,10 @@ fn errors_name_the_place_and_the_cause() {
         (read(&"BEGIN:A\n".repeat(10_000)), "nested"),
         (calendar(&[]), "no all-day event"),
         (
+            calendar(&["DTSTART:20320102|RRULE:FREQ=YEARLY;UNTIL=20330102"; 501]),
+            "more than 500 events repeat",
+        ),
+        (
             calendar(&["SUMMARY:A|DTSTART:20320102|DTEND:20320101"]),
             "\"A\": DTEND is before",
         ),

@@ -21,8 +21,9 @@ pub(super) struct LeaderEffectSink {
 
 impl EffectSink for LeaderEffectSink {
     fn deliver(&self, entry: Position, mut effects: Vec<Effect>) {
-        self.metrics.outcomes.lock().record(entry, &effects);
-        self.metrics.hour.lock().record(self.clock.wall(), &effects);
+        let wall = self.clock.wall();
+        self.metrics.outcomes.lock().record(entry, &effects, wall);
+        self.metrics.hour.lock().record(wall, &effects);
         effects.retain(|effect| match effect {
             Effect::AnnounceFinal {
                 tenant, execution, ..

@@ -7,13 +7,29 @@ use crate::inbox::Message;
 use crate::workers::{LeaseScope, WorkerEntry, WorkerKey, WorkerOwner};
 use crate::{KnownWorker, Unavailable};
 use punctual_base::ids::{TenantNo, WorkerId};
-use punctual_model::host::HostWorker;
+use punctual_base::time::Millis;
+
+/// Longer than any silence that the diagnosis of problems tolerates in a worker without leases.
+const RECENT: Millis = Millis::minutes(5);
 
 impl Leader {
     /// All workers seen, in order of their ids.
     #[must_use]
     pub fn workers(&self) -> Vec<KnownWorker> {
         self.find_workers(None, |_| true)
+    }
+
+    /// Like [`Self::workers`], but leaves out the dead workers that hold no leases. They can far outnumber the live ones.
+    #[must_use]
+    pub fn recent_workers(&self) -> Vec<KnownWorker> {
+        let now = self.now();
+        let mut entries = self.shared.workers.lock().list(None);
+        let memory = self.shared.replica.memory();
+        entries.retain(|((id, _), seen)| {
+            seen.is_seen_within(RECENT, now) || memory.leases_by_worker.contains_key(id)
+        });
+        drop(memory);
+        self.describe_workers(entries)
     }
 
     /// Returns the workers whose token scope passes `is_wanted`, sorted by id. If `id` is given, only workers with that
@@ -23,9 +39,13 @@ impl Leader {
         id: Option<&WorkerId>,
         is_wanted: impl Fn(&WorkerOwner) -> bool,
     ) -> Vec<KnownWorker> {
-        let entries = self.shared.workers.lock().list(id);
-        let wanted = entries.into_iter().filter(|(key, _)| is_wanted(&key.1));
-        let mut found: Vec<_> = wanted.map(|(key, seen)| seen.describe(key)).collect();
+        let mut entries = self.shared.workers.lock().list(id);
+        entries.retain(|(key, _)| is_wanted(&key.1));
+        self.describe_workers(entries)
+    }
+
+    fn describe_workers(&self, entries: Vec<(WorkerKey, WorkerEntry)>) -> Vec<KnownWorker> {
+        let mut found = Vec::from_iter(entries.into_iter().map(|(key, seen)| seen.describe(key)));
         let memory = self.shared.replica.memory();
         for seen in &mut found {
             let tenants = seen.filter.tenants.as_ref();
@@ -42,9 +62,9 @@ impl Leader {
 
     /// Describes the workers that claim `tenant`'s jobs from `queue`, or from any queue if that is `None`.
     #[must_use]
-    pub fn claiming_workers(&self, tenant: TenantNo, queue: Option<&str>) -> Vec<HostWorker> {
+    pub fn claiming_workers(&self, tenant: TenantNo, queue: Option<&str>) -> Vec<KnownWorker> {
         let entries = self.shared.workers.lock().claiming(tenant, queue);
-        entries.iter().map(WorkerEntry::abilities).collect()
+        self.describe_workers(entries)
     }
 
     /// Tells a worker to stop claiming. Returns `false` if the leader has not seen it.

@@ -177,6 +177,7 @@ impl Maintenance {
             return;
         }
         self.next_host_report = now + HOSTS_EVERY;
+        term.shared.workers.lock().forget_silent(term.now);
         if feature::GROUPS.is_in(term.shared.level()) {
             let reports = term.shared.workers.lock().host_reports();
             for report in reports {

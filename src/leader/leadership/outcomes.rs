@@ -4,7 +4,6 @@ use crate::command_queues::QueuedCommand;
 use crate::leadership::term::{CommandGroup, CommandGroupReply, CommandOrigin};
 use crate::leadership::{Leadership, StepDownReason, outcomes_of};
 use crate::metrics::LeaderMetric;
-use crate::outcome_metrics::CountedOutcome;
 use crate::{CommittedOutcome, Unavailable, WorkerReportOutcome};
 use punctual_model::command::outcome::{Outcome, Refusal, ReportResult};
 use punctual_raft::{CommittedProposal, ProposeError};
@@ -100,7 +99,7 @@ impl Leadership {
                 self.maintenance.review_logs();
                 let mut ends = self.term.shared.metrics.outcomes.lock();
                 for ((queue, state), count) in removed {
-                    ends.add(queue, CountedOutcome::Removal(state), count);
+                    ends.add_removed(queue, state, count);
                 }
             }
             CommandOrigin::Step { operation, items } => self

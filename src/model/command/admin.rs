@@ -99,6 +99,8 @@ pub enum AdminCommand {
     RecordMembers(RecordMembers),
     /// Stores the result of a scheduled backup.
     RecordBackup(RecordBackup),
+    /// Records whether the cluster expects scheduled backups.
+    ExpectBackups(ExpectBackups),
     /// Sets the limits on the in-memory state.
     PutStateLimits(PutStateLimits),
     /// Records that a client has abandoned its earlier writes.
@@ -366,6 +368,12 @@ pub struct RecordMembers {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordBackup {
     pub attempt: BackupAttempt,
+}
+
+/// Records that scheduled backups are expected from now on, or that they were switched off on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectBackups {
+    pub is_expected: bool,
 }
 
 /// Sets or removes the limits on the in-memory state. Existing executions and schedules are not affected.

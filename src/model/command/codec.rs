@@ -242,6 +242,7 @@ macro_rules! commands {
             14, 1: Admin(AdminCommand::NoteAccess(NoteAccess));
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
+            199, 1: Admin(AdminCommand::ExpectBackups(ExpectBackups));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
             193, 1: Admin(AdminCommand::PurgeRecord(PurgeRecord));
             194, 1: Admin(AdminCommand::StartWriteEpoch(StartWriteEpoch));

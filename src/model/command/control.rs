@@ -4,12 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::channel::{PutChannel, PutSubscription};
 use crate::command::Command;
-use crate::command::admin::{AdminCommand, DeleteQueue, PutBrake, PutQueue, PutTenant};
+use crate::command::admin::{
+    AdminCommand, DeleteQueue, PutBrake, PutDeadLetterLimit, PutIndexedLabels, PutKey, PutQueue,
+    PutTenant,
+};
 use crate::command::provider::{RecordScan, ReportStep, SteerResource};
 use crate::command::schedules::{
     DeleteSchedule, PauseSchedule, PutCalendar, PutSchedule, ResumeSchedule, ScheduleCommand,
 };
 use crate::control::{Evaluation, FrozenPlan, PlanPart, PolicyVersion, ResourceName};
+use crate::log::PutLogLimit;
 use crate::provider::ProviderSettings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,6 +141,10 @@ writes! {
     PutBrake(Box<PutBrake>): Admin(AdminCommand::PutBrake);
     PutChannel(PutChannel): Admin(AdminCommand::PutChannel);
     PutSubscription(PutSubscription): Admin(AdminCommand::PutSubscription);
+    PutKey(PutKey): Admin(AdminCommand::PutKey);
+    PutLogLimit(PutLogLimit): Admin(AdminCommand::PutLogLimit);
+    PutDeadLetterLimit(PutDeadLetterLimit): Admin(AdminCommand::PutDeadLetterLimit);
+    PutIndexedLabels(PutIndexedLabels): Admin(AdminCommand::PutIndexedLabels);
 }
 
 /// Why a command about a plan or a managed object changed nothing.

@@ -5,14 +5,16 @@ use crate::symptom::{Awaited, FailedHost, Lack, Skip, Title};
 use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::command_job::host_queue;
 use punctual_base::fault::Fault;
+use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::execution::ExecutionState;
 use punctual_model::problem::{Blocker, Miss, MissCause, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
-use punctual_state::problems::{error_line, has_run_out, miss_of_outcome, stoppage};
+use punctual_state::problems::{end_of_run, error_line, has_run_out, miss_of_outcome, stoppage};
 use punctual_state::quotas;
+use punctual_state::reader::StoredExecution;
 use punctual_validate::convert::command_job::summary;
 use punctual_wire::CommandSummary;
 
@@ -98,7 +100,25 @@ impl Diagnosis<'_> {
         for (host, since) in status.evidence.iter().flat_map(|it| &it.missed_hosts) {
             all.push(self.missed_host(row, status, host, *since));
         }
+        if let Some(evidence) = &status.evidence
+            && let Some(miss) = &evidence.miss
+        {
+            for host in self.reader.further_missed_hosts(row.tenant, evidence)? {
+                all.push(self.missed_host(row, status, &host, miss.since.shifted(status.offset)));
+            }
+        }
         Ok(all)
+    }
+
+    /// Reads a run that may have left the history long ago.
+    fn missed_run(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        id: &ExecutionId,
+    ) -> Result<Option<StoredExecution>, Fault> {
+        self.reader
+            .execution_ended_at(row.tenant, id, end_of_run(status, id))
     }
 
     /// The error of a run on every host only counts its hosts, so this reads the first one's own.
@@ -134,7 +154,7 @@ impl Diagnosis<'_> {
         // A replay leaves out the hosts that succeeded.
         let again = match run
             .as_ref()
-            .filter(|id| matches!(self.reader.execution(row.tenant, id), Ok(Some(_))))
+            .filter(|id| matches!(self.missed_run(row, status, id), Ok(Some(_))))
         {
             Some(run) => NextStep::ReplayHosts(run.clone()),
             None => NextStep::trigger(&row.id),
@@ -290,7 +310,7 @@ impl Diagnosis<'_> {
             .as_ref()
             .filter(|_| miss.cause == MissCause::Failed);
         let Some(run) = run
-            .map(|id| self.reader.execution(row.tenant, id))
+            .map(|id| self.missed_run(row, status, id))
             .transpose()?
             .flatten()
         else {

@@ -2,37 +2,25 @@
 
 use super::{Diagnosis, Finding, SharedCause, latest_time};
 use crate::symptom::Delay;
+use crate::workers::silent_since;
 use crate::{NextStep, Subject, Symptom};
-use punctual_base::command_job::HEARTBEAT_PREFIX;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ExecutionId;
-use punctual_base::time::{Millis, Timestamp};
-use punctual_model::execution::{Execution, ExecutionState};
+use punctual_base::time::Millis;
+use punctual_model::execution::{Execution, ExecutionState, UNLISTED_LABEL};
 use punctual_model::lease::Lease;
 use punctual_model::problem::{ProblemCause, REPEATED};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
-use punctual_state::memory::MemoryState;
 use punctual_state::overlap;
-use punctual_state::problems::error_line;
+use punctual_state::problems::given_back::{GIVEN_BACK_MAX, given_back_since};
 use punctual_state::problems::hangs::{hung_after, longest_attempt};
+use punctual_state::problems::{error_line, has_recommended_rules};
 use punctual_state::reader::StoredExecution;
 
 /// A run that was retried or postponed should have succeeded after this long.
 const DELAY_MAX: Millis = Millis::hours(1);
 /// How many of a schedule's oldest runs, and of each run's hosts, are examined.
 const EXAMINED_MAX: usize = 20;
-/// A worker that has promised frequent renewals counts as missing after this long without one.
-const SILENT_AFTER: Millis = Millis::minutes(2);
-
-/// If the worker of a long lease is missing, returns the time of its last renewal, or of a later election.
-#[must_use]
-pub fn silent_since(state: &MemoryState, lease: &Lease, now: Timestamp) -> Option<Timestamp> {
-    let is_promised = lease.request_id.as_ref()?.starts_with(HEARTBEAT_PREFIX);
-    let since = lease
-        .effective_deadline(state.cluster.took_office_at)
-        .minus(lease.duration);
-    (is_promised && now.since(since) >= SILENT_AFTER).then_some(since)
-}
 
 /// Whether a later run has succeeded. A triggered run has no scheduled time, so its end stands in.
 fn is_overtaken(run: &Execution, status: &ScheduleStatus) -> bool {
@@ -173,6 +161,28 @@ impl Diagnosis<'_> {
                 Symptom::Hung(age),
                 NextStep::CancelIfStuck,
             )
+        })
+    }
+
+    /// Under the recommended rules, reports a job without a schedule that workers have been giving back for too long.
+    pub(crate) fn given_back(&self, job: &Execution) -> Option<Finding> {
+        let since = given_back_since(job)?;
+        let age = self.now.since(since);
+        let is_reported = age >= GIVEN_BACK_MAX
+            && has_recommended_rules(self.reader, job.tenant)
+            && !job.template.labels.contains_key(UNLISTED_LABEL)
+            && retrying(job).is_none();
+        is_reported.then(|| {
+            let symptom = Symptom::PostponedJobs {
+                kind: job.template.kind.to_string(),
+                queue: self.queue_name(job.queue),
+                example: job.id.clone(),
+                age,
+            };
+            Finding {
+                missed_at: Some(since.plus(GIVEN_BACK_MAX)),
+                ..about(job, ProblemCause::Postponed, symptom, NextStep::ShowRun)
+            }
         })
     }
 

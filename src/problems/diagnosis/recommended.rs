@@ -1,9 +1,9 @@
 //! Applies the recommended rules, which hold back the messages about what a user has declared normal, and about reboots.
 //! Such problems are still listed, as pending.
 
-use super::waits::GONE_AFTER;
 use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, latest_time};
 use crate::symptom::{Lack, Skip};
+use crate::workers::GONE_AFTER;
 use crate::{Symptom, stored_error};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::problem::ProblemCause;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::{Diagnosis, FORGOTTEN_AFTER, Finding, SharedCause, latest_time};
 use crate::symptom::{Awaited, Lack, Title, Workers};
+use crate::workers::{Availability, Contact, GONE_AFTER, Job, availability, missing_labels};
 use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::fault::Fault;
-use punctual_base::ids::{Kind, QueueId, QueueNo, TenantNo};
+use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::{command_job, feature, http_job};
 use punctual_leader::KnownWorker;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
-use punctual_model::host;
 use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{JobTemplate, ScheduleStatus};
 use punctual_state::grant_conditions::{BlockReason, GrantCondition, GrantSubject, first_blocking};
@@ -25,8 +25,6 @@ pub const LATE_IF_BUSY: Millis = Millis::minutes(5);
 const WAIT_MAX: Millis = Millis::days(1);
 /// If the workers are unknown, a job in a busy queue is taken to wait for its turn for this long.
 const TURN_MAX: Millis = Millis::hours(1);
-/// A worker without a lease or an open request counts as gone after this long.
-pub(super) const GONE_AFTER: Millis = Millis::minutes(1);
 
 /// Why a ready job has not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,58 +35,6 @@ pub enum Wait {
     NoWorker,
     /// It takes turns with other jobs, at this limit or else at a busy worker.
     Turn(Option<GrantCondition>),
-}
-
-/// The workers that are in contact with the leader, by queue. Those under `None` serve all queues.
-#[derive(Debug, Default)]
-pub struct ConnectedWorkers {
-    all: Vec<KnownWorker>,
-    by_queue: BTreeMap<Option<QueueId>, Vec<usize>>,
-}
-
-/// Whether a worker is in contact now. Holding a lease does not show that.
-fn is_live(worker: &KnownWorker, now: Timestamp) -> bool {
-    !worker.draining && (worker.polling > 0 || now.since(worker.last_seen_at) < GONE_AFTER)
-}
-
-impl ConnectedWorkers {
-    #[must_use]
-    pub fn new(mut all: Vec<KnownWorker>, now: Timestamp) -> Self {
-        all.retain(|it| it.leased > 0 || is_live(it, now));
-        let mut by_queue = BTreeMap::<_, Vec<_>>::new();
-        for (place, worker) in all.iter().enumerate() {
-            let named = worker.queues.iter().cloned().map(Some);
-            for queue in named.chain(worker.queues.is_empty().then_some(None)) {
-                by_queue.entry(queue).or_default().push(place);
-            }
-        }
-        Self { all, by_queue }
-    }
-
-    pub(super) fn has_host(&self, name: &str, now: Timestamp) -> bool {
-        self.all
-            .iter()
-            .any(|it| is_live(it, now) && host::name_in(&it.filter.labels) == Some(name))
-    }
-
-    /// The workers that may claim the tenant's jobs from `queue`.
-    pub fn serving(&self, tenant: TenantNo, queue: &QueueId) -> impl Iterator<Item = &KnownWorker> {
-        let places = [
-            self.by_queue.get(&Some(queue.clone())),
-            self.by_queue.get(&None),
-        ];
-        let workers = places
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter_map(|place| self.all.get(*place));
-        workers.filter(move |it| {
-            it.filter
-                .tenants
-                .as_ref()
-                .is_none_or(|all| all.contains(&tenant))
-        })
-    }
 }
 
 /// A cause that keeps jobs from starting.
@@ -140,29 +86,24 @@ impl Diagnosis<'_> {
             return self.reader.queue_leased(job.queue) > 0
                 && self.now.since(waiting_since(job)) < TURN_MAX;
         };
-        workers.serving(job.tenant, queue).any(|worker| {
-            let keys = self
-                .reader
-                .leases_by_worker
-                .get(&worker.worker)
-                .into_iter()
-                .flatten();
-            let mut held = keys.filter_map(|key| self.reader.leases.get(key));
-            if self.now.since(worker.last_seen_at) >= GONE_AFTER
-                && held
-                    .clone()
-                    .any(|lease| super::silent_since(self.reader, lease, self.now).is_some())
-            {
-                return false;
-            }
-            if worker.has_claimed {
-                return worker
-                    .filter
-                    .admits(&job.template.kind, &job.template.requires);
-            }
-            // The worker has been busy since the election, so only its leases show what it serves.
-            held.any(|lease| lease.queue == job.queue)
-        })
+        let needs = self.needs(job.tenant, job.queue, &job.template);
+        workers.has_worker(queue, needs, self.reader, self.now)
+    }
+
+    fn needs<'a>(&'a self, tenant: TenantNo, queue: QueueNo, job: &'a JobTemplate) -> Job<'a> {
+        Job {
+            tenant,
+            queue: self.reader.queue_name(queue).map(|name| name.as_str()),
+            kind: &job.kind,
+            requires: Some(&job.requires),
+        }
+    }
+
+    /// The workers that are certainly alive, and may claim the tenant's jobs from `queue`.
+    fn live_workers(&self, tenant: TenantNo, queue: QueueNo) -> impl Iterator<Item = &KnownWorker> {
+        let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();
+        let serving = known.flat_map(move |(workers, name)| workers.serving(tenant, name));
+        serving.filter(|it| Contact::of(it).is_live(self.now))
     }
 
     #[must_use]
@@ -298,42 +239,37 @@ impl Diagnosis<'_> {
         job: &JobTemplate,
         at: Timestamp,
     ) -> bool {
-        let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();
-        let mut serving = known.flat_map(|(workers, name)| workers.serving(tenant, name));
-        serving.any(|it| {
-            it.first_seen_at <= at
-                && is_live(it, self.now)
-                && it.filter.admits(&job.kind, &job.requires)
-        })
+        let earlier = self
+            .live_workers(tenant, queue)
+            .filter(|it| it.first_seen_at <= at);
+        availability(
+            earlier,
+            self.needs(tenant, queue, job),
+            self.reader,
+            self.now,
+        )
+        .is_served()
     }
 
     /// Says why no worker takes `job`.
     pub(super) fn lack(&self, tenant: TenantNo, queue: QueueNo, job: &JobTemplate) -> Lack {
-        let known = self.workers.zip(self.reader.queue_name(queue)).into_iter();
-        let serving = known.flat_map(|(workers, name)| workers.serving(tenant, name));
-        let mut live = Vec::from_iter(serving.filter(|it| it.has_claimed && is_live(it, self.now)));
-        if live
-            .iter()
-            .any(|it| it.filter.admits(&job.kind, &job.requires))
-        {
+        let needs = self.needs(tenant, queue, job);
+        let among = |workers: &[&KnownWorker]| {
+            availability(workers.iter().copied(), needs, self.reader, self.now)
+        };
+        let mut live = Vec::from_iter(self.live_workers(tenant, queue).filter(|it| it.has_claimed));
+        if among(&live).is_served() {
             return Lack::Ended;
         }
         // The nodes' own workers serve every queue, so they say nothing about this one.
         live.retain(|it| !it.queues.is_empty() && !http_job::has_label(&it.filter.labels));
-        let is_rejected = |labels| {
-            !live.is_empty() && !live.iter().any(|it| it.filter.admits(&job.kind, &labels))
-        };
-        if is_rejected(BTreeMap::new()) {
-            return Lack::Kind(job.kind.to_string());
-        }
-        match job
-            .requires
-            .clone()
-            .into_iter()
-            .find(|label| is_rejected(BTreeMap::from([label.clone()])))
-        {
-            Some((name, value)) => Lack::Label(name, value),
-            None => Lack::Worker(job.requires.clone()),
+        let label = missing_labels(&live, needs).next();
+        match (among(&live), label) {
+            (Availability::LacksKind, _) => Lack::Kind(job.kind.to_string()),
+            (Availability::LacksLabels, Some((name, value))) => {
+                Lack::Label(name.clone(), value.clone())
+            }
+            _ => Lack::Worker(job.requires.clone()),
         }
     }
 

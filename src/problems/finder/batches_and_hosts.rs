@@ -7,6 +7,7 @@ use super::concern;
 use crate::facts::{Access, Viewer};
 use crate::symptom::SystemSymptom;
 use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
 use punctual_model::host;
@@ -26,10 +27,11 @@ const SEEN_EVERY: Millis = Millis::secs(1);
 const WORKERS_COMPARED: usize = 8;
 
 /// Lists the batches that are stuck because they cannot submit a follow-up job, rerun one of their jobs, or start the
-/// job for a host.
+/// job for a host. Adds the tenants that have more than [`BATCHES_MAX`] of them to `incomplete`.
 pub(super) fn blocked_batches(
     replica: &Replica,
     viewer: &dyn Viewer,
+    incomplete: &mut Vec<TenantNo>,
 ) -> Result<Vec<(Concern, SystemSymptom)>, Fault> {
     let tenants: Vec<_> = {
         let state = replica.memory();
@@ -42,7 +44,9 @@ pub(super) fn blocked_batches(
     let mut all = Vec::new();
     for (no, tenant) in tenants {
         let is_visible = |queue: &str| viewer.may(Access::Queue(tenant.as_str(), queue));
-        for batch in replica.read().blocked_batches(no, BATCHES_MAX)? {
+        let batches = replica.read().blocked_batches(no, BATCHES_MAX + 1)?;
+        incomplete.extend((batches.len() > BATCHES_MAX).then_some(no));
+        for batch in batches.into_iter().take(BATCHES_MAX) {
             let Some(why) = blocked(&batch).filter(|_| is_visible(batch.queue.as_str())) else {
                 continue;
             };

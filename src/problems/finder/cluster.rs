@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::{Finder, LASTING, NAMED_MAX, NO_TENANT};
+use crate::deadlines::iana_version;
 use crate::diagnosis::FORGOTTEN_AFTER;
 use crate::facts::{ClusterFacts, NodeFacts};
 use crate::symptom::{SystemSymptom, Title};
@@ -20,13 +21,6 @@ const FIRING_LATE: Millis = Millis::secs(10);
 const BEHIND: u64 = 10_000;
 /// Compaction is reported from this backlog of files on. Smaller ones are common, and hardly delay large jobs.
 const COMPACTION_BEHIND: u64 = 20;
-
-/// Splits a name such as `2025b` or `2025b-rearguard` into its year and the rest. Other names have no known age.
-fn iana_version(release: &str) -> Option<(u16, &str)> {
-    let (year, rest) = release.split_at_checked(4)?;
-    rest.starts_with(|it: char| it.is_ascii_lowercase())
-        .then_some((year.parse().ok()?, rest))
-}
 
 impl Finder<'_> {
     pub(super) fn cluster(&mut self, facts: &ClusterFacts) {
@@ -52,13 +46,7 @@ impl Finder<'_> {
         if facts.is_clock_unconfirmed {
             self.add_of_cluster(None, ProblemCause::Clock, SystemSymptom::ClockUnconfirmed);
         }
-        if let Some(error) = facts.backup_error.clone() {
-            self.add_of_cluster(
-                None,
-                ProblemCause::Backup,
-                SystemSymptom::BackupFailed(error),
-            );
-        }
+        self.backups(facts);
         if facts.compaction_backlog >= COMPACTION_BEHIND {
             self.add_of_cluster(
                 None,
@@ -153,7 +141,6 @@ impl Finder<'_> {
             ProblemCause::Disk => problem.next_step = NextStep::FreeDisk,
             ProblemCause::Certificate => problem.next_step = NextStep::ReplaceCertificate,
             ProblemCause::Address => problem.next_step = NextStep::SetPeerAddress,
-            ProblemCause::Backup => problem.next_step = NextStep::FixBackup,
             // The others can be part of a restart or a burst.
             _ => self.must_last(&mut problem, LASTING),
         }

@@ -1,7 +1,10 @@
 //! Finds the failed jobs that have no schedule.
 
+use std::collections::BTreeSet;
+
 use super::jobs::name_job;
 use super::{Finder, FoundProblem, concern};
+use crate::case::Case;
 use crate::diagnosis::{Finding, Wait};
 use crate::symptom::{Description, Title};
 use crate::{NextStep, Subject, Symptom};
@@ -10,8 +13,8 @@ use punctual_base::ids::{Kind, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
 use punctual_state::grant_conditions::GrantSubject;
+use punctual_state::problems::error_line;
 use punctual_state::problems::failed_jobs::{missing_channel_in, name_of_expired, target_in};
-use punctual_state::problems::{ProblemRow, error_line};
 use punctual_state::reader::lists::ListReader;
 use punctual_validate::convert::filters::group_name;
 use punctual_wire::ConcernObject as About;
@@ -23,20 +26,18 @@ const UNTRACKED_FOR: Millis = Millis::days(1);
 
 impl Finder<'_> {
     pub(super) fn failed_jobs(&mut self, tenant: TenantNo) -> Result<(), Fault> {
-        for name in self.indexed(tenant, ProblemRow::FailedJobs)? {
-            let row: Option<FailedJobs> =
-                self.replica
-                    .read()
-                    .problem_row(tenant, ProblemRow::FailedJobs, &name)?;
-            let problem = match row {
-                Some(row) if name == name_of_expired(row.queue) => {
-                    self.expired_jobs(tenant, row)?
-                }
-                Some(row) => match missing_channel_in(&name) {
-                    Some(channel) => self.lost_messages(tenant, channel, &row)?,
-                    None => self.describe_tracked(tenant, &name, &row)?,
-                },
-                None => None,
+        let rows = self.chosen_rows(tenant)?;
+        let is_undated = |it: &FailedJobs| it.last_at.is_none() && it.error_group.is_some();
+        let kept_groups = match rows.iter().any(|(_, it)| is_undated(it)) {
+            true => self.kept_groups(tenant)?,
+            false => None,
+        };
+        for (name, row) in rows {
+            let problem = match missing_channel_in(&name) {
+                Some(channel) => self.lost_messages(tenant, channel, &row)?,
+                None if name == name_of_expired(row.queue) => self.expired_jobs(tenant, row)?,
+                None if self.are_steps_made_good(tenant, &name, &row)? => None,
+                None => self.describe_tracked(tenant, &name, &row, kept_groups.as_ref())?,
             };
             if let Some(mut problem) = problem {
                 problem.failed_jobs = Some(name);
@@ -46,21 +47,46 @@ impl Finder<'_> {
         Ok(())
     }
 
+    /// The groups that still have dead letters. `None` if there are too many to list.
+    fn kept_groups(&self, tenant: TenantNo) -> Result<Option<BTreeSet<u64>>, Fault> {
+        let (groups, is_whole) = ListReader::of(self.replica).dead_groups(tenant)?;
+        Ok(is_whole.then(|| groups.into_iter().map(|(group, _)| group).collect()))
+    }
+
     /// Such a problem stays open after retention has removed its dead letters, which then cannot be replayed.
     fn describe_tracked(
-        &self,
+        &mut self,
         tenant: TenantNo,
         name: &str,
         jobs: &FailedJobs,
+        kept_groups: Option<&BTreeSet<u64>>,
     ) -> Result<Option<FoundProblem>, Fault> {
-        let latest = jobs
-            .execution
-            .as_ref()
-            .map(|id| self.replica.read().execution(tenant, id))
-            .transpose()?;
+        // A row from below feature level 7 has no time, so looking for its expired job would search the whole history.
+        let group = jobs.error_group.filter(|_| jobs.last_at.is_none());
+        let is_gone = kept_groups
+            .zip(group)
+            .is_some_and(|(kept, it)| !kept.contains(&it));
+        let read = |id| match is_gone {
+            true => Ok(None),
+            false => self
+                .replica
+                .read()
+                .execution_ended_at(tenant, id, jobs.last_at),
+        };
+        let latest = jobs.execution.as_ref().map(read).transpose()?;
         let mut problem = self.describe(tenant, name, jobs, matches!(latest, Some(None)));
         if let Some((problem, job)) = problem.as_mut().zip(latest.flatten()) {
             name_job(problem, &self.replica.read(), job.execution());
+        }
+        if let Some(problem) = &mut problem {
+            if self.needs_cases(tenant) {
+                problem.cases = Case::of_failed_jobs(problem, name, jobs);
+            }
+            // The dead letters describe the problem, even if more jobs are about to fail in the same way.
+            let retrying = self.found.remove(&(tenant, problem.shown.id.clone()));
+            problem
+                .cases
+                .extend(retrying.into_iter().flat_map(|it| it.cases));
         }
         Ok(problem)
     }
@@ -77,15 +103,20 @@ impl Finder<'_> {
         let latest = jobs
             .execution
             .as_ref()
-            .map(|id| reader.execution(tenant, id));
+            .map(|id| reader.execution_ended_at(tenant, id, jobs.last_at));
         let is_over = match (reader.queues.get(&queue), latest.transpose()?.flatten()) {
             (None, _) => true,
             (_, Some(job)) => diagnosis.has_worker(job.execution()),
-            (Some(row), None) => self.facts.workers.serving(tenant, &row.id).any(|it| {
-                it.filter
-                    .kinds
-                    .as_ref()
-                    .is_none_or(|all| all.iter().any(|kind| kind.as_str() == jobs.job))
+            (Some(row), None) => Kind::new(&jobs.job).is_ok_and(|kind| {
+                let job = crate::workers::Job {
+                    tenant,
+                    queue: Some(row.id.as_str()),
+                    kind: &kind,
+                    requires: None,
+                };
+                self.facts
+                    .workers
+                    .has_worker(&row.id, job, reader, self.now)
             }),
         };
         if is_over {
@@ -145,6 +176,8 @@ impl Finder<'_> {
                         .map_or_else(|| "A job".to_owned(), |kind| kind.to_string()),
                     execution: row.last,
                     error: last.map_or(row.message, |job| error_line(job, &[])),
+                    last_at: None,
+                    earlier_kinds: [].into(),
                 };
                 if self.now.since(row.last_at) <= UNTRACKED_FOR
                     && let Some(problem) = self.describe(tenant, &group_name(group), &jobs, false)
@@ -197,6 +230,7 @@ impl Finder<'_> {
             about,
             description,
         );
+        problem.queue = Some(jobs.queue);
         problem.title = Some(Title::Name(target_in(name).unwrap_or(&jobs.job).to_owned()));
         problem.next_step = match jobs.error_group {
             Some(_) => problem

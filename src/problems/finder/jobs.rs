@@ -1,12 +1,13 @@
 //! Finds the schedules and open jobs that may have a problem, and has each diagnosed.
 
+use super::host_cases::host_cases;
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
-use crate::diagnosis::{
-    Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, silent_since, waiting_since,
-};
+use crate::case::Case;
+use crate::diagnosis::{Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, waiting_since};
 use crate::facts::Access;
 use crate::found::Counted;
 use crate::symptom::Title;
+use crate::workers::silent_since;
 use crate::{Subject, Symptom, text};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
@@ -46,6 +47,10 @@ impl Finder<'_> {
             .diagnosis(reader)
             .workers_of(job.tenant, job.queue, Some(&job.template.kind))
             .host;
+        if matches!(problem.subject, Subject::FailedJobs(..)) && self.needs_cases(job.tenant) {
+            let case = Case::of(&problem).named(job.template.kind.as_str());
+            problem.cases.push(case);
+        }
         self.add_late(problem);
     }
 
@@ -101,10 +106,9 @@ impl Finder<'_> {
         if job.occurrence.is_some() || is_delivery || !self.checked.insert((tenant, id.clone())) {
             return Ok(());
         }
-        for mut found in self
-            .diagnosis(reader)
-            .attempts(&job, reader.lease(tenant, id), None)
-        {
+        let diagnosis = self.diagnosis(reader);
+        let attempts = diagnosis.attempts(&job, reader.lease(tenant, id), None);
+        for mut found in attempts.chain(diagnosis.given_back(&job)) {
             let subject = self.group(reader, &job, &mut found)?;
             found.shared = Some(SharedCause::Queue(job.queue, subject.clone()));
             let problem = self.problem(reader, (tenant, job.queue), subject, None, found);
@@ -150,6 +154,16 @@ impl Finder<'_> {
                     symptom: Box::new(found.description.symptom.clone()),
                 };
                 Subject::HungJobs {
+                    tenant,
+                    queue,
+                    kind,
+                }
+            }
+            ProblemCause::Postponed => {
+                found.title = Some(Title::Name(kind.clone()));
+                // The error of an attempt that was given back is only the word "released".
+                found.description.error.clear();
+                Subject::PostponedJobs {
                     tenant,
                     queue,
                     kind,
@@ -404,6 +418,9 @@ impl Finder<'_> {
                 known.next_step.clone_from(&problem.next_step);
             }
         }
+        if self.needs_cases(tenant) {
+            problem.cases = host_cases(reader, &problem, found)?;
+        }
         self.add(problem);
         Ok(())
     }
@@ -495,6 +512,7 @@ impl Finder<'_> {
         problem.missed_at = found.missed_at;
         problem.is_consequence = found.is_consequence;
         problem.counted = counted;
+        problem.queue = Some(queue);
         problem.error_group = found.error_group;
         if found.cause == ProblemCause::Hung {
             self.obstructed.insert((tenant, queue));

@@ -1,5 +1,7 @@
 //! Renders next steps, with the commands that take them.
 
+use crate::deadlines::Expiring;
+use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, Lack, ParentFault, Workers};
 use crate::{NextStep, Scope, Symptom};
 use punctual_base::command_job::{CRONTAB_LABEL, OWN_USER_LABEL, USER_LABEL};
@@ -270,11 +272,33 @@ impl Advice<'_> {
                 .say(", then repeat it with --apply"),
             N::FreeDisk => self.say("free some space on the node's disk"),
             N::FreeMemory(part) => self.say(remedy(*part)).say(", or raise memory_limit"),
-            N::ReplaceCertificate => {
+            N::Renew(Expiring::Token(id)) => self
+                .command("run ", &format!("token rotate {id} --expires-in 90d"))
+                .say(" and give its holder the new secret, or revoke the token"),
+            N::Renew(Expiring::Calendar(id, _)) => self
+                .say("add the next dates, or remove the past ones if no more will follow; ")
+                .look("see ", &format!("calendar get {id}")),
+            N::Renew(Expiring::ZoneData(_)) => self
+                .command("upgrade Punctual, or activate newer data with ", "tzdata put"),
+            N::ReplaceCertificate | N::Renew(Expiring::Certificate(_)) => {
                 self.say("replace the certificate's files, which the node then reloads")
             }
             N::SetPeerAddress => self
                 .say("set peer_listen and peer_addr in the node's configuration, and restart it"),
+            N::ResumeBackups(missing) => self
+                .say(match missing {
+                    MissingBackup::NoSchedule(_) => "set [backup] on every node, and restart them",
+                    MissingBackup::Overdue(_) => {
+                        "check the leader's log for restarts during a backup"
+                    }
+                    MissingBackup::OnRemovedNode { .. } => {
+                        "wait five minutes for a new backup, and set backup.command to keep copies elsewhere"
+                    }
+                })
+                .command(
+                    "; if backups were switched off on purpose, run ",
+                    "backup confirm-off",
+                ),
             N::FixBackup => self.say("fix the error, and wait for the next scheduled backup"),
         }
     }

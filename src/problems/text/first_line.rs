@@ -50,6 +50,9 @@ pub fn first_line(problem: &FoundProblem, log: &str) -> String {
         }
         Symptom::Unreachable => "failed".to_owned(),
         Symptom::HungJobs { symptom, .. } => format!("may be stuck: a job {}", predicate(symptom)),
+        Symptom::PostponedJobs { age, .. } => {
+            format!("may be stuck, given back unfinished for {}", rough(*age))
+        }
         Symptom::Hung(_) => format!("may be stuck: it {}", predicate(&it.symptom)),
         Symptom::RetryingJobs { .. } => "failed repeatedly and will be retried".to_owned(),
         Symptom::FailedJobs {

@@ -133,6 +133,15 @@ pub(super) fn predicate(symptom: &Symptom) -> String {
             "of kind {kind} in queue {queue} did not finish; {example} {}",
             predicate(symptom)
         ),
+        S::PostponedJobs {
+            kind,
+            queue,
+            example,
+            age,
+        } => format!(
+            "of kind {kind} in queue {queue} did not finish; workers have been giving {example} back for {}",
+            rough(*age)
+        ),
         S::RetryingJobs { queue } => {
             format!("in queue {queue} failed repeatedly and will be retried")
         }

@@ -1,9 +1,8 @@
 //! Describes the symptoms of the cluster, and of other objects that are not jobs.
 
 use crate::EXAMINED_MAX;
-use crate::facts::ManagedGroup;
+use crate::facts::{ManagedGroup, MissingBackup};
 use crate::symptom::{SettingsOwner, SystemSymptom};
-use punctual_base::time::Timestamp;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
 use punctual_raft::MemberFault;
@@ -21,11 +20,6 @@ pub fn disk_warning(node: u64, warning: &str) -> String {
     format!("The disk of node {node} {warning}")
 }
 
-#[must_use]
-pub fn certificate_warning(node: u64, end: Timestamp) -> String {
-    format!("A certificate of node {node} is valid only until {end}")
-}
-
 pub(super) fn describe(symptom: &SystemSymptom) -> String {
     use SystemSymptom as S;
     match symptom {
@@ -33,6 +27,15 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::FiringLate(late) => format!("Schedules are firing {} late", rough(*late)),
         S::ClockUnconfirmed => UNCONFIRMED_CLOCK.to_owned(),
         S::BackupFailed(error) => format!("The scheduled backup failed {error}"),
+        S::BackupMissing(MissingBackup::NoSchedule(node)) => {
+            format!("No backups are taken, because the leader, node {node}, has no backup schedule")
+        }
+        S::BackupMissing(MissingBackup::Overdue(late)) => {
+            format!("The scheduled backup is {} overdue", rough(*late))
+        }
+        S::BackupMissing(MissingBackup::OnRemovedNode { name, node }) => format!(
+            "The only copy of the newest backup, {name}, was on node {node}, which has been removed"
+        ),
         S::CompactionBehind => SLOW_COMPACTION.to_owned(),
         S::CrontabRejected(why) => {
             format!("The edited crontab was rejected, so its previous jobs stay in effect: {why}")
@@ -52,6 +55,7 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         }
         S::NodeBehind { node, entries } => format!("Node {node} is {entries} log entries behind"),
         S::NodeWarning(text) => text.clone(),
+        S::Deadline(deadline) => super::deadline_detail(deadline),
         S::NoMemoryForDefinitions { is_of_tenant: true } => {
             "the tenant's share of the memory for definitions is used up, so new ones are rejected"
                 .to_owned()
@@ -73,6 +77,7 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::TooManyFailures => {
             format!("More than {EXAMINED_MAX} schedules or jobs have not succeeded, {INCOMPLETE}")
         }
+        S::TooManyBatches => format!("More batches are blocked than can be listed, {INCOMPLETE}"),
         S::TooManyQueues => format!("More queues have late jobs than fit in memory, {INCOMPLETE}"),
         S::TooManyAlerts(counts) => {
             let causes = counts

@@ -6,9 +6,10 @@ use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::ids::TenantNo;
+use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::Idempotency;
 use punctual_model::command::admin::{
-    PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
+    ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
 };
 use punctual_model::command::outcome::Outcome;
 
@@ -78,6 +79,23 @@ impl Apply for RecordBackup {
                 cluster.last_backup = Some(self.attempt.clone());
                 cluster.failed_backup = None;
             }
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for ExpectBackups {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let (is_expected, since) = (self.is_expected, context.now);
+        context.cluster_mut().backup_expectation = Some(BackupExpectation { is_expected, since });
+        if !is_expected {
+            context.audit(NO_TENANT, "backup.confirm_off", "cluster".to_owned())?;
         }
         Ok(Outcome::Done)
     }

@@ -108,11 +108,14 @@ fn check_token(
     within(Quota::Tokens, TOKENS_MAX as u64, live().count() as u64)
 }
 
+/// Deletes expired tokens. While there is space, those with a deadline stay, so that their notice outlasts the expiry.
 fn forget_expired(context: &mut Context<'_>) {
     let now = context.now;
+    let may_keep = context.has(feature::TOKEN_RECORDS) && context.state.tokens.len() < TOKENS_MAX;
     let rows = context.state.tokens.values();
     let over = rows
         .filter(|row| !row.is_valid_at(now))
+        .filter(|row| !may_keep || row.deadline(now).is_none())
         .map(|row| row.id.clone());
     let over: Vec<TokenId> = over.take(FORGET_MAX).collect();
     for id in over {

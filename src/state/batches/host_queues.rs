@@ -50,7 +50,9 @@ pub(super) fn of_host(
         return Ok(QueueId::new(&own).ok());
     }
     let workers = hosts::workers(&context.txn, run.tenant, name, context.now)?;
-    let queues = workers.iter().filter_map(|it| of_worker(context, run, it));
+    let queues = workers
+        .iter()
+        .filter_map(|(it, _)| of_worker(context, run, it));
     // Any worker can use this host's name as its label, so the queue with that name wins. Otherwise the latest one does.
     Ok(queues.max_by_key(|queue| queue.as_str() == own))
 }

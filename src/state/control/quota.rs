@@ -25,6 +25,7 @@ impl ResourceRegistry<'_> {
             ResourceKind::Calendar,
             ResourceKind::Schedule,
             ResourceKind::Channel,
+            ResourceKind::ConcurrencyKey,
         ] {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             count += self

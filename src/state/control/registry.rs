@@ -2,6 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
+use crate::desired_state::settings;
 use crate::memory::{MemoryState, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantId;
@@ -79,6 +80,7 @@ impl ResourceRegistry<'_> {
             ResourceKind::Calendar,
             ResourceKind::Schedule,
             ResourceKind::Channel,
+            ResourceKind::ConcurrencyKey,
         ] {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
@@ -132,6 +134,12 @@ impl ResourceRegistry<'_> {
     /// Reads a plan by its id. A caller that passes a full hash must compare it with the plan's hash.
     pub fn plan(self, id: &str) -> Result<Option<ChangePlan>, Fault> {
         read(self.0, Family::Live, &keys::plan(id))
+    }
+
+    /// Lists up to `max` plans whose id starts with `prefix`.
+    pub fn plans_starting_with(self, prefix: &str, max: usize) -> Result<Vec<ChangePlan>, Fault> {
+        let range = KeyRange::prefix(&keys::plan(prefix));
+        self.scan(&range, max, |_, bytes| value::decode(bytes))
     }
 
     /// Lists all plans, oldest first.
@@ -219,6 +227,7 @@ impl ResourceRegistry<'_> {
             ResourceKind::Channel => name
                 .channel()
                 .and_then(|(tenant, id)| Some(state.channel(&tenant, &id)?.revision)),
+            ResourceKind::ConcurrencyKey | ResourceKind::JobKind => settings::revision(state, name),
             ResourceKind::Policy | ResourceKind::Provider => None,
         };
         Ok(revision.map_or(ChangeBase::Absent, ChangeBase::Unmanaged))

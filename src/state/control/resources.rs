@@ -8,6 +8,7 @@ use super::{
 };
 use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;
+use crate::desired_state::settings::Setting;
 use crate::desired_state::{plan_status, rules};
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
@@ -19,7 +20,7 @@ use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::limits;
 use punctual_base::time::Millis;
 use punctual_model::channel::PutChannel;
-use punctual_model::command::admin::DeleteQueue;
+use punctual_model::command::admin::{DeleteQueue, PutBrake, PutKey};
 use punctual_model::command::control::{ControlRefusal, EndHolds, PlanItem, StepPlan};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
 use punctual_model::command::schedules::{DeleteSchedule, PutCalendar};
@@ -334,8 +335,28 @@ fn deletion(name: &ResourceName) -> Option<Command> {
             }
             .into()
         }),
-        ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => None,
+        ResourceKind::ConcurrencyKey => name.concurrency_key().map(|(tenant, key)| {
+            PutKey {
+                tenant,
+                key,
+                max_leased: None,
+                rate: None,
+            }
+            .into()
+        }),
+        ResourceKind::Tenant
+        | ResourceKind::Policy
+        | ResourceKind::Provider
+        | ResourceKind::JobKind => None,
     }
+}
+
+/// Removes the managed circuit breaker of a concurrency key or job kind. A queue's breaker goes with the queue.
+fn brake_deletion(row: &ResourceSpec) -> Option<Command> {
+    let is_managed = row.name.kind != ResourceKind::Queue
+        && Setting::managed_by(row.name.kind, &row.desired.spec).contains(&Setting::Brake);
+    let scope = row.name.brake_scope().filter(|_| is_managed)?;
+    Some(PutBrake { scope, spec: None }.into())
 }
 
 impl Apply for EndHolds {
@@ -369,7 +390,12 @@ impl Apply for EndHolds {
                 store(context, &ResourceSpec { held_until, ..row })?;
                 continue;
             }
+            let is_released = match brake_deletion(&row) {
+                Some(command) => body(&command).try_apply(context)?.is_err(),
+                None => false,
+            };
             let is_deleted = match deletion(name) {
+                _ if is_released => false,
                 // Someone resumed the schedule during the grace period before its deletion, so keep it.
                 Some(_) if is_active_schedule(context, name)? => false,
                 Some(command) => body(&command).try_apply(context)?.is_ok(),

@@ -40,7 +40,8 @@ pub struct CurrentResources {
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
     /// The number of further resources in the collection, which the request cannot change.
     pub omitted: usize,
-    /// Revision and canonical definition of the wanted objects that are unmanaged or have drifted.
+    /// Revision and canonical definition of the wanted objects that are unmanaged, have drifted, or get a further
+    /// managed setting.
     pub observed: BTreeMap<ResourceName, (Revision, String)>,
 }
 
@@ -132,6 +133,8 @@ pub fn plan(
         .sort_by_key(|change| match (change.name.kind, &change.after) {
             (ResourceKind::Policy, _) => (2, 0),
             (ResourceKind::Provider, Some(_)) => (0, 0),
+            // A key's limits must be in place before the schedules that use it fire.
+            (ResourceKind::ConcurrencyKey, Some(_)) => (0, ResourceKind::Calendar as u8),
             (kind, None) => (1, u8::MAX - kind as u8),
             (kind, Some(_)) => (0, kind as u8),
         });
@@ -246,7 +249,7 @@ fn of_managed(
         pinned.drain(..pinned.len().saturating_sub(limits::PINS.longest()));
     }
     let mut before = row.desired.clone();
-    if row.drift.is_some() && after.is_some() {
+    if (row.drift.is_some() || observed.is_some()) && after.is_some() {
         // An object that was deleted by force has an empty definition.
         before.spec = observed.map_or_else(|| "{}".to_owned(), String::clone);
     }

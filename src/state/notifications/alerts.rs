@@ -10,10 +10,14 @@ use crate::executions;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ChannelId, ExecutionId, QueueId, ScheduleId};
 use punctual_base::time::Millis;
-use punctual_model::alert::{AlertAction, AlertChange, OpenAlert, QUEUE, SOURCE_PREFIX};
+use punctual_model::alert::{
+    AlertAction, AlertChange, HeardChange, OpenAlert, QUEUE, SOURCE_PREFIX, is_bulletin,
+};
 use punctual_model::channel::{KIND, LABEL};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::notification::NoticeEvent;
+use punctual_store::Family;
+use punctual_store::keys::{self, ProblemRow};
 
 /// Keeps deliveries from piling up in a cluster in which no node sends them.
 const START_WITHIN: Millis = Millis::days(7);
@@ -50,7 +54,7 @@ pub(crate) fn apply(context: &mut Context<'_>, change: &AlertChange) -> Result<(
         "name": topic.name,
         "next_step": message.map(|it| &it.next_step),
         "reason": topic.cause,
-        "repeated": open.is_some_and(|it| !it.is_undelivered),
+        "repeated": open.is_some_and(|it| !it.is_undelivered) && !is_bulletin(&change.problem),
         "schedule_id": topic.schedule.as_ref().map(ScheduleId::as_str),
         "tenant": tenant.id.as_str(),
     });
@@ -68,6 +72,18 @@ pub(crate) fn apply(context: &mut Context<'_>, change: &AlertChange) -> Result<(
         is_undelivered: false,
     });
     store(context, change, alert);
+    Ok(())
+}
+
+pub(crate) fn store_heard(context: &mut Context<'_>, change: &HeardChange) -> Result<(), Fault> {
+    let name = format!("{} {}", change.channel, change.problem);
+    let key = keys::problem(change.tenant, ProblemRow::Heard, &name);
+    let tenant = context.state.tenants.get(&change.tenant);
+    let has_tenant = tenant.is_some_and(|it| it.deletion.is_none());
+    match change.heard.as_ref().filter(|_| has_tenant) {
+        Some(heard) => context.put(Family::Live, key, heard)?,
+        None => context.delete(Family::Live, key),
+    }
     Ok(())
 }
 

@@ -55,6 +55,8 @@ pub(super) fn note(
             },
             execution: None,
             error: String::new(),
+            last_at: None,
+            earlier_kinds: [].into(),
         };
         increase(context, key, row)?;
     }

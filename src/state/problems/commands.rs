@@ -9,7 +9,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::problem::{
-    AcknowledgeProblem, Acknowledgement, EvidenceChange, ReviewProblems,
+    AcknowledgeProblem, Acknowledgement, EvidenceChange, FailedJobs, ReviewProblems,
 };
 use punctual_model::schedule::ScheduleState;
 use punctual_store::keys::ProblemRow;
@@ -64,6 +64,9 @@ impl Apply for ReviewProblems {
         }
         for change in &self.alerts {
             notifications::alerts::apply(context, change)?;
+        }
+        for change in &self.heard {
+            notifications::alerts::store_heard(context, change)?;
         }
         for (tenant, id, seen) in &self.ended {
             let key = keys::problem(*tenant, ProblemRow::Acknowledgement, id);
@@ -125,6 +128,17 @@ fn store_evidence(context: &mut Context<'_>, change: &EvidenceChange) -> Result<
                 Family::Live,
                 super::failed_jobs::key_of_missing_channel(*tenant, channel),
             );
+        }
+        EvidenceChange::StepsMadeGood {
+            tenant,
+            name,
+            count,
+        } => {
+            let key = keys::problem(*tenant, ProblemRow::FailedJobs, name);
+            let row: Option<FailedJobs> = context.get(Family::Live, &key)?;
+            if row.is_some_and(|it| it.count == *count) {
+                context.delete(Family::Live, key);
+            }
         }
         EvidenceChange::OldOutcome { tenant, schedule } => {
             index_old_outcome(context, *tenant, schedule)?

@@ -2,10 +2,10 @@
 
 use super::{blockers, error_line};
 use crate::context::Context;
-use crate::dead_letter_groups::ErrorSignature;
+use crate::dead_letter_groups::{ErrorSignature, OVERFLOW_GROUP};
 use crate::http_target::http_target;
 use punctual_base::fault::Fault;
-use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX};
+use punctual_base::feature::{ALERT_NEWS, PROBLEM_ALERTS, PROBLEM_INDEX};
 use punctual_base::ids::{ChannelId, QueueNo, TenantNo};
 use punctual_model::execution::{Cause, Execution, FinalExecution, FinalReason, UNLISTED_LABEL};
 use punctual_model::problem::FailedJobs;
@@ -15,6 +15,8 @@ use punctual_store::{Family, keys};
 
 /// The messages that found no channel are counted under this prefix and the channel's name.
 const MISSING_CHANNEL: &str = "channel:";
+/// Maximum number of earlier kinds that one count remembers. A further kind is known only while its job is the latest.
+const EARLIER_KINDS_MAX: usize = 64;
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
 fn name(queue: QueueNo, group: Option<u64>, had_schedule: bool, target: Option<String>) -> String {
@@ -29,6 +31,18 @@ fn name(queue: QueueNo, group: Option<u64>, had_schedule: bool, target: Option<S
 #[must_use]
 pub fn target_in(name: &str) -> Option<&str> {
     name.split_once(' ').map(|(_, target)| target)
+}
+
+/// Whether the row `name` counts the runs of former schedules.
+#[must_use]
+pub fn counts_runs(name: &str) -> bool {
+    name.split('-').nth(1) == Some("1")
+}
+
+/// Whether the counted jobs can have unrelated errors, because their tenant had too many groups of dead letters.
+#[must_use]
+pub fn has_mixed_errors(jobs: &FailedJobs) -> bool {
+    jobs.error_group == Some(OVERFLOW_GROUP)
 }
 
 /// The name under which an open one-off job will be counted if its last attempt fails like the latest one.
@@ -101,7 +115,18 @@ pub(crate) fn increase(
     if let Some(old) = context.get::<FailedJobs>(Family::Live, &key)? {
         row.count = old.count.saturating_add(1);
         row.since = row.since.min(old.since);
+        row.earlier_kinds = old.earlier_kinds;
+        let name = keys::problem_in(&key, ProblemRow::FailedJobs).map_or("", |it| it.1);
+        if context.has(ALERT_NEWS)
+            && old.job != row.job
+            && row.error_group.is_some()
+            && !counts_runs(name)
+            && row.earlier_kinds.len() < EARLIER_KINDS_MAX
+        {
+            row.earlier_kinds.insert(old.job);
+        }
     }
+    row.last_at = row.last_at.filter(|_| context.has(ALERT_NEWS));
     context.put(Family::Live, key, &row)
 }
 
@@ -121,6 +146,8 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
         job: schedule.unwrap_or(job.template.kind.as_str()).to_owned(),
         execution: Some(job.id.clone()),
         error: error_line(job, &done.result),
+        last_at: Some(done.finished_at),
+        earlier_kinds: [].into(),
     };
     increase(context, key, row)
 }
@@ -148,6 +175,11 @@ pub(crate) fn inherit(
         count: 1,
         since: miss.due_at.shifted(status.offset),
         job: schedule.id.to_string(),
+        last_at: miss
+            .execution
+            .as_ref()
+            .and_then(|id| super::end_of_run(status, id)),
+        earlier_kinds: [].into(),
         execution: miss.execution,
         error: miss.error,
     };

@@ -16,7 +16,7 @@ use punctual_model::problem::{Miss, MissCause};
 use punctual_store::{Family, KeyRange, keys};
 
 /// Maximum number of missed hosts that one schedule remembers.
-const HOSTS_MAX: usize = 100;
+pub(crate) const HOSTS_MAX: usize = 100;
 
 /// Records which hosts missed a run on every host. Call this before the run is finished.
 pub(crate) fn note_run(

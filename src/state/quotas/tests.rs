@@ -1,18 +1,26 @@
 //! Tests that one tenant cannot use up a cluster-wide limit.
 
 use crate::apply::apply_batch;
+use crate::context::Context;
 use crate::testkit::*;
-use punctual_base::ids::{TenantNo, TokenId};
+use punctual_base::ids::{CalendarId, TenantNo, TokenId};
+use punctual_base::limits;
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, Token, TokenSpec};
+use punctual_model::batch::AddToBatch;
 use punctual_model::circuit_breaker::{BrakeScope, BrakeSpec};
-use punctual_model::command::admin::{PauseScope, PutBrake, PutKey, PutThrottle, PutToken};
+use punctual_model::command::admin::{
+    PauseScope, PutBrake, PutKey, PutTenant, PutThrottle, PutToken,
+};
 use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::schedules::PutCalendar;
 use punctual_model::command::{Command, CommandBatch, Expect};
 use punctual_model::queue::KeyState;
 use punctual_model::tenant::TenantSpec;
 use punctual_model::throttle::ThrottleSpec;
 use punctual_store::log::Position;
+use punctual_store::txn::Txn;
+use punctual_store::{Family, keys};
 
 fn world(level: u16, tenants: &[&str]) -> StateFixture {
     let mut world = StateFixture::new();
@@ -157,28 +165,30 @@ fn parked_work_of_one_tenant_leaves_key_limits_for_others() {
     assert_eq!(accepted(world, &[("default", 1), ("a", 1)], limit), [0, 1]);
 }
 
+fn token_spec(tenant: &str, parent: Option<TokenId>) -> TokenSpec {
+    TokenSpec {
+        secrets: Vec::new(),
+        roles: vec![Role::Viewer],
+        tenants: Some(vec![tenant.to_owned()]),
+        queues: None,
+        sees_payloads: false,
+        collections: Vec::new(),
+        providers: Vec::new(),
+        grants: Vec::new(),
+        invitation: None,
+        parent,
+        expires_at: None,
+        created_by: None,
+    }
+}
+
 #[test]
 fn a_tenant_leaves_tokens_for_others() {
-    fn spec(tenant: &str, parent: Option<TokenId>) -> TokenSpec {
-        TokenSpec {
-            secrets: Vec::new(),
-            roles: vec![Role::Viewer],
-            tenants: Some(vec![tenant.to_owned()]),
-            queues: None,
-            sees_payloads: false,
-            collections: Vec::new(),
-            providers: Vec::new(),
-            grants: Vec::new(),
-            invitation: None,
-            parent,
-            expires_at: None,
-        }
-    }
     let mut world = world(3, &["a", "b"]);
     for (tenant, n) in (0..8_998).map(|n| ("a", n)).chain([("b", 0)]) {
         world.state.insert_token(Token {
             id: TokenId::new(&format!("{tenant}{n}")).unwrap(),
-            spec: spec(tenant, None),
+            spec: token_spec(tenant, None),
             created_at: START,
             last_used_at: None,
             revision: Default::default(),
@@ -186,7 +196,7 @@ fn a_tenant_leaves_tokens_for_others() {
     }
     let mint = |tenant: &str, n: usize| -> Command {
         let token = TokenId::new(&format!("{tenant}0.{n}")).unwrap();
-        let spec = spec(tenant, TokenId::new(&format!("{tenant}0")).ok());
+        let spec = token_spec(tenant, TokenId::new(&format!("{tenant}0")).ok());
         PutToken {
             token,
             spec,
@@ -201,4 +211,92 @@ fn a_tenant_leaves_tokens_for_others() {
 fn the_owner_with_the_most_items_loses_its_oldest() {
     let kept = ["b", "b", "a", "a", "a", "a", "c"].into_iter().zip(0..7);
     assert_eq!(super::to_evict(kept, 4), [2, 3, 0, 4]);
+}
+
+#[test]
+fn the_tenant_calendar_token_or_batch_past_the_limit_is_rejected() {
+    let tenant = |_: &str, n: usize| -> Command {
+        PutTenant {
+            tenant: tenant_id(&format!("t{n}")),
+            spec: TenantSpec::default(),
+            expect: Expect::Any,
+        }
+        .into()
+    };
+    // The tenant `default` exists already.
+    assert_eq!(accepted(world(4, &[]), &[("", 10_000)], tenant), [9_999]);
+
+    let calendar = |tenant: &str, n: usize| -> Command {
+        PutCalendar {
+            tenant: tenant_id(tenant),
+            id: CalendarId::new(&format!("c{n}")).unwrap(),
+            spec: Some(Default::default()),
+            expect: Expect::Any,
+        }
+        .into()
+    };
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
+    let counts = accepted(world(4, &names), &names.map(|it| (it, 100)), calendar);
+    assert_eq!(counts, [[100; 10].as_slice(), &[0]].concat());
+
+    let mut nearly_full = world(4, &[]);
+    for n in 1..limits::TOKENS_MAX.max {
+        nearly_full.state.insert_token(Token {
+            id: TokenId::new(&format!("old{n}")).unwrap(),
+            spec: token_spec("default", None),
+            created_at: START,
+            last_used_at: None,
+            revision: Default::default(),
+        });
+    }
+    let token = |tenant: &str, n: usize| -> Command {
+        PutToken {
+            token: TokenId::new(&format!("new{n}")).unwrap(),
+            spec: token_spec(tenant, None),
+            expect: Expect::Absent,
+        }
+        .into()
+    };
+    assert_eq!(accepted(nearly_full, &[("default", 2)], token), [1]);
+
+    let mut nearly_full = world(4, &[]);
+    nearly_full.state.usage.entry(TENANT).or_default().batches = limits::OPEN_BATCHES.max - 1;
+    let batch = |_: &str, _: usize| -> Command { a_batch(&[]).into() };
+    assert_eq!(accepted(nearly_full, &[("default", 2)], batch), [1]);
+}
+
+#[test]
+fn a_batch_rejects_the_member_past_the_limit_and_merges_the_names_of_its_queues() {
+    let mut world = StateFixture::with_groups();
+    let id = world.create_batch(a_batch(&[]));
+    let mut row = world.batch(&id);
+    for n in 0..33 {
+        assert_eq!(row.other_queues.len(), n);
+        row.note_queue(&queue_id(&format!("mail-{n}")));
+    }
+    assert_eq!(row.other_queues, ["mail-*"]);
+
+    let position = Position {
+        term: 1,
+        leader: 1,
+        index: world.next_log_index(),
+    };
+    let entry = CommandBatch {
+        proposed_at: world.now,
+        term: 1,
+        commands: Vec::new(),
+    };
+    let mut context = Context::new(&mut world.state, Txn::new(&world.store), position, &entry);
+    let key = keys::batch(TENANT, &id);
+    let add = AddToBatch {
+        batch: id,
+        by: None,
+    };
+    for free in [1, 0] {
+        row.counts.succeeded = limits::BATCH_MEMBERS.max - free;
+        context.put(Family::Live, key.clone(), &row).unwrap();
+        let admitted = crate::batches::admit(&context, TENANT, &add).unwrap();
+        let is_full = matches!(admitted, Err(Refusal::QuotaExceeded { .. }));
+        assert!(is_full == (free == 0) && admitted.is_ok() != is_full);
+    }
 }

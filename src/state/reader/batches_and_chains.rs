@@ -7,6 +7,7 @@ use crate::{batches, hosts};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, Kind, ScheduleId, TenantNo};
 use punctual_base::limits::{CHAIN_REACH, PARENT_RESULTS_BYTES};
+use punctual_base::time::Timestamp;
 use punctual_model::batch::{BatchId, FollowUp, FollowUps, JobBatch};
 use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
@@ -110,6 +111,16 @@ impl StateReader<'_> {
 
     /// Reads the known workers that serve `tenant` on the host `name`.
     pub fn host_workers(&self, tenant: TenantNo, name: &str) -> Result<Vec<HostWorker>, Fault> {
+        let reports = self.host_reports(tenant, name)?;
+        Ok(reports.into_iter().map(|(worker, _)| worker).collect())
+    }
+
+    /// Like [`Self::host_workers`], with the time of each worker's last report.
+    pub fn host_reports(
+        &self,
+        tenant: TenantNo,
+        name: &str,
+    ) -> Result<Vec<(HostWorker, Timestamp)>, Fault> {
         hosts::workers(self.store, tenant, name, self.now())
     }
 

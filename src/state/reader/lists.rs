@@ -14,6 +14,8 @@ mod dead_letters;
 mod labels;
 mod page;
 mod prefix_scan;
+mod problem_rows;
+mod provider_steps;
 mod ready_counts;
 mod schedule_names;
 mod search;

@@ -2,15 +2,18 @@
 
 use std::ops::ControlFlow;
 
-use super::StateReader;
-use crate::history::{first_row, first_rows};
+use super::{StateReader, StoredExecution};
+use crate::history::{first_row, first_rows, probe};
 use crate::memory::read;
+use crate::problems::missed_hosts::HOSTS_MAX;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::limits::HOSTS;
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Member;
 use punctual_model::execution::{Execution, ExecutionState};
+use punctual_model::problem::ScheduleEvidence;
+use punctual_model::retention::RetentionClass;
 use punctual_store::keys::ProblemRow;
 use punctual_store::value::StoredRow;
 use punctual_store::{Direction, Family, KeyRange, keys};
@@ -62,6 +65,40 @@ impl StateReader<'_> {
         name: &str,
     ) -> Result<Option<T>, Fault> {
         read(self.store, Family::Live, &keys::problem(tenant, kind, name))
+    }
+
+    /// Like [`Self::execution`], for a job that ended at `at`. With that time, a job that has left the history costs a few
+    /// reads instead of hundreds.
+    pub fn execution_ended_at(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+        at: Option<Timestamp>,
+    ) -> Result<Option<StoredExecution>, Fault> {
+        let Some(at) = at else {
+            return self.execution(tenant, id);
+        };
+        let mut get = |family, key: &[u8]| self.store.get(family, key);
+        for class in RetentionClass::all() {
+            let found = probe(&mut get, &self.cluster, class, class.bucket(at), tenant, id)?;
+            if let Some((_, _, done)) = found {
+                return Ok(Some(StoredExecution::Final(Box::new(done))));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The state of an execution that has not finished. It does not search the history.
+    pub fn open_state(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+    ) -> Result<Option<ExecutionState>, Fault> {
+        let job: Option<Execution> = read(self.store, Family::Live, &keys::execution(tenant, id))?;
+        Ok(job.map(|it| match self.lease(tenant, id) {
+            Some(_) => ExecutionState::Leased,
+            None => it.state,
+        }))
     }
 
     /// Whether the leader has found that the tenant's jobs in `queue` fall further and further behind.
@@ -136,6 +173,35 @@ impl StateReader<'_> {
         Ok(self.store.get(Family::Live, &key)?.is_some())
     }
 
+    /// The hosts that missed a schedule's latest missed run, but that its full `evidence` could not remember. Returns at most
+    /// as many as the evidence holds.
+    pub fn further_missed_hosts(
+        &self,
+        tenant: TenantNo,
+        evidence: &ScheduleEvidence,
+    ) -> Result<Vec<String>, Fault> {
+        let run = evidence.miss.as_ref().and_then(|it| it.execution.as_ref());
+        let Some(run) = run.filter(|_| evidence.missed_hosts.len() >= HOSTS_MAX) else {
+            return Ok(Vec::new());
+        };
+        let mut found = Vec::new();
+        for host in self.hosts_of_run(tenant, run)? {
+            if found.len() < HOSTS_MAX
+                && host.end == Some(ExecutionState::Expired)
+                && !evidence.missed_hosts.contains_key(&host.name)
+                && !self.host_workers(tenant, &host.name)?.is_empty()
+            {
+                found.push(host.name);
+            }
+        }
+        Ok(found)
+    }
+
+    fn hosts_of_run(&self, tenant: TenantNo, run: &ExecutionId) -> Result<Vec<Member>, Fault> {
+        let range = KeyRange::prefix(&keys::member(tenant, run, ""));
+        first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())
+    }
+
     /// The jobs of a run on every host that have the final state `end`, or that have not finished.
     pub fn host_jobs(
         &self,
@@ -143,9 +209,7 @@ impl StateReader<'_> {
         run: &ExecutionId,
         end: Option<ExecutionState>,
     ) -> Result<Vec<ExecutionId>, Fault> {
-        let range = KeyRange::prefix(&keys::member(tenant, run, ""));
-        let members: Vec<Member> =
-            first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())?;
+        let members = self.hosts_of_run(tenant, run)?;
         let found = members.into_iter().filter(|member| member.end == end);
         Ok(found.filter_map(|member| member.execution).collect())
     }

@@ -91,6 +91,7 @@ impl Model {
             AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),
             AdminCommand::StartWriteEpoch(c) => Ok(self.start_write_epoch(c)),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
+            AdminCommand::ExpectBackups(c) => Ok(self.expect_backups(c.is_expected)),
             AdminCommand::PutStateLimits(c) => {
                 self.cluster.state_limits = c.limits;
                 Ok(Outcome::Done)

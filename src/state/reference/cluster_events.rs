@@ -1,6 +1,7 @@
 //! Models the recording of membership changes and scheduled backups.
 
 use super::Model;
+use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::admin::{RecordBackup, RecordMembers};
 use punctual_model::command::outcome::Outcome;
 
@@ -24,6 +25,15 @@ impl Model {
         }
         for node in before.keys().filter(|node| !after.contains_key(node)) {
             self.audit(0, "member.remove", node.to_string());
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn expect_backups(&mut self, is_expected: bool) -> Outcome {
+        let since = self.now;
+        self.cluster.backup_expectation = Some(BackupExpectation { is_expected, since });
+        if !is_expected {
+            self.audit(0, "backup.confirm_off", "cluster".to_owned());
         }
         Outcome::Done
     }

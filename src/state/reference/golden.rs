@@ -25,6 +25,7 @@ use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::rows;
 use punctual_base::record::{ADDED, LEVEL};
 use punctual_model::access::Token;
+use punctual_model::alert::HeardProblem;
 use punctual_model::batch::{FollowUps, JobBatch, Member};
 use punctual_model::calendars::{Calendar, CalendarUse, Zones};
 use punctual_model::chain::{Followers, Join};
@@ -131,7 +132,7 @@ fn print(line: &GoldenLine) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
-            Throttle JobBatch Member FollowUps Followers Join Host FailedJobs Acknowledgement
+            Throttle JobBatch Member FollowUps Followers Join Host FailedJobs Acknowledgement HeardProblem
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord

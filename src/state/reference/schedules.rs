@@ -148,8 +148,10 @@ impl Model {
             Some(former) => (self.replaced(command, former, queue), Written::Updated),
         };
         let target = self.schedule_name(tenant, &command.id);
-        if did == Written::Updated {
-            self.audit(tenant, "schedule.put", target);
+        if let Some(former) = &present {
+            let detail = (self.cluster.has(punctual_base::feature::AUDITED_EDITS))
+                .then(|| crate::schedules::edit_summary(&former.row, &planned.row));
+            self.audit_detail(tenant, "schedule.put", target, detail);
         } else if matches!(self.caller.actor, Actor::Named(_)) || self.caller.reason.is_some() {
             self.audit(tenant, "schedule.create", target);
         } else {

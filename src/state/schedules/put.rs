@@ -301,10 +301,14 @@ fn replace(
     if queue != former.queue {
         context.move_schedule(former.queue, queue, schedule.tenant)?;
     }
-    context.audit(
+    let detail = context
+        .has(feature::AUDITED_EDITS)
+        .then(|| super::edit_summary(former, &schedule));
+    context.audit_detail(
         schedule.tenant,
         "schedule.put",
         target(&command.tenant, &command.id),
+        detail,
     )?;
     Ok(schedule_outcome(Written::Updated, &schedule))
 }

@@ -2,6 +2,7 @@
 
 use super::{StateVerifier, row_name};
 use punctual_base::fault::Fault;
+use punctual_model::alert::HeardProblem;
 use punctual_model::execution::Execution;
 use punctual_model::problem::{Acknowledgement, FailedJobs};
 use punctual_model::schedule::{ScheduleState, ScheduleStatus};
@@ -23,6 +24,10 @@ impl StateVerifier<'_> {
         } else if is(ProblemRow::FailedJobs) {
             return self
                 .decode::<FailedJobs>(Family::Live, key, bytes)
+                .map(drop);
+        } else if is(ProblemRow::Heard) {
+            return self
+                .decode::<HeardProblem>(Family::Live, key, bytes)
                 .map(drop);
         } else if is(ProblemRow::Backlog) {
             true

@@ -17,6 +17,8 @@ pub enum ProblemRow {
     Job = b'e',
     /// See [`missed_host`].
     MissedHost = b'h',
+    /// A problem that a channel has heard of. The name is the channel, a space and the problem's id.
+    Heard = b'n',
     /// A paused schedule.
     Paused = b'p',
     /// An open execution of a schedule.

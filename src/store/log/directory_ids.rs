@@ -300,4 +300,16 @@ mod tests {
             assert!(DirectoryIds::open(dir.path(), 8).is_err(), "byte {at}");
         }
     }
+
+    #[test]
+    fn the_node_past_the_limit_is_an_error() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let directory_ids = DirectoryIds::open(dir.path(), 7).expect("a first start");
+        let earlier = (1..10_000).map(|node| (node, node));
+        directory_ids.known.lock().nodes.extend(earlier);
+        assert!(directory_ids.check_or_record(10_000, 1, 0).is_ok());
+        assert!(directory_ids.check_or_record(10_001, 1, 0).is_err());
+        let again = DirectoryIds::open(dir.path(), 8).expect("a second start");
+        assert_eq!(again.last_node(), Some(10_000));
+    }
 }

@@ -40,8 +40,9 @@ fn wrong_types_unknown_fields_and_bad_durations_have_pointers() {
             "expected a string",
         ),
         (r#"{"command":"ls"}"#, "/command", r#"such as {"shell""#),
-        (r#"[]"#, "", "expected struct Schedule"),
-        (r#"{"retry":[3]}"#, "/retry", "expected struct RetryPolicy"),
+        (r#"[]"#, "", "expected an object with the fields"),
+        (r#"{"retry":[3]}"#, "/retry", "max_attempts"),
+        (r#"{"misfire":"fire_all"}"#, "/misfire", "fields policy, "),
         (r#"{"labels":["a"]}"#, "/labels", "expected a map"),
         (
             r#"{"rule":{"exclude_dates":["2026-01-01",7]}}"#,
@@ -61,7 +62,11 @@ fn input_is_quoted_whole_up_to_the_limit_and_shortened_beyond_it() {
     let longest = "x".repeat(256);
     let shortened = format!("{longest}…");
     for (body, pointer, detail) in [
-        (r#""?""#, "", r#"invalid type: string "?", expected struct"#),
+        (
+            r#""?""#,
+            "",
+            r#"invalid type: string "?", expected an object"#,
+        ),
         (r#"{"?":1}"#, "/?", r#"unknown field "?"; the valid"#),
         (
             r#"{"priority":"?"}"#,

@@ -8,9 +8,9 @@ use punctual_base::ids::CalendarId;
 use punctual_base::rule::CalendarSpec;
 use punctual_base::time::date::CivilDate;
 use punctual_calendar::CalendarDays;
-use punctual_wire::{self as wire, limits};
+use punctual_wire::{limits, v1};
 
-pub fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
+pub fn spec(body: v1::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
     let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     same_as_path(
         &mut issues,
@@ -57,14 +57,13 @@ pub fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error
 }
 
 /// Converts a calendar's definition for a response.
-pub fn spec_out(spec: &CalendarSpec) -> wire::Calendar {
+pub fn spec_out(spec: &CalendarSpec) -> v1::Calendar {
     let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
-    wire::Calendar {
-        description: Some(spec.description.clone()),
-        exclude_rules: Some(spec.exclude_rules.clone()),
-        include_rules: Some(spec.include_rules.clone()),
-        exclude_dates: texts(&spec.exclude_dates),
-        include_dates: texts(&spec.include_dates),
-        ..wire::Calendar::default()
-    }
+    let mut out = v1::Calendar::default();
+    out.description = Some(spec.description.clone());
+    out.exclude_rules = Some(spec.exclude_rules.clone());
+    out.include_rules = Some(spec.include_rules.clone());
+    out.exclude_dates = texts(&spec.exclude_dates);
+    out.include_dates = texts(&spec.include_dates);
+    out
 }

@@ -68,6 +68,7 @@ impl NotifyOwnerKind {
             NoticeEvent::Problems
             | NoticeEvent::ClusterProblems
             | NoticeEvent::DailyReminder
+            | NoticeEvent::DailyDigest
             | NoticeEvent::Recommended => self == Self::Tenant,
             NoticeEvent::NotSucceeded => self == Self::Schedule,
             NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::CircuitBreaker,
@@ -184,6 +185,7 @@ pub fn shared(
     for option in [
         NoticeEvent::ClusterProblems,
         NoticeEvent::DailyReminder,
+        NoticeEvent::DailyDigest,
         NoticeEvent::Recommended,
     ] {
         if notify.on.contains(&option) && !notify.wants(NoticeEvent::Problems) {

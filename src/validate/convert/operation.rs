@@ -316,6 +316,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
             failed: made.failed,
         },
         sample: Vec::new(),
+        managed: None,
         scan_cursor: None,
     }
     .into()

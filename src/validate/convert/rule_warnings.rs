@@ -3,15 +3,18 @@
 //! Schedules with the same warning share one entry, so that a common warning cannot hide a rare one.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::convert::json::is_small_enough_to_parse;
 use crate::convert::rule::{self, RuleContext};
 use crate::field_errors::{FieldPath, ValidationErrors};
-use punctual_base::time::Timestamp;
-use punctual_calendar::ZoneData;
+use punctual_base::command_job::CRONTAB_LABEL;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_model::control::{NATIVE, PlannedChange};
 use punctual_wire::{Manifest, ResourceKind, Rule, Warning, limits, v1};
 
@@ -23,6 +26,24 @@ const NAMED_MAX: usize = 5;
 const BATCH_RULES_MAX: usize = 100;
 /// The warnings that recommend something that standard cron lacks.
 const NATIVE_ADVICE: [&str; 4] = ["day_rule_and", "day_rule_or", "short_months", "uneven_step"];
+/// The shortest gap of a monthly rule whose runs roll around holidays.
+const MONTHLY: Millis = Millis::days(22);
+
+/// Suggests `long_history` for a schedule that does not set it, if its rule fires monthly or less often.
+#[must_use]
+pub fn short_history(rule: &CompiledRule, now: Timestamp) -> Option<Warning> {
+    let mut at = rule.next(now)?.nominal;
+    for _ in 0..2 {
+        let next = rule.next(at)?.nominal;
+        at = Some(next).filter(|next| next.since(at) >= MONTHLY)?;
+    }
+    Some(Warning {
+        code: "short_history".to_owned(),
+        detail: "by default, a successful run and its log are deleted after 3 days, long before the next run; set \
+            long_history (--long-history) to keep them, or set it to false to hide this warning"
+            .to_owned(),
+    })
+}
 
 /// Returns the warnings about the schedules in `manifests`.
 #[must_use]
@@ -68,18 +89,17 @@ fn of_spec(
     #[derive(Deserialize)]
     struct Native {
         rule: Rule,
+        long_history: Option<IgnoredAny>,
+        command: Option<IgnoredAny>,
     }
     #[derive(Deserialize)]
     struct External {
         cron: String,
     }
     if provider == NATIVE {
-        return of_rule(
-            serde_json::from_str::<Native>(spec).ok()?.rule,
-            identity,
-            zones,
-            now,
-        );
+        let it: Native = serde_json::from_str(spec).ok()?;
+        let checks_history = it.long_history.is_none() && it.command.is_none();
+        return of_rule(it.rule, identity, zones, now, checks_history);
     }
     // The provider decides the default time zone and what happens at a clock change, so neither gets a warning.
     let rule = Rule {
@@ -87,7 +107,7 @@ fn of_spec(
         time_zone: Some("UTC".to_owned()),
         ..Rule::default()
     };
-    let mut warnings = of_rule(rule, identity, zones, now)?;
+    let mut warnings = of_rule(rule, identity, zones, now, false)?;
     for warning in &mut warnings {
         if NATIVE_ADVICE.contains(&warning.code.as_str()) {
             warning
@@ -116,9 +136,14 @@ pub fn of_batch(
     }
     grouped(checked.into_iter().filter_map(|it| {
         let name = it.schedule_id.as_deref()?;
+        let mut required = it.requires.iter().flatten();
+        let checks_history = it.long_history.is_none()
+            && it.command.is_none()
+            && required.all(|(label, _)| label != CRONTAB_LABEL);
+        let identity = format!("{tenant}/{name}");
         Some((
             name,
-            of_rule(it.rule.clone(), &format!("{tenant}/{name}"), zones, now)?,
+            of_rule(it.rule.clone(), &identity, zones, now, checks_history)?,
         ))
     }))
 }
@@ -129,6 +154,7 @@ fn of_rule(
     identity: &str,
     zones: &ZoneData,
     now: Timestamp,
+    checks_history: bool,
 ) -> Option<Vec<Warning>> {
     // A calendar may not exist yet.
     (rule.calendars, rule.roll) = (None, None);
@@ -153,19 +179,26 @@ fn of_rule(
         rule,
         context,
     )?;
-    Some(rule::warnings(&compiled, now))
+    let mut warnings = rule::warnings(&compiled, now);
+    if checks_history {
+        warnings.extend(short_history(&compiled, now));
+    }
+    Some(warnings)
 }
 
 fn grouped<N: Borrow<str> + Clone + Display>(
     schedules: impl Iterator<Item = (N, Vec<Warning>)>,
 ) -> Vec<Warning> {
     let mut groups: Vec<(Warning, N, Vec<N>)> = Vec::new();
+    let mut left_out = BTreeMap::<String, u64>::new();
     for (name, warnings) in schedules {
         for warning in warnings {
             if let Some((_, _, others)) = groups.iter_mut().find(|it| it.0 == warning) {
                 others.push(name.clone());
             } else if groups.iter().filter(|it| it.0.code == warning.code).count() < PER_CODE_MAX {
                 groups.push((warning, name.clone(), Vec::new()));
+            } else {
+                *left_out.entry(warning.code).or_default() += 1;
             }
         }
     }
@@ -182,5 +215,9 @@ fn grouped<N: Borrow<str> + Clone + Display>(
                 detail: format!("{first}: {detail}{also}"),
             }
         });
-    named.collect()
+    let counted = left_out.into_iter().map(|(code, count)| Warning {
+        detail: format!("further warnings with the code {code} are not listed: {count}"),
+        code,
+    });
+    named.chain(counted).collect()
 }

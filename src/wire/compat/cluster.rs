@@ -1,5 +1,7 @@
 //! Keeps the types of earlier releases for the cluster's status.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -57,5 +59,21 @@ released! {
         pub more: u64,
         pub hour: Option<Activity>,
         pub minutes: Vec<Activity>,
+    }
+}
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct Worker: from Worker {
+        pub worker_id: String,
+        pub queues: Vec<String>,
+        pub first_seen_at: Option<Instant>,
+        pub last_seen_at: Option<Instant>,
+        pub leased: u32,
+        pub polling: u32,
+        pub draining: bool,
+        pub labels: BTreeMap<String, String>,
+        pub kinds: Option<Vec<String>>,
     }
 }

@@ -238,6 +238,14 @@ released! {
 }
 
 released! {
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct RotateToken: from and into RotateToken {
+        pub keep_old: Option<Span>,
+    }
+}
+
+released! {
     #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
     pub struct NewToken: from NewToken {
         pub secret: String,

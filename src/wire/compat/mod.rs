@@ -44,12 +44,14 @@ macro_rules! released {
     (@convert $value:expr, $convert:ident) => { $convert($value) };
 }
 
+mod calendars;
 mod cluster;
 mod control;
 mod executions;
 mod extended;
 mod schedules;
 
+pub use calendars::*;
 pub use cluster::*;
 pub use control::*;
 pub use executions::*;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Any, NamedTuple, cast
 
@@ -11,6 +12,8 @@ from .client import Client
 from .errors import Refused
 
 _REMEMBERED_MAX = 10_000
+
+log = logging.getLogger("punctual")
 
 
 class Declared(NamedTuple):
@@ -50,9 +53,11 @@ def write(client: Client, tenant: str, limits: Declared) -> None:
             body = {"max_leased": current.get("max_leased"), "rate": current.get("rate"), **changes}
             client.put_key(tenant, limits.key, cast(KeyLimits, body))
     except Refused as error:
-        fix = "; use a token with the operator role, or set the same limits with `punctual key put`"
-        error.args = (f"cannot set the limits of the key {limits.key!r}: {error}{fix if error.status == 403 else ''}",)
-        raise
+        if error.code != "managed_by_manifest":
+            fix = "; use a token with the operator role, or set the same limits with `punctual key put`"
+            error.args = (f"cannot set the limits of the key {limits.key!r}: {error}{fix if error.status == 403 else ''}",)
+            raise
+        log.warning("concurrency key %r: a manifest manages it, so this code does not change its limits", limits.key)
     if len(client._key_limits) >= _REMEMBERED_MAX:
         client._key_limits.clear()
     client._key_limits[tenant, limits.key] = limits

@@ -32,6 +32,8 @@ pub(super) async fn run(
         warnings.extend(page.warnings());
         total.matched += page.value.matched;
         total.left = total.matched;
+        let managed = total.managed.into_iter().chain(page.value.managed);
+        total.managed = managed.reduce(u64::saturating_add);
         total.at_least = page.value.at_least;
         total.scan_cursor = page.value.scan_cursor;
         total.sample.extend(page.value.sample);

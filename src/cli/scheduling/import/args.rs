@@ -34,6 +34,14 @@ pub(crate) enum ImportCommand {
         /// Time zone of kube-controller-manager, used for CronJobs without a timeZone.
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
+        /// Make each run name its CronJob, instead of carrying a copy of the Job. `punctual worker --kubernetes` then takes
+        /// the template from the live CronJob, and Kubernetes retries the pods.
+        #[arg(long)]
+        by_name: bool,
+        /// Do not pause an existing schedule because its CronJob is suspended. Use it to import again after you have
+        /// suspended the originals.
+        #[arg(long)]
+        keep_active: bool,
     },
     /// Import EventBridge Scheduler schedules from the output of `aws scheduler get-schedule`.
     Eventbridge(ImportFileArgs),

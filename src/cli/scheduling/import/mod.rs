@@ -23,6 +23,7 @@ use punctual_crontab::{self as crontab, Job, Known, Plan};
 use punctual_import::crontabs::{WAIT_FOR_WORKER, check_job_limit, compile, print_warnings};
 pub(crate) use punctual_import::server::{self, now};
 use punctual_import::{self as import, Context, Entry, Format, Reading};
+use punctual_wire::ScheduleResult;
 
 mod args;
 mod files;
@@ -93,6 +94,15 @@ pub(crate) async fn run(
     if reached {
         legacy_imports::take_over(&mut files, &mut earlier, &args.queue, &client).await?;
     }
+    if matches!(
+        what,
+        ImportCommand::Kubernetes {
+            keep_active: true,
+            ..
+        }
+    ) {
+        keep_active(&mut files, &earlier);
+    }
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
     check_job_limit(entries.len())?;
     let mut low_disk = None;
@@ -122,7 +132,11 @@ pub(crate) async fn run(
         }
         false => Vec::new(),
     };
-    let refused = outcomes.iter().any(|o| o.outcome.is_none())
+    // A line whose schedule a manifest manages fails the import, but does not keep the others from being pruned.
+    let is_managed = |o: &ScheduleResult| o.result.problem.as_ref().is_some_and(server::is_managed);
+    let refused = outcomes
+        .iter()
+        .any(|o| o.outcome.is_none() && !is_managed(o))
         || files.iter().any(|f| !f.reading.refusals.is_empty())
         || found.skipped.iter().any(|s| s.in_doubt);
     let mut gone = find_orphans(earlier, &entries);
@@ -148,11 +162,23 @@ pub(crate) async fn run(
         gone: &gone,
     };
     ImportReport::new(inputs, &outcomes, now, &zones, args.apply).print(output);
-    Ok(if refused {
+    Ok(if refused || outcomes.iter().any(is_managed) {
         Code::Unsuccessful
     } else {
         Code::Ok
     })
+}
+
+/// Ignores `suspend` for the schedules that are active. A CronJob that was suspended at its first import stays paused.
+fn keep_active(files: &mut [ParsedFile], earlier: &PreviousImports) {
+    let active = earlier
+        .values()
+        .flatten()
+        .filter(|it| it.paused_for.is_none());
+    let active: BTreeSet<&str> = active.map(|it| it.schedule_id.as_str()).collect();
+    for entry in files.iter_mut().flat_map(|it| &mut it.reading.entries) {
+        entry.paused &= !active.contains(entry.id());
+    }
 }
 
 fn compare_file(files: &[ParsedFile], zones: &ZoneData, output: &Output) -> Result<Code, Failure> {
@@ -211,6 +237,7 @@ fn read(
             time_zone: &time_zone,
             user: machine.and_then(|m| m.user.as_deref()),
             wait_for_worker: machine.map_or(Millis::ZERO, SourceHostArgs::wait),
+            names_cronjobs: matches!(what, ImportCommand::Kubernetes { by_name: true, .. }),
             zones,
             now,
         };
@@ -324,13 +351,26 @@ fn check_prune_all(what: &ImportCommand) -> Result<(), Failure> {
 }
 
 async fn prune(gone: &mut [OrphanedSchedule], apply: bool, client: &Client) -> Result<(), Failure> {
+    let mut first_managed = None;
     for gone in gone {
+        let id = &gone.known.schedule_id;
         if apply {
-            server::remove(&gone.known.schedule_id, client).await?;
+            match server::remove(id, client).await {
+                Err(Failure::Request(Error::Problem(mut problem)))
+                    if server::is_managed(&problem) =>
+                {
+                    problem.detail = format!(
+                        "the other schedules were imported and pruned, but {id} stays: {}",
+                        problem.detail
+                    );
+                    first_managed.get_or_insert(problem);
+                }
+                removed => removed?,
+            }
         }
         gone.outcome = if apply { "removed" } else { "would be removed" };
     }
-    Ok(())
+    first_managed.map_or(Ok(()), |problem| Err(Error::Problem(problem).into()))
 }
 
 /// Returns the time zone from `--time-zone`, or else this machine's.

@@ -406,3 +406,17 @@ async fn operations_are_listed_and_history_outlives_a_deletion() {
     site.admin.apply(many(1, "two"), &[]).await;
     assert_eq!(versions().await, [1, 2, 1]);
 }
+
+#[tokio::test]
+async fn the_operation_past_the_limit_replaces_the_oldest() {
+    let mut site = FakeProvider::current(json!([job("a", "0")])).await;
+    for version in 2..=23 {
+        site.work(1).await;
+        let manifests = json!([job("a", &version.to_string())]);
+        site.admin.apply(manifests, &[]).await;
+    }
+    let listed = site.admin.get(&format!("{A}/operations")).await;
+    let versions = listed["items"].as_array().unwrap().iter();
+    let versions = versions.map(|it| it["resource_version"].as_u64().unwrap());
+    assert!(versions.eq((3..=23).rev()), "{listed}");
+}

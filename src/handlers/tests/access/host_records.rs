@@ -87,6 +87,40 @@ async fn a_host_that_never_connected_can_be_retired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_on_every_host_names_the_joined_hosts_that_have_not_connected() {
+    let admin = TestUser::upgraded().await;
+    let db1 = joined(&admin, "db1").await;
+    assert_eq!(admin.get(HOSTS).await["items"][0]["state"], "joined");
+    assert_eq!(admin.get("/v1/overview").await["warnings"], Value::Null);
+    let path = "/v1/tenants/default/schedules/patch";
+    let patch = json!({"rule": {"cron": "@daily"}, "each": "host", "command": {"shell": "id"}});
+    let saved = admin.ask("PUT", path, patch).await.must(201).body;
+    let warning = "leave out db1, which has joined";
+    assert_eq!(saved.to_string().matches(warning).count(), 1, "{saved}");
+    for page in [path, "/v1/overview", "/v1/problems"] {
+        assert!(
+            admin.get(page).await.to_string().contains(warning),
+            "{page}"
+        );
+    }
+    let stranger = json!({"token": "a", "roles": ["viewer"], "tenants": ["a-1"]});
+    let secret = created(&admin.0, &admin.1, &stranger.to_string()).await;
+    let seen = TestUser(admin.0.clone(), secret).get("/v1/problems").await;
+    assert!(
+        seen["items"].is_array() && seen["warnings"].is_null(),
+        "{seen}"
+    );
+
+    claim(&db1, "cron-db1", "db1").await;
+    assert_eq!(admin.get("/v1/overview").await["warnings"], Value::Null);
+    for n in 0..12 {
+        joined(&admin, &format!("web{n:02}")).await;
+    }
+    let many = admin.get("/v1/overview").await["warnings"].to_string();
+    assert!(many.contains("web09 and 2 more"), "{many}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn schedules_are_listed_by_the_host_that_they_target() {
     let admin = TestUser::upgraded().await;
     for (name, mut body) in [

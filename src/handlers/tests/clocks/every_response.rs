@@ -138,12 +138,12 @@ impl Run {
 
     async fn record_backup(&self) {
         let api = &self.node.api;
-        api.expect_backups();
         let attempt = BackupAttempt {
             started_at: api.leader.now(),
             node: api.config.node,
             name: "backup".to_owned(),
             error: None,
+            is_uploaded: None,
         };
         let record = Envelope::leader(RecordBackup { attempt }.into());
         api.leader.submit(vec![record]).await.unwrap();

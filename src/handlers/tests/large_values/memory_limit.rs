@@ -365,7 +365,9 @@ async fn a_tenant_with_many_late_queues_does_not_hide_the_problems_of_another() 
     }
     tokio::time::sleep(std::time::Duration::from_secs(11)).await;
     let rights = punctual_api::access::CallerPermissions::everything();
-    let all = crate::problems::find_all(&node.api, &rights).unwrap();
+    let facts = crate::problems::system_facts(&node.api, &rights).unwrap();
+    let mut finder = crate::problems::finder(&node.api, &rights);
+    let all = finder.all(&facts).unwrap();
     let causes = |tenant| {
         let own = all
             .iter()

@@ -1,5 +1,8 @@
 //! Tests that a channel which follows problems gets one message for each fault, one for its repair, and no other.
 
+mod deadlines;
+mod news;
+mod one_off_jobs;
 mod rules;
 
 use serde_json::{Value, json};
@@ -399,7 +402,8 @@ async fn problems_beyond_the_limit_share_one_summary() {
     )
     .await;
     let sent = site.idle(3, 10).await;
-    assert_eq!(sent.len(), 257);
+    assert_eq!(sent.len(), 258);
+    assert!(sent[257].starts_with("news: "), "{}", sent[257]);
     assert_eq!(
         sent.iter().filter(|it| it.starts_with("too_many")).count(),
         1

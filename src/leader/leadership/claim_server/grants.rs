@@ -308,7 +308,7 @@ fn note_lateness(term: &TermContext, granted: &[Granted]) {
             let late = lease.granted_at.since(execution.due_at);
             term.shared
                 .metrics
-                .record_lateness(lease.queue, lease.tenant, late);
+                .record_lateness((lease.queue, lease.tenant), late, now);
             term.shared.metrics.hour.lock().start(now, late);
         }
     }

@@ -288,3 +288,17 @@ fn many_hosts_are_listed_in_several_steps_and_each_once() {
     assert_eq!(world.batch(&run).counts.total(), 163);
     assert_eq!(running(&world), ["a"]);
 }
+
+#[test]
+fn a_host_with_too_many_different_workers_keeps_the_latest() {
+    let mut world = StateFixture::with_groups();
+    let worker = |n: u64| HostWorker {
+        queues: [queue_id(&format!("q{n}"))].into(),
+        ..a_host("a")
+    };
+    for n in 0..9 {
+        note(&mut world, vec![worker(n)]);
+    }
+    let kept = world.read(|reader| reader.host_workers(TENANT, "a"));
+    assert_eq!(kept.expect("reads"), Vec::from_iter((1..9).map(worker)));
+}

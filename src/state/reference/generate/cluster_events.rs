@@ -6,7 +6,7 @@ use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{
-    PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
+    ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
 };
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
@@ -35,11 +35,17 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
         let (client, epoch) = ([0xee; 16], *dice.pick(&[1, 2, 500]));
         return StartWriteEpoch { client, epoch }.into();
     }
+    let expects_backups = model.cluster.has(feature::EXPECTED_BACKUPS);
+    if expects_backups && dice.once_in(2) {
+        let is_expected = dice.once_in(2);
+        return ExpectBackups { is_expected }.into();
+    }
     let attempt = BackupAttempt {
         started_at: model.now,
         node: 1,
         name: "nightly".to_owned(),
         error: dice.maybe(|_| "the disk is full".to_owned()),
+        is_uploaded: expects_backups.then(|| dice.once_in(2)),
     };
     RecordBackup { attempt }.into()
 }

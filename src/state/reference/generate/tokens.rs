@@ -46,6 +46,8 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
                 grants: Vec::new(),
                 invitation: (model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(2))
                     .then(|| invitation(dice)),
+                created_by: (model.cluster.has(feature::TOKEN_RECORDS) && dice.once_in(2))
+                    .then(ops),
                 parent: token.as_str().starts_with("ops.").then(ops),
                 expires_at: dice.once_in(3).then(|| later(dice)),
             };

@@ -352,3 +352,27 @@ async fn a_missing_channel_is_a_problem_from_its_first_lost_message_until_it_is_
     site.put("s", rarely()).await;
     assert_eq!(site.causes().await, ["failed"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_joins_a_failing_run_with_another_error_is_news() {
+    let site = Site::followed(rarely()).await;
+    for host in ["a", "b"] {
+        site.serve(host, None).await;
+    }
+    let on_all = json!({"rule": {"every": "9d"}, "each": "host", "command": {"shell": "dump", "user": "ann"}});
+    site.send("PUT schedules/all", on_all).await;
+    for (error, lines) in [
+        (None, &["all on a failed: no tape"][..]),
+        (Some("no tape"), &[]),
+        (
+            Some("no space"),
+            &["all on b failed 3 times in a row: no space"],
+        ),
+    ] {
+        site.post("schedules/all:trigger").await;
+        site.node.cluster.pass(2_000).await;
+        site.serve("a", Some("no tape")).await;
+        site.serve("b", error).await;
+        assert_eq!(site.first_lines().await, lines);
+    }
+}

@@ -1,0 +1,90 @@
+//! Decides whether the cluster expects scheduled backups, and whether one is missing.
+
+use std::time::Duration;
+
+use crate::Api;
+use punctual_base::feature;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::CompiledRule;
+use punctual_model::cluster::ClusterState;
+use punctual_problems::facts::MissingBackup;
+
+/// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
+pub const RETRY: Millis = Millis::minutes(5);
+
+/// The backup settings of a node that has a schedule.
+pub struct BackupSchedule {
+    pub rule: CompiledRule,
+    pub timeout: Duration,
+    /// Whether a command stores each backup elsewhere.
+    pub uploads: bool,
+}
+
+impl BackupSchedule {
+    /// The first scheduled time after the latest attempt, as users see it. `None` if the schedule has ended. The first
+    /// backup is due at once, so that a wrong setting shows immediately.
+    #[must_use]
+    pub fn next(&self, cluster: &ClusterState) -> Option<Timestamp> {
+        let latest = cluster.failed_backup.as_ref();
+        let Some(latest) = latest.or(cluster.last_backup.as_ref()) else {
+            return Some(Timestamp::MIN);
+        };
+        let fire = self.rule.next(cluster.corrections.shown(latest.started_at));
+        fire.map(|it| it.nominal)
+    }
+
+    /// How long the next backup has been due, once it should have succeeded or failed. A node that dies during each
+    /// backup records no failure.
+    fn overdue(&self, cluster: &ClusterState, now: Timestamp) -> Option<Millis> {
+        let since = cluster.backup_expectation.map(|it| it.since);
+        let since = since.map(|at| cluster.corrections.shown(at));
+        let due = self.next(cluster).max(since)?;
+        let late = cluster.corrections.shown(now).since(due);
+        let is_overdue = u128::from(late.0) > self.timeout.as_millis() + u128::from(RETRY.0);
+        (due != Timestamp::MIN && is_overdue).then_some(late)
+    }
+}
+
+/// Whether the cluster should be taking scheduled backups.
+#[must_use]
+pub fn are_expected(api: &Api) -> bool {
+    let remembered = {
+        let cluster = &api.replica.memory().cluster;
+        // Earlier results count only at a feature level at which an admin can confirm that backups are off.
+        let has_results = cluster.has(feature::EXPECTED_BACKUPS)
+            && (cluster.last_backup.is_some() || cluster.failed_backup.is_some());
+        let stored = cluster.backup_expectation.map(|it| it.is_expected);
+        stored.or(has_results.then_some(true))
+    };
+    remembered.unwrap_or_else(|| {
+        api.backup_schedule.get().is_some() || api.settings.backup_of_another_member(api).is_some()
+    })
+}
+
+/// Says why an expected backup is missing, apart from a failed attempt. Only the leader can tell.
+#[must_use]
+pub fn missing(api: &Api) -> Option<MissingBackup> {
+    if !are_expected(api) {
+        return None;
+    }
+    let (members, now) = (api.consensus.status().members, api.leader.now());
+    let cluster = &api.replica.memory().cluster;
+    let schedule = api.backup_schedule.get();
+    let Some(schedule) = schedule.filter(|it| it.next(cluster).is_some()) else {
+        return Some(MissingBackup::NoSchedule(api.config.node));
+    };
+    if cluster.failed_backup.is_some() {
+        return None;
+    }
+    let ids = || members.voters.keys().chain(members.learners.keys());
+    let lost = cluster.last_backup.as_ref().filter(|last| {
+        !last.is_uploaded.unwrap_or(schedule.uploads)
+            && last.node != api.config.node
+            && !ids().any(|id| punctual_raft::configured_id(*id) == last.node)
+    });
+    let lost = lost.map(|last| MissingBackup::OnRemovedNode {
+        name: last.name.clone(),
+        node: last.node,
+    });
+    lost.or_else(|| schedule.overdue(cluster, now).map(MissingBackup::Overdue))
+}

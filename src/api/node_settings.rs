@@ -1,0 +1,130 @@
+//! Tells the leader each node's cluster-wide settings, so that it can name the nodes that differ.
+//!
+//! Settings are not replicated, because they can contain credentials, which must stay out of the log and of backups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::request::Request;
+use crate::{Api, forward};
+use punctual_base::ticks::next_tick;
+use punctual_wire::v1::DifferingSettings;
+
+/// The internal path of a report. Only other nodes can reach it.
+pub(crate) const PATH: &str = "node-settings";
+const INTERVAL: Duration = Duration::from_secs(1);
+/// An unchanged report is repeated, because a leader that restarts can keep its term.
+const REPEAT: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSettings {
+    /// The settings that should be the same on every node. `None` means that one is not set.
+    pub shared: BTreeMap<String, Option<String>>,
+    /// `None` if the node has no backup settings.
+    pub backup: Option<InheritedBackup>,
+    /// The keys that are set here, and that a joining node does not get.
+    pub left_out: Vec<String>,
+    /// The files that settings outside `[backup]` refer to.
+    pub files: Vec<String>,
+}
+
+/// The backup settings for a joining node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InheritedBackup {
+    pub has_schedule: bool,
+    /// The table `[backup]`, in TOML.
+    pub table: String,
+    /// The files that it refers to.
+    pub files: Vec<String>,
+}
+
+/// This node's settings and, on the leader, the latest report of each other member.
+#[derive(Debug, Default)]
+pub struct KnownSettings {
+    pub own: Mutex<Arc<NodeSettings>>,
+    reported: Mutex<BTreeMap<u64, NodeSettings>>,
+}
+
+impl KnownSettings {
+    /// Stores the report of the node with the Raft id `from`.
+    pub fn receive(&self, from: u64, body: &[u8]) {
+        if let Ok(settings) = serde_json::from_slice(body) {
+            self.reported.lock().insert(from, settings);
+        }
+    }
+
+    /// Maps the reports of the current members, and forgets the others.
+    fn of_members<T>(&self, api: &Api, map: impl Fn(u64, &NodeSettings) -> Option<T>) -> Vec<T> {
+        let members = api.consensus.status().members;
+        let mut reported = self.reported.lock();
+        reported
+            .retain(|id, _| members.voters.contains_key(id) || members.learners.contains_key(id));
+        let all = reported.iter();
+        all.filter_map(|(id, it)| map(punctual_raft::configured_id(*id), it))
+            .collect()
+    }
+
+    /// The backup settings of the newest other member that has a schedule.
+    #[must_use]
+    pub fn backup_of_another_member(&self, api: &Api) -> Option<InheritedBackup> {
+        self.of_members(api, |_, it| it.backup.clone().filter(|it| it.has_schedule))
+            .pop()
+    }
+
+    /// The members whose settings differ from this node's. A key that only one of two releases knows does not count.
+    #[must_use]
+    pub fn differences(&self, api: &Api) -> Vec<DifferingSettings> {
+        let own = Arc::clone(&self.own.lock());
+        self.of_members(api, |node, other| {
+            let mut found = DifferingSettings::default();
+            (found.node, found.leader) = (node, api.config.node);
+            for (key, value) in &own.shared {
+                if other.shared.get(key).is_some_and(|it| it != value) {
+                    found.keys.push(key.clone());
+                }
+            }
+            (!found.keys.is_empty()).then_some(found)
+        })
+    }
+}
+
+/// Sends this node's settings to each new leader, and again when they change. Runs until it is dropped.
+pub async fn report_settings(api: Arc<Api>) {
+    let (mut sent, mut sent_at) = (None, Instant::now());
+    loop {
+        next_tick(INTERVAL).await;
+        let status = api.consensus.status();
+        if status.leader == Some(status.id) {
+            continue;
+        }
+        let Some(leader) = status.leader else {
+            continue;
+        };
+        // Reports from this node's time as the leader would become outdated.
+        api.settings.reported.lock().clear();
+        let own = Arc::clone(&api.settings.own.lock());
+        let report = Some((leader, status.term, Arc::clone(&own)));
+        if report == sent && sent_at.elapsed() < REPEAT {
+            continue;
+        }
+        let request = Request {
+            method: "POST".to_owned(),
+            path: PATH.to_owned(),
+            body: serde_json::to_vec(&*own).unwrap_or_default().into(),
+            ..Request::default()
+        };
+        if let Ok(message) = forward::encode_request(&request)
+            && api.forward.forward(leader, message, DEADLINE).await.is_ok()
+        {
+            (sent, sent_at) = (report, Instant::now());
+        }
+    }
+}

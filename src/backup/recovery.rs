@@ -1,0 +1,145 @@
+//! Makes and opens complete backups, which also hold the certificate authority and a node's settings.
+//!
+//! Such a backup lists two more files in its manifest, so a release that does not know them still restores its data.
+//!
+//! Invariants:
+//! 1. A node never has the secret half of the recovery key.
+//! 2. Anyone can encrypt to the public half. So nothing is trusted until the authority that the key pins has signed it.
+//! 3. The signature covers the data too, because hosts run the commands in it without being asked again.
+
+mod bundle;
+mod files;
+mod key;
+mod signature;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::Arc;
+
+pub use bundle::{Bundle, Member};
+pub use files::{Entry, Files};
+pub use key::RecoveryKey;
+
+use super::check::{manifest, read_file};
+use punctual_api::Api;
+use punctual_api::invitations::recovery_recipient;
+use punctual_config::ServeConfig;
+use punctual_http::tls::authority::Authority;
+use punctual_state::backup::manifest::{BackupFile, Manifest};
+use punctual_store::Checkpoint;
+use signature::{SignedCheckpoint, is_signed_by};
+
+/// The [`Bundle`] as a tar archive, encrypted in the age format.
+const BUNDLE: &str = "recovery.age";
+/// The authority's signature of all other files.
+const SIGNATURE: &str = "recovery.sig";
+/// Leaves space for the tar headers of the largest number of files.
+const BUNDLE_BYTES_MAX: u64 = 128 << 20;
+
+/// Makes this node's backups complete, if its authority has a recovery key.
+pub fn complete_backups(api: &Api, config: &ServeConfig) {
+    let inviter = api.inviter.get();
+    if inviter.is_some_and(|it| recovery_recipient(&it.authority).is_some()) {
+        api.backup_completer.get_or_init(|| complete);
+    } else if !config.backup.files.is_empty() {
+        tracing::warn!(
+            "backup.files has no effect, because this node has no recovery key; copy authority.pem from a node that has \
+             one, or create one with `punctual init --backups`"
+        );
+    }
+}
+
+fn complete(
+    api: &Api,
+    data: Arc<dyn Checkpoint>,
+    about: &Manifest,
+) -> Result<Arc<dyn Checkpoint>, String> {
+    let missing = "this node has no certificate authority";
+    let inviter = api.inviter.get().ok_or(missing)?;
+    let authority = Authority::from_pem(inviter.authority.as_bytes()).ok_or(missing)?;
+    let members = api.consensus.status().members.voters.into_values();
+    let members = members.map(|it| Member {
+        api: it.api,
+        peer: it.peer,
+    });
+    let settings = inviter.settings.lock().clone();
+    seal(
+        Bundle::collect(authority, settings, members.collect())?,
+        data,
+        about,
+    )
+}
+
+fn seal(
+    bundle: Bundle,
+    data: Arc<dyn Checkpoint>,
+    about: &Manifest,
+) -> Result<Arc<dyn Checkpoint>, String> {
+    let archive = bundle
+        .pack()
+        .map_err(|error| format!("cannot put the node's settings into the backup: {error}"))?;
+    let encrypted = key::encrypt(&bundle.authority, &archive)?;
+    let signed = SignedCheckpoint::new(data, encrypted, bundle.authority, about);
+    Ok(Arc::new(signed))
+}
+
+#[must_use]
+pub fn is_complete(manifest: &Manifest) -> bool {
+    manifest.files.iter().any(|it| it.name == BUNDLE)
+}
+
+pub(crate) fn is_recovery_file(file: &BackupFile) -> bool {
+    [BUNDLE, SIGNATURE].contains(&file.name.as_str())
+}
+
+/// Whether the backup in `path` is a complete one of the cluster that has this `authority`.
+#[must_use]
+pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
+    manifest(path).is_ok_and(|it| is_signed_by(path, &it, authority).unwrap_or(false))
+}
+
+/// Decrypts the backup in `path`, and checks the signature of all its files. Writes nothing.
+///
+/// # Errors
+/// A message with the cause and the fix.
+pub fn open(path: &Path, key: &RecoveryKey) -> Result<Bundle, String> {
+    const FORGED: &str = "Someone has changed or forged it; use another backup, and check who can write to your backups";
+    let manifest = manifest(path).map_err(|fault| fault.to_string())?;
+    let listed = manifest.files.iter().find(|it| it.name == BUNDLE).ok_or(
+        "this is not a complete backup, because the node that took it had no recovery key; use another backup, or omit \
+         --recovery-key-file to restore only the data",
+    )?;
+    let encrypted = read_whole(path, listed, BUNDLE_BYTES_MAX)?;
+    let bundle = Bundle::unpack(&key.decrypt(&encrypted)?)
+        .ok_or_else(|| format!("{BUNDLE} in the backup is not valid. {FORGED}"))?;
+    if !key.pins(&bundle.authority) {
+        return Err(format!(
+            "the backup has another certificate authority than the recovery key. Check the key's part after the dot for \
+             typing errors. If it has none, do not trust the backup. {FORGED}"
+        ));
+    }
+    if !is_signed_by(path, &manifest, &bundle.authority)? {
+        return Err(format!(
+            "the cluster's certificate authority did not sign this backup. {FORGED}"
+        ));
+    }
+    bundle.config()?;
+    Ok(bundle)
+}
+
+/// Reads a small file of a backup into memory.
+fn read_whole(path: &Path, listed: &BackupFile, bytes_max: u64) -> Result<Vec<u8>, String> {
+    let mut content = Vec::new();
+    let read = read_file(path, listed, |piece| {
+        content.extend_from_slice(piece);
+        match punctual_base::width::to_u64(content.len()) <= bytes_max {
+            true => Ok(()),
+            false => Err(punctual_base::fault::Fault::corrupt(format!(
+                "{} in the backup is too large; use another backup",
+                listed.name
+            ))),
+        }
+    });
+    read.map(|()| content).map_err(|fault| fault.to_string())
+}

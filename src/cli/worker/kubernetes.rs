@@ -1,0 +1,126 @@
+//! Defines the flags of `punctual worker --kubernetes`. The `kubernetes` crate runs the Jobs.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::args::span;
+use crate::failure::Failure;
+use punctual_client::Client;
+use punctual_client::worker::Settings;
+use punctual_kubernetes::{Connection, JobRunner, KIND};
+
+/// The flags that choose another kind of worker. Clap ignores `requires` for a flag that conflicts with one of them.
+const OTHER_MODES: [&str; 3] = ["command", "run_payload_commands", "http"];
+/// The flags that have no effect on Kubernetes Jobs.
+const OTHER_OPTIONS: [&str; 17] = [
+    "shell",
+    "kinds",
+    "survive_outage",
+    "ignore_payload_user",
+    "inherit_environment",
+    "command_secrets",
+    "directory",
+    "users",
+    "mail_with",
+    "allowed",
+    "public_only",
+    "secrets",
+    "require_secret_list",
+    "proxy",
+    "no_proxy",
+    "trust_exit_code",
+    "stop_orphans",
+];
+
+#[derive(Debug, Args)]
+pub(super) struct KubernetesArgs {
+    /// Run the CronJobs of `import kubernetes --by-name` as Kubernetes Jobs. Each CronJob needs the label
+    /// punctual/tenant=TENANT, and the token needs the roles worker and viewer. A draining worker exits at once, and the
+    /// next worker attaches to its Jobs.
+    #[arg(long, conflicts_with_all = OTHER_MODES, conflicts_with_all = OTHER_OPTIONS, conflicts_with = "pass_output")]
+    kubernetes: bool,
+    /// Namespace in which Jobs may run (default: the service account's). Repeatable.
+    #[arg(long = "namespace", requires = "kubernetes", conflicts_with_all = OTHER_MODES, value_name = "NAME")]
+    namespaces: Vec<String>,
+    /// Also run payloads that are whole Jobs, as imported without --by-name. Anyone who can submit to the queue can then
+    /// run any pod in the worker's namespaces.
+    #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
+    run_payload_templates: bool,
+    /// Fail a run whose pod has not started after this duration.
+    #[arg(long, default_value = "5m", value_parser = start_timeout, value_name = "DURATION")]
+    #[arg(requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
+    pod_start_timeout: Duration,
+    /// Address of the API server, for a worker outside the cluster. For `kubectl proxy`, it is http://127.0.0.1:8001.
+    #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES, value_name = "URL")]
+    kubernetes_api: Option<String>,
+    /// Directory with a service account's files `token` and `ca.crt` (default: the pod's own).
+    #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES, value_name = "DIR")]
+    kubernetes_credentials: Option<PathBuf>,
+}
+
+fn start_timeout(text: &str) -> Result<Duration, String> {
+    match span(text)? {
+        timeout if timeout >= Duration::from_secs(10) => Ok(timeout),
+        _ => Err("give pods at least 10s to start".into()),
+    }
+}
+
+impl KubernetesArgs {
+    pub(super) fn adjust(&self, settings: &mut Settings) {
+        if self.kubernetes {
+            settings.kinds = Some(vec![KIND.into()]);
+            // Jobs go on without the worker, so a deploy need not wait for them.
+            settings.drain_timeout.get_or_insert(Duration::ZERO);
+        }
+    }
+
+    /// Returns `None` without `--kubernetes`.
+    pub(super) fn runner(&self, client: &Client) -> Result<Option<JobRunner>, Failure> {
+        if !self.kubernetes {
+            return Ok(None);
+        }
+        let url = self.kubernetes_api.clone().or_else(in_cluster_url);
+        let url = url.ok_or_else(|| {
+            Failure::usage(
+                "the worker does not run in a pod; pass --kubernetes-api, for example with the address of `kubectl proxy`",
+            )
+        })?;
+        let connection = Connection {
+            url,
+            credentials: self.kubernetes_credentials.clone(),
+        };
+        let settings = punctual_kubernetes::Settings {
+            namespaces: self.namespaces.clone(),
+            runs_templates: self.run_payload_templates,
+            start_timeout: self.pod_start_timeout,
+        };
+        let runner = JobRunner::new(&connection, settings, client.clone());
+        runner.map(Some).map_err(Failure::usage)
+    }
+}
+
+/// The address that Kubernetes gives to every pod.
+fn in_cluster_url() -> Option<String> {
+    let variable = |name: &str| std::env::var_os(name)?.into_string().ok();
+    let host = variable("KUBERNETES_SERVICE_HOST")?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?;
+    Some(match host.contains(':') {
+        true => format!("https://[{host}]:{port}"),
+        false => format!("https://{host}:{port}"),
+    })
+}
+
+/// Runs `work`, and meanwhile cleans up the Jobs of ended executions.
+pub(super) async fn sweep_during<T>(
+    runner: &JobRunner,
+    tenant: &str,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    runner.check_token(tenant).await.map_err(Failure::usage)?;
+    tokio::select! {
+        ended = work => ended,
+        never = Box::pin(runner.sweep_forever()) => match never {},
+    }
+}

@@ -1,0 +1,91 @@
+//! Writes the settings in effect as TOML that another machine can read.
+
+use std::path::{Component, Path, PathBuf};
+
+use super::keys::{Key, keys};
+use super::{Environment, ServeConfig};
+
+impl ServeConfig {
+    /// The settings that differ from their defaults, one dotted key on each line, with absolute paths. It includes the
+    /// proxy's password, so it is a secret.
+    #[must_use]
+    pub fn changed_settings(&self) -> String {
+        // Sizes that follow from this machine's memory are defaults too, and may not fit another machine.
+        let mut defaults = Self::default();
+        let environment = Environment {
+            memory_limit: self.memory_budget,
+            ..Environment::default()
+        };
+        environment.fit_memory(&mut defaults, |_| false);
+
+        let mut config = self.clone();
+        let optional = [
+            &mut config.authority_file,
+            &mut config.http_calls.secrets,
+            &mut config.oidc.client_secret_file,
+            &mut config.oidc.ca_file,
+            &mut config.backup.directory,
+        ];
+        let paths = optional.into_iter().flatten();
+        for path in paths
+            .chain(&mut config.backup.files)
+            .chain([&mut config.data_dir])
+        {
+            *path = absolute(path).unwrap_or_else(|_| path.clone());
+        }
+        let line = |key: &Key| {
+            let value = match key.path {
+                "http_calls.proxy" => {
+                    super::toml_values::quoted(config.http_calls.proxy.as_ref()?.with_credentials())
+                }
+                _ => (key.get)(&config),
+            }?;
+            let is_changed = (key.get)(&defaults).as_ref() != Some(&value);
+            is_changed.then(|| format!("{} = {value}\n", key.path))
+        };
+        keys().filter_map(line).collect()
+    }
+}
+
+/// Follows symbolic links only to remove `..`, because a link's target may change.
+fn absolute(path: &Path) -> std::io::Result<PathBuf> {
+    match path.components().any(|it| it == Component::ParentDir) {
+        true => path.canonicalize(),
+        false => std::path::absolute(path).map(|it| it.components().collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_settings_read_back_without_the_sizes_of_this_machine() {
+        let written = ServeConfig::parse(
+            r#"
+            data_dir = "/data"
+            api_url = "https://jobs-1.example:7070"
+            purge_after = "3d"
+            store.write_buffer_bytes = "8MiB"
+            http_calls.proxy = "http://ann:secret@proxy.example:3128"
+            oidc.groups = [{ group = "sre", roles = ["admin"] }]
+            backup.files = ["/etc/a \"b\""]
+            "#,
+        )
+        .unwrap();
+        let mut running = written.clone();
+        let container = Environment {
+            memory_limit: Some(256 << 20),
+            ..Environment::default()
+        };
+        container.fit_memory(&mut running, |key| key == "store.write_buffer_bytes");
+        let text = running.changed_settings();
+        assert!(text.contains("ann:secret@"), "{text}");
+        assert_eq!(ServeConfig::parse(&text).unwrap(), written);
+
+        running.http_calls.secrets = Some("secrets/".into());
+        let read = ServeConfig::parse(&running.changed_settings()).unwrap();
+        let expected = std::env::current_dir().unwrap().join("secrets");
+        assert_eq!(read.http_calls.secrets, Some(expected));
+    }
+}

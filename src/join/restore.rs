@@ -1,0 +1,196 @@
+//! Restores a backup for `punctual init`, and says who must reconnect.
+//!
+//! Invariant: the key and the whole backup are checked before any file is written.
+
+mod files;
+mod settings;
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+pub(crate) use settings::settings;
+
+use crate::address::{Address, Ports};
+use crate::machine::{AUTHORITY, Access, CONFIG, Machine, SERVERS, file_error};
+use crate::node::{Node, has_data, prepare_data_dir};
+use punctual_backup::recovery::{self, Bundle, Member, RecoveryKey};
+use punctual_backup::{Clients, Source};
+use punctual_base::rt::{Runtime as _, SystemClock, TokioRuntime};
+use punctual_base::time::Clock as _;
+use punctual_config::ServeConfig;
+use punctual_terminal::failure::Failure;
+use punctual_terminal::output::Output;
+
+/// A file in the data directory with the path of its backup, by which a repeated restore is recognised.
+const RESTORED_FROM: &str = "restored-from";
+/// Maximum number of hosts, and of tokens, that a message names. JSON output lists all of them.
+const NAMES_SHOWN: usize = 100;
+
+pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {
+    std::fs::read_to_string(data_dir.join(RESTORED_FROM)).is_ok_and(|it| backup == Path::new(&it))
+}
+
+/// The ports of the old node at `address`, and at the API port `port` if that is given.
+pub(crate) fn old_ports(members: &[Member], address: &Address, port: Option<u16>) -> Option<Ports> {
+    members.iter().find_map(|member| {
+        let (name, api_port) = Address::of_url(&member.api)?;
+        let ports = Ports {
+            port: api_port,
+            peer_port: member.peer.rsplit_once(':')?.1.parse().ok()?,
+        };
+        (name.0 == address.0 && port.is_none_or(|it| it == api_port)).then_some(ports)
+    })
+}
+
+/// A backup that has passed all checks.
+pub(crate) struct Backup {
+    given: PathBuf,
+    source: Source,
+    is_complete: bool,
+    /// Whether the machine had an authority before the restore.
+    had_authority: bool,
+}
+
+fn failed(why: &dyn std::fmt::Display) -> Failure {
+    Failure::other(format!("nothing was restored: {why}"))
+}
+
+impl Backup {
+    /// Checks a backup for a restore into `data_dir`. With a key, also returns its authority and settings.
+    pub(crate) fn open(
+        machine: &Machine,
+        data_dir: &Path,
+        path: &Path,
+        key: Option<&RecoveryKey>,
+    ) -> Result<(Self, Option<Bundle>), Failure> {
+        // This fails at once, whereas checking a large backup takes minutes.
+        if has_data(data_dir)? {
+            prepare_data_dir(machine, data_dir)?;
+        }
+        let source = Source::open(path).map_err(|why| failed(&why))?;
+        // The signature comes first, so that RocksDB never parses a forged file.
+        let bundle = key.map(|key| recovery::open(&source.path, key)).transpose();
+        let bundle = bundle.map_err(|why| failed(&why))?;
+        let manifest = punctual_backup::check_restorable(&source.path, SystemClock.wall());
+        let backup = Self {
+            is_complete: recovery::is_complete(&manifest.map_err(|why| failed(&why))?),
+            had_authority: machine.path(AUTHORITY).exists(),
+            given: path.to_owned(),
+            source,
+        };
+        Ok((backup, bundle))
+    }
+
+    /// Also adds this machine's admin token, because the old ones may have been lost with their machines.
+    pub(crate) fn restore(
+        &self,
+        machine: &Machine,
+        config: &ServeConfig,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let read =
+            |path: &PathBuf| punctual_base::text::read_secret(path).map_err(file_error(path));
+        let token = config.admin_token_file.as_ref().map(read).transpose()?;
+        let cluster_id = TokioRuntime::new(
+            tokio::runtime::Handle::current(),
+            std::sync::Arc::new(SystemClock),
+        )
+        .random_u64();
+        let restored = punctual_backup::restore_with_admin(
+            &self.source.path,
+            config,
+            SystemClock.wall(),
+            cluster_id,
+            token.as_deref(),
+        );
+        let restored = restored.map_err(|why| Failure::other(why.to_string()))?;
+        output.note(&format!(
+            "restored the state of {}; later writes are lost, and jobs that already ran can run again",
+            restored.manifest.log_time
+        ));
+        for lease in &restored.renewed.leased {
+            output.note(&format!(
+                "the job {}/{} was running, and its lease has ended",
+                lease.tenant, lease.execution
+            ));
+        }
+        machine.write(
+            config.data_dir.join(RESTORED_FROM),
+            self.given.to_string_lossy().as_bytes(),
+            Access::Node,
+        )?;
+        machine.give_to_node(&config.data_dir)
+    }
+
+    /// Says whether hosts and applications find and trust `node` by themselves, and otherwise how to reconnect them. The
+    /// old `members` are known only with the recovery key.
+    pub(crate) fn name_clients(
+        &self,
+        machine: &mut Machine,
+        node: &Node,
+        members: Option<&[Member]>,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let url = node.config.own_api_url();
+        let old_urls = Vec::from_iter(members.into_iter().flatten().map(|it| it.api.as_str()));
+        let is_same = |old: &&str| old.trim_end_matches('/').eq_ignore_ascii_case(&url);
+        if old_urls.iter().any(is_same) {
+            output.note("hosts and applications reconnect by themselves, because the cluster has its old authority and address");
+            machine
+                .result_fields
+                .insert("reconnect".into(), json!({"hosts": [], "tokens": []}));
+            return Ok(());
+        }
+        let cause = if members.is_some() {
+            format!(
+                "{url} is none of the old addresses ({}), so hosts and applications cannot find the cluster",
+                old_urls.join(", ")
+            )
+        } else if recovery::belongs_to(&self.source.path, &node.authority) {
+            format!(
+                "this node has the cluster's old authority, but hosts and applications must reconnect unless they know {url}"
+            )
+        } else if self.had_authority {
+            format!(
+                "this node keeps its certificate authority. Hosts and applications must reconnect unless they already trust it and know {url}"
+            )
+        } else {
+            "the cluster has a new certificate authority, so hosts and applications reject it until you reconnect them".to_owned()
+        };
+        output.note(&format!("warning: {cause}"));
+        let clients = Clients::of(&self.source.path, SystemClock.wall());
+        let Clients { hosts, tokens } = clients.map_err(|why| Failure::other(why.to_string()))?;
+        if !hosts.is_empty() {
+            output.note("for each host, run its command here. Then run `punctual join --replace INVITATION` on the host. Without the package, also restart its worker:");
+        }
+        for (host, tenant) in hosts.iter().take(NAMES_SHOWN) {
+            let tenant = match tenant.as_str() {
+                "default" => String::new(),
+                name => format!(" --tenant {name}"),
+            };
+            output.note(&format!(
+                "  punctual invite host {host}{tenant} --accept-existing-jobs"
+            ));
+        }
+        if !tokens.is_empty() {
+            let shown = tokens.get(..NAMES_SHOWN).unwrap_or(&tokens).join(", ");
+            output.note(&format!("these tokens stay valid, but their users need the new output of `punctual cluster connection`: {shown}"));
+        }
+        if hosts.len().max(tokens.len()) > NAMES_SHOWN {
+            output.note("`punctual host list` and `punctual token list` show the others");
+        }
+        if self.is_complete && members.is_none() {
+            output.note(&format!(
+                "this backup also holds the old authority and settings. If you have its recovery key, move {}, {} and {} away, and \
+                 repeat this command with --recovery-key-file FILE",
+                node.config.data_dir.display(),
+                machine.path(CONFIG).display(),
+                machine.path(SERVERS).display()
+            ));
+        }
+        let lists = json!({"hosts": Vec::from_iter(hosts.keys()), "tokens": tokens});
+        machine.result_fields.insert("reconnect".into(), lists);
+        Ok(())
+    }
+}

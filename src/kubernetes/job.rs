@@ -1,0 +1,202 @@
+//! Derives a Job's name and manifest from an execution, and reads a Job's state. It does no I/O.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::Settings;
+use crate::api::{array, text};
+use punctual_wire::{Instant, v1::Lease};
+
+/// The label with which a CronJob opts in. Its value is the tenant that may run the CronJob. On a Job, it is an
+/// annotation, because a tenant's name can be longer than a label.
+pub(crate) const TENANT: &str = "punctual/tenant";
+/// The label of a Job whose execution is not yet known to have ended. Its value is [`Job::cronjob`].
+pub(crate) const OPEN: &str = "punctual/open";
+/// The annotation with the id of the Job's execution.
+pub(crate) const EXECUTION: &str = "punctual/execution";
+/// The annotation with the TTL that the Job gets once its execution has ended.
+const TTL: &str = "punctual/ttl-seconds";
+
+/// How long a finished Job waits for a worker to record its outcome.
+const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
+/// The default TTL of a Job without a CronJob, whose history limits would otherwise remove it.
+const TEMPLATE_TTL_SECONDS: u64 = 3_600;
+const NAME_MAX: usize = 63;
+/// With the suffix, this leaves room for the index in the host names of an indexed Job's pods.
+const PREFIX_MAX: usize = 40;
+
+/// The Job that belongs to an execution.
+pub(crate) struct Job {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// The name of the CronJob. For a payload that is a whole Job, it is the name that the payload suggests.
+    pub(crate) cronjob: String,
+    /// The payload, if it is a whole Job.
+    pub(crate) template: Option<Value>,
+    /// Whether an earlier attempt has created the Job.
+    pub(crate) was_created: bool,
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl Job {
+    /// Reads the payload, and checks that this worker may run it.
+    pub(crate) fn of(lease: &Lease, settings: &Settings) -> Result<Self, String> {
+        let payload: Value = lease.payload.parse().unwrap_or_default();
+        let is_template = payload["spec"].is_object();
+        let is_reference = payload["cronjob"].is_string()
+            && (payload.as_object().into_iter().flatten())
+                .all(|(key, _)| key == "cronjob" || key == "namespace");
+        let metadata = &payload["metadata"];
+        let (cronjob, namespace) = if is_reference {
+            (text(&payload["cronjob"]), &payload["namespace"])
+        } else if !is_template {
+            return Err(r#"the payload must be {"namespace": NAME, "cronjob": NAME}, as `import kubernetes --by-name` writes it"#.into());
+        } else if settings.runs_templates {
+            let name = metadata["generateName"].as_str();
+            let name = name.or(metadata["name"].as_str()).unwrap_or("job");
+            (shorten(name, NAME_MAX), &metadata["namespace"])
+        } else {
+            return Err("the payload is a whole Job, which this worker does not run; import the CronJob again with \
+                --by-name, or start the worker with --run-payload-templates".into());
+        };
+        if !is_name(cronjob) {
+            return Err(format!(
+                "the payload's name {cronjob:.100} is not valid in Kubernetes; use lower-case letters, digits, '-' and '.'"
+            ));
+        }
+        let namespace = match (namespace, &settings.namespaces[..]) {
+            (Value::Null, [only]) => only,
+            (Value::Null, _) => {
+                return Err("the payload names no namespace, and this worker serves several; import a file that sets metadata.namespace".into());
+            }
+            (named, served) => served.iter().find(|it| named == *it).ok_or_else(|| {
+                format!(
+                    "this worker does not serve the namespace {:.100}; add it with --namespace, or to kubernetesWorker.namespaces in the Helm chart",
+                    named.to_string()
+                )
+            })?,
+        };
+        let progress: Value = lease.progress.parse().unwrap_or_default();
+        let saved = progress["job"].as_str().filter(|it| is_name(it));
+        let suffix = suffix(&lease.tenant, &lease.execution_id, lease.due_at);
+        let derived = format!("{}-{suffix}", shorten(cronjob, PREFIX_MAX));
+        Ok(Self {
+            namespace: namespace.clone(),
+            name: saved.map_or(derived, str::to_owned),
+            cronjob: cronjob.to_owned(),
+            was_created: saved.is_some(),
+            template: is_template.then_some(payload),
+        })
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("{}/{}", jobs_path(&self.namespace), self.name)
+    }
+
+    /// The execution's progress and result.
+    pub(crate) fn reference(&self) -> Value {
+        json!({"namespace": self.namespace, "job": self.name})
+    }
+
+    /// Builds the Job as the CronJob controller would.
+    pub(crate) fn manifest_from_cronjob(&self, cronjob: &Value, lease: &Lease) -> Value {
+        let mut job = self.manifest(&cronjob["spec"]["jobTemplate"], None, lease);
+        // The controller ignores a Job that it does not control. It would warn about an unfinished one that it does.
+        job["metadata"]["ownerReferences"] = json!([{
+            "apiVersion": "batch/v1", "kind": "CronJob", "name": self.cronjob, "uid": cronjob["metadata"]["uid"],
+        }]);
+        job
+    }
+
+    /// Builds the Job from a payload that is a whole Job.
+    pub(crate) fn manifest_from_template(&self, template: &Value, lease: &Lease) -> Value {
+        let mut job = self.manifest(template, Some(TEMPLATE_TTL_SECONDS), lease);
+        // Without `--by-name`, the importer moves the CronJob's retries to the execution. They must move back.
+        if job["spec"]["backoffLimit"] == 0 {
+            job["spec"]["backoffLimit"] = json!(lease.max_attempts.saturating_sub(1));
+        }
+        job
+    }
+
+    fn manifest(&self, template: &Value, default_ttl: Option<u64>, lease: &Lease) -> Value {
+        let copy = |field: &Value| Value::Object(field.as_object().cloned().unwrap_or_default());
+        let mut labels = copy(&template["metadata"]["labels"]);
+        let mut annotations = copy(&template["metadata"]["annotations"]);
+        let mut spec = copy(&template["spec"]);
+        labels[OPEN] = json!(self.cronjob);
+        annotations[TENANT] = json!(lease.tenant);
+        annotations[EXECUTION] = json!(lease.execution_id);
+        if let Some(at) = lease.nominal_at {
+            annotations["batch.kubernetes.io/cronjob-scheduled-timestamp"] = json!(at);
+        }
+        let ttl = spec["ttlSecondsAfterFinished"].as_u64().or(default_ttl);
+        if let Some(ttl) = ttl {
+            annotations[TTL] = json!(ttl.to_string());
+        }
+        spec["ttlSecondsAfterFinished"] = json!(ttl.unwrap_or(0).max(OPEN_TTL_SECONDS));
+        json!({
+            "apiVersion": "batch/v1", "kind": "Job", "spec": spec,
+            "metadata": {"name": self.name, "labels": labels, "annotations": annotations},
+        })
+    }
+}
+
+pub(crate) fn jobs_path(namespace: &str) -> String {
+    format!("/apis/batch/v1/namespaces/{namespace}/jobs")
+}
+
+/// The end of an execution's Job name. It includes the due time, because an id can return after its execution has been
+/// deleted, and two Punctual clusters generate the same ids.
+pub(crate) fn suffix(tenant: &str, execution: &str, due_at: Option<Instant>) -> String {
+    let hash = Sha256::digest(json!([tenant, execution, due_at]).to_string());
+    hash.iter().take(8).map(|it| format!("{it:02x}")).collect()
+}
+
+/// The patch that lets Kubernetes remove a finished Job, by its own TTL or its CronJob's history limits.
+pub(crate) fn closing_patch(job: &Value) -> Value {
+    let mut patch = json!({"metadata": {"labels": {OPEN: null}}});
+    let ttl = text(&job["metadata"]["annotations"][TTL]).parse::<u64>();
+    let mut owners = array(&job["metadata"]["ownerReferences"]).to_vec();
+    if let [owner] = &mut owners[..]
+        && owner["kind"] == "CronJob"
+    {
+        owner["controller"] = json!(true);
+        patch["metadata"]["ownerReferences"] = json!(owners);
+        patch["spec"]["ttlSecondsAfterFinished"] = Value::Null;
+    }
+    if let Ok(ttl) = ttl {
+        patch["spec"]["ttlSecondsAfterFinished"] = json!(ttl);
+    }
+    patch
+}
+
+/// The condition `Complete` or `Failed`, once the Job has one.
+pub(crate) fn final_condition(job: &Value) -> Option<&Value> {
+    let is_final =
+        |it: &&Value| matches!(text(&it["type"]), "Complete" | "Failed") && it["status"] == "True";
+    array(&job["status"]["conditions"]).iter().find(is_final)
+}
+
+pub(crate) fn is_being_deleted(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+/// Whether `name` can be both a segment of a path and a label's value.
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    name.len() <= NAME_MAX
+        && name.starts_with(is_plain)
+        && name.ends_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || c == '-' || c == '.')
+}
+
+fn shorten(name: &str, max: usize) -> &str {
+    name.get(..max).unwrap_or(name).trim_end_matches(['-', '.'])
+}

@@ -1,0 +1,169 @@
+//! Runs executions of the kind `kubernetes-job` as Kubernetes Jobs, for `punctual worker --kubernetes`.
+//!
+//! `job` names and builds a Job, `start` creates it, `watch` follows it with `pods` and `logs`, and `sweep` cleans up
+//! after its execution has ended. `api` and `http` talk to Kubernetes.
+//!
+//! Invariants:
+//! 1. An execution creates at most one Job. The Job's name is derived from the execution, and is also saved as the
+//!    execution's progress, so that a later attempt never replaces a Job that has vanished.
+//! 2. A Job outlives its worker. Only the end of its execution stops it.
+//! 3. Until its execution has ended, neither its own TTL nor a history limit removes a Job. This uses no finalizer,
+//!    which would block deletions once the worker is uninstalled.
+//! 4. Unless [`Settings::runs_templates`] is set, a payload decides nothing but which labelled CronJob runs.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use punctual_client::Client;
+use punctual_client::worker::{Handler, Outcome, Stop, Work};
+use punctual_wire::{Json, v1::Lease};
+
+mod api;
+mod http;
+mod job;
+mod logs;
+mod pods;
+mod start;
+mod sweep;
+mod watch;
+
+pub use http::Connection;
+
+use api::Api;
+use job::Job;
+use logs::{Log, PodLogs};
+use sweep::Executions;
+
+/// The kind of the executions that this worker runs.
+pub const KIND: &str = "kubernetes-job";
+
+/// Decides which Jobs the worker creates, and how long it waits for them.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The namespaces in which the worker may create Jobs.
+    pub namespaces: Vec<String>,
+    /// Whether a payload may be a whole Job.
+    pub runs_templates: bool,
+    /// How long a Job may fail to start a pod.
+    pub start_timeout: Duration,
+}
+
+/// The handler that runs executions as Jobs.
+pub struct JobRunner {
+    api: Api,
+    executions: Box<dyn Executions>,
+    settings: Settings,
+}
+
+/// The parts of [`Work`] that the runner uses, so that tests need no Punctual server.
+trait Attempt: Sync {
+    fn lease(&self) -> &Lease;
+    fn log(&self, bytes: &[u8]);
+    fn set_progress(&self, progress: Json);
+    fn stopped(&self) -> BoxFuture<'_, Stop>;
+}
+
+struct Claimed {
+    work: Work,
+    lease: Lease,
+}
+
+impl Attempt for Claimed {
+    fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    fn log(&self, bytes: &[u8]) {
+        self.work.log_bytes(bytes);
+    }
+
+    fn set_progress(&self, progress: Json) {
+        self.work.set_progress(progress);
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, Stop> {
+        Box::pin(self.work.stopped())
+    }
+}
+
+/// How an attempt leaves its Job.
+enum Ending {
+    /// The Job has finished, or does not exist.
+    Finished(Outcome),
+    /// The Job must be deleted before the outcome is reported.
+    Aborted(Outcome),
+}
+
+impl JobRunner {
+    /// Creates a runner. Without namespaces in `settings`, it uses the service account's.
+    ///
+    /// # Errors
+    /// The cause and fix, if a setting is invalid or the credentials cannot be read.
+    pub fn new(
+        connection: &Connection,
+        mut settings: Settings,
+        client: Client,
+    ) -> Result<Self, String> {
+        let api = Api::new(http::HttpTransport::new(connection)?);
+        if settings.namespaces.is_empty() {
+            settings.namespaces.push(connection.own_namespace()?);
+        }
+        settings.namespaces.sort();
+        settings.namespaces.dedup();
+        if let Some(name) = settings.namespaces.iter().find(|it| !job::is_name(it)) {
+            return Err(format!(
+                "{name:?} is not the name of a namespace; pass each name with its own --namespace"
+            ));
+        }
+        Ok(Self {
+            api,
+            executions: Box::new(client),
+            settings,
+        })
+    }
+
+    async fn run_attempt(&self, attempt: &dyn Attempt) -> Outcome {
+        let job = match Job::of(attempt.lease(), &self.settings) {
+            Ok(job) => job,
+            Err(why) => return Outcome::fail_for_good("Payload", why),
+        };
+        let log = Log::new(attempt);
+        let mut logs = PodLogs::new(&self.api, &job.namespace, &log);
+        let run = async {
+            match self.start(&job, attempt, &log).await {
+                Ok(()) => self.watch(&job, &log, &mut logs).await,
+                Err(outcome) => Ending::Finished(outcome),
+            }
+        };
+        let ending = tokio::select! {
+            biased;
+            stop = attempt.stopped() => match stop {
+                Stop::CancelRequested | Stop::TimedOut => {
+                    Ending::Aborted(Outcome::fail_for_good("Stopped", stop.to_string()))
+                }
+                _ => Ending::Finished(Outcome::Release {
+                    delay: Duration::ZERO,
+                    reason: format!("{stop}; the next worker attaches to the Job {job}"),
+                }),
+            },
+            ending = run => ending,
+        };
+        match ending {
+            Ending::Finished(outcome) => outcome,
+            Ending::Aborted(outcome) => {
+                logs.during(self.abort(&job, &log)).await;
+                outcome
+            }
+        }
+    }
+}
+
+impl Handler for JobRunner {
+    async fn run(&self, work: Work) -> Outcome {
+        let lease = work.lease().clone().into();
+        self.run_attempt(&Claimed { work, lease }).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,269 @@
+//! Copies the output of a Job's containers to the attempt's log while they run.
+//!
+//! Invariant: a stream that breaks continues after the last line that it copied. Kubernetes puts a timestamp before
+//! each line for that purpose, and it is removed here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::Attempt;
+use crate::api::{Api, ApiError};
+use crate::pods::Pod;
+
+/// Maximum number of one Job's containers that are read at a time.
+const STREAMS_MAX: usize = 16;
+/// A longer line is copied in parts.
+const LINE_BYTES: usize = 16 * 1024;
+/// How often the log of a container that has ended is requested.
+const TRIES: u32 = 3;
+/// How long a finished Job's outcome waits for its remaining output.
+const FINISH_WAIT: Duration = Duration::from_secs(30);
+
+/// The attempt's log. Like `tail`, it prints a heading whenever the source changes.
+pub(crate) struct Log<'a> {
+    attempt: &'a dyn Attempt,
+    last: Mutex<LastWrite>,
+}
+
+#[derive(Default)]
+struct LastWrite {
+    source: String,
+    note: String,
+    is_inside_line: bool,
+}
+
+impl<'a> Log<'a> {
+    pub(crate) fn new(attempt: &'a dyn Attempt) -> Self {
+        let last = Mutex::default();
+        Self { attempt, last }
+    }
+
+    /// Adds a message from the worker, unless it repeats the previous one.
+    pub(crate) fn note(&self, text: &str) {
+        if std::mem::replace(&mut self.last.lock().note, text.to_owned()) != text {
+            self.write("punctual", format!("{text}\n").as_bytes());
+        }
+    }
+
+    fn write(&self, source: &str, bytes: &[u8]) {
+        if bytes.is_empty() {
+            return;
+        }
+        let mut last = self.last.lock();
+        if last.source != source {
+            let start = if last.is_inside_line { "\n" } else { "" };
+            self.attempt
+                .log(format!("{start}==> {source} <==\n").as_bytes());
+            source.clone_into(&mut last.source);
+        }
+        self.attempt.log(bytes);
+        last.is_inside_line = !bytes.ends_with(b"\n");
+    }
+}
+
+/// How far a container's log has been copied.
+#[derive(Default)]
+struct Position {
+    /// The newest timestamp so far, and the number of lines that had it.
+    newest: Option<(Timestamp, u64)>,
+    /// The restart count of the latest run that has been copied to its end.
+    complete: Option<u64>,
+    failures: u32,
+}
+
+/// Removes the timestamps from one response, and drops the lines that were copied before.
+struct Lines<'a> {
+    position: &'a mut Position,
+    /// The lines up to this one are dropped.
+    resumes_after: Option<(Timestamp, u64)>,
+    buffer: Vec<u8>,
+    /// Inside a long line, whether that line is kept.
+    keeps_rest: Option<bool>,
+}
+
+impl Lines<'_> {
+    fn push(&mut self, chunk: &[u8]) -> Vec<u8> {
+        let mut output = Vec::new();
+        for part in chunk.split_inclusive(|byte| *byte == b'\n') {
+            self.buffer.extend_from_slice(part);
+            if part.ends_with(b"\n") || self.buffer.len() > LINE_BYTES {
+                output.extend(self.flush());
+            }
+        }
+        output
+    }
+
+    fn flush(&mut self) -> Vec<u8> {
+        let mut line = std::mem::take(&mut self.buffer);
+        let is_whole = line.ends_with(b"\n");
+        let keeps = self.keeps_rest.unwrap_or_else(|| match timestamp(&line) {
+            Some((at, length)) => {
+                line.drain(..length);
+                self.is_new(at)
+            }
+            None => true,
+        });
+        self.keeps_rest = (!is_whole).then_some(keeps);
+        if keeps { line } else { Vec::new() }
+    }
+
+    fn is_new(&mut self, at: Timestamp) -> bool {
+        match &mut self.resumes_after {
+            Some((last, _)) if at < *last => return false,
+            Some((last, count)) if at == *last && *count > 0 => {
+                *count -= 1;
+                return false;
+            }
+            // Standard output and standard error are not in strict order, so nothing is dropped from here on.
+            other => *other = None,
+        }
+        match &mut self.position.newest {
+            Some((newest, count)) if at <= *newest => *count += u64::from(at == *newest),
+            newest => *newest = Some((at, 1)),
+        }
+        true
+    }
+}
+
+/// The timestamp at the start of `line`, and its length with the following space.
+fn timestamp(line: &[u8]) -> Option<(Timestamp, usize)> {
+    let end = line.iter().take(40).position(|byte| *byte == b' ')?;
+    let at = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
+    Some((at, end + 1))
+}
+
+/// The log streams of one Job. They advance only inside [`PodLogs::during`] and [`PodLogs::finish`].
+pub(crate) struct PodLogs<'a> {
+    api: &'a Api,
+    namespace: &'a str,
+    log: &'a Log<'a>,
+    /// By `pod/container`. A stream takes its position with it, and leaves `None`.
+    positions: BTreeMap<String, Option<Position>>,
+    streams: FuturesUnordered<BoxFuture<'a, (String, Position)>>,
+}
+
+impl<'a> PodLogs<'a> {
+    pub(crate) fn new(api: &'a Api, namespace: &'a str, log: &'a Log<'a>) -> Self {
+        Self {
+            api,
+            namespace,
+            log,
+            positions: BTreeMap::new(),
+            streams: FuturesUnordered::new(),
+        }
+    }
+
+    /// Copies output until `task` ends.
+    pub(crate) async fn during<T>(&mut self, task: impl Future<Output = T>) -> T {
+        let mut task = std::pin::pin!(task);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut task => return result,
+                Some((source, position)) = self.streams.next() => {
+                    self.positions.insert(source, Some(position));
+                }
+            }
+        }
+    }
+
+    /// Opens a stream for each container that may have output left.
+    pub(crate) fn follow(&mut self, pods: &[Pod]) {
+        self.open_streams(pods, false);
+    }
+
+    /// Copies the remaining output of a finished Job.
+    pub(crate) async fn finish(&mut self, pods: &[Pod]) {
+        let log = self.log;
+        let all = async {
+            self.open_streams(pods, true);
+            while let Some((source, position)) = self.streams.next().await {
+                self.positions.insert(source, Some(position));
+                self.open_streams(pods, true);
+            }
+        };
+        if timeout(FINISH_WAIT, all).await.is_err() {
+            log.note("the rest of the output did not arrive in time");
+        }
+    }
+
+    fn open_streams(&mut self, pods: &[Pod], has_job_ended: bool) {
+        let mut pods = Vec::from_iter(pods);
+        pods.sort_by_key(|pod| &pod.created_at);
+        for pod in pods {
+            for container in &pod.containers {
+                let source = format!("{}/{}", pod.name, container.name);
+                let (restarts, is_running) =
+                    (container.restarts, container.is_running && !has_job_ended);
+                let has_space = self.streams.len() < STREAMS_MAX;
+                let slot = self.positions.entry(source.clone());
+                let slot = slot.or_insert_with(|| Some(Position::default()));
+                let Some(mut position) =
+                    slot.take_if(|it| has_space && it.complete < Some(restarts))
+                else {
+                    continue;
+                };
+                let (api, log) = (self.api, self.log);
+                let path = format!(
+                    "/api/v1/namespaces/{}/pods/{}/log?container={}&timestamps=true",
+                    self.namespace, pod.name, container.name
+                );
+                self.streams.push(Box::pin(async move {
+                    sleep(Duration::from_secs(position.failures.into()).min(FINISH_WAIT)).await;
+                    if position.complete < restarts.checked_sub(1) {
+                        // Kubernetes may have removed the output of the run before the restart.
+                        let path = format!("{path}&previous=true");
+                        let _gone = copy(api, &path, &mut position, (log, &source)).await;
+                    }
+                    let path = format!("{path}&follow=true");
+                    match copy(api, &path, &mut position, (log, &source)).await {
+                        Ok(()) => position.failures = 0,
+                        Err(error) => {
+                            log.note(&format!("the output of {source} cannot be read: {error}"));
+                            position.failures += 1;
+                        }
+                    }
+                    // The stream of a running container also ends when a proxy or the node closes it.
+                    if !is_running && !(1..TRIES).contains(&position.failures) {
+                        position.complete = Some(restarts);
+                    }
+                    (source, position)
+                }));
+            }
+        }
+    }
+}
+
+async fn copy(
+    api: &Api,
+    path: &str,
+    position: &mut Position,
+    (log, source): (&Log<'_>, &str),
+) -> Result<(), ApiError> {
+    let since = position.newest.map_or_else(String::new, |(at, _)| {
+        format!("&sinceTime={}", at.strftime("%Y-%m-%dT%H:%M:%SZ"))
+    });
+    let mut body = match api.stream(&format!("{path}{since}")).await {
+        // The pod has been deleted.
+        Err(error) if error.status == Some(404) => return Ok(()),
+        body => body?,
+    };
+    let mut lines = Lines {
+        resumes_after: position.newest,
+        position,
+        buffer: Vec::new(),
+        keeps_rest: None,
+    };
+    while let Some(chunk) = body.next().await {
+        log.write(source, &lines.push(&chunk?));
+    }
+    log.write(source, &lines.flush());
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Creates an execution's Job, unless it exists already or the CronJob does not allow it.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::api::{ApiError, array, text};
+use crate::job::{self, Job, TENANT};
+use crate::logs::Log;
+use crate::{Attempt, JobRunner};
+use punctual_client::worker::Outcome;
+use punctual_wire::{Cause, Json, v1::Lease};
+
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long a request that gets 403 is repeated. An API server denies every request just after it starts.
+const FORBIDDEN_WAIT: Duration = Duration::from_secs(20);
+
+/// Why a Job has not been created.
+pub(crate) enum Obstacle {
+    /// The execution must fail, with this error type and message.
+    Rejected(&'static str, String),
+    /// Kubernetes denied a request, because of a Role, a quota or an admission rule.
+    Forbidden(String),
+    /// Kubernetes or Punctual cannot be reached.
+    Unavailable(String),
+    /// The pods of an earlier execution are still being deleted.
+    Stopping(String),
+    /// A Job that Kubernetes itself started is still running.
+    Running(String),
+}
+
+impl Obstacle {
+    pub(crate) fn into_message(self) -> String {
+        let (Self::Rejected(_, message)
+        | Self::Forbidden(message)
+        | Self::Unavailable(message)
+        | Self::Stopping(message)
+        | Self::Running(message)) = self;
+        message
+    }
+}
+
+impl From<ApiError> for Obstacle {
+    fn from(error: ApiError) -> Self {
+        match error.status {
+            Some(400 | 404 | 413 | 422) => Self::Rejected("JobRejected", error.to_string()),
+            Some(403) => Self::Forbidden(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl JobRunner {
+    /// Returns once the Job has been created, by this attempt or an earlier one.
+    pub(crate) async fn start(
+        &self,
+        job: &Job,
+        attempt: &dyn Attempt,
+        log: &Log<'_>,
+    ) -> Result<(), Outcome> {
+        if job.was_created {
+            log.note(&format!("attached to the Job {job}"));
+            return Ok(());
+        }
+        let timeout = self.settings.start_timeout;
+        // When the current kind of obstacle first appeared.
+        let (mut kind, mut since) = (None, Instant::now());
+        while let Err(obstacle) = self.create(job, attempt.lease()).await {
+            let current = Some(std::mem::discriminant(&obstacle));
+            if kind != current {
+                (kind, since) = (current, Instant::now());
+            }
+            let waited = since.elapsed();
+            match obstacle {
+                Obstacle::Rejected(kind, why) => return Err(Outcome::fail_for_good(kind, why)),
+                Obstacle::Forbidden(why) if waited >= timeout.min(FORBIDDEN_WAIT) => {
+                    return Err(Outcome::fail_for_good("JobRejected", why));
+                }
+                Obstacle::Stopping(why) if waited >= timeout => {
+                    return Err(Outcome::fail_for_good("PodNotStarted", why));
+                }
+                Obstacle::Unavailable(why) if waited >= timeout => {
+                    return Err(Outcome::fail("Unavailable", why));
+                }
+                other => log.note(&format!("waiting: {}", other.into_message())),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        attempt.set_progress(Json::from_value(&job.reference()).unwrap_or_default());
+        log.note(&format!("running the Job {job}"));
+        Ok(())
+    }
+
+    async fn create(&self, job: &Job, lease: &Lease) -> Result<(), Obstacle> {
+        // An earlier attempt may have crashed before it saved its progress, or a response may have been lost.
+        if self.api.get(&job.path()).await?.is_some() {
+            return Ok(());
+        }
+        let (manifest, policy) = match &job.template {
+            Some(template) => (
+                job.manifest_from_template(template, lease),
+                Value::from("Forbid"),
+            ),
+            None => {
+                let cronjob = self.cronjob(job, lease).await?;
+                let policy = cronjob["spec"]["concurrencyPolicy"].clone();
+                (job.manifest_from_cronjob(&cronjob, lease), policy)
+            }
+        };
+        if policy != "Allow"
+            && let Some(name) = self.stop_predecessors(job).await?
+            && policy == "Forbid"
+        {
+            return Err(Obstacle::Stopping(format!(
+                "the pods of the earlier Job {name} have not stopped yet"
+            )));
+        }
+        let path = job::jobs_path(&job.namespace);
+        Ok(self.api.create(&path, &manifest).await?)
+    }
+
+    /// Reads the live CronJob, and checks that this execution may run it now.
+    async fn cronjob(&self, job: &Job, lease: &Lease) -> Result<Value, Obstacle> {
+        let (namespace, name, tenant) = (&job.namespace, &job.cronjob, &lease.tenant);
+        let path = format!("/apis/batch/v1/namespaces/{namespace}/cronjobs/{name}");
+        let found = self.api.get(&path).await?;
+        // Both cases get one message, so that a token cannot find out which CronJobs exist.
+        let Some(cronjob) = found.filter(|it| it["metadata"]["labels"][TENANT] == *tenant) else {
+            return Err(Obstacle::Rejected(
+                "CronJobNotAllowed",
+                format!(
+                    "the CronJob {namespace}/{name} does not exist, or lacks the label {TENANT}={tenant}; add that label, or delete the schedule"
+                ),
+            ));
+        };
+        let (spec, status) = (&cronjob["spec"], &cronjob["status"]);
+        let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
+        let has_run = last_time.is_some() && last_time == lease.nominal_at;
+        if matches!(lease.cause, Cause::Due | Cause::CatchUp)
+            && (has_run || spec["suspend"] != true)
+        {
+            return Err(Obstacle::Rejected(
+                "CronJobNotSuspended",
+                format!(
+                    "the CronJob {namespace}/{name} was not suspended, so Kubernetes runs it itself and Punctual did not; suspend the CronJob, or pause the schedule"
+                ),
+            ));
+        }
+        match array(&status["active"]).first() {
+            Some(active) if spec["concurrencyPolicy"] == "Forbid" => {
+                Err(Obstacle::Running(format!(
+                    "the Job {}, which Kubernetes started, is still running",
+                    text(&active["name"])
+                )))
+            }
+            _ => Ok(cronjob),
+        }
+    }
+}

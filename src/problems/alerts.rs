@@ -1,0 +1,205 @@
+//! Compares each channel's open alerts with the open problems, and decides which messages to send.
+//!
+//! Invariants:
+//! 1. A channel hears only of its own tenant and, if it subscribes to them, of the problems that belong to no tenant.
+//! 2. An alert stays open while its problem is listed, and while the list may be incomplete.
+//! 3. A problem that gets no alert of its own is named in the channel's [`news`].
+
+mod bulletins;
+mod followers;
+mod message;
+mod news;
+mod redelivery;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+pub use followers::Followers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::followers::Follower;
+use crate::{Finder, FoundProblem, NO_TENANT};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_model::alert::{AlertAction, AlertChange, HeardChange};
+use punctual_model::execution::ExecutionState;
+use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_state::replica::Replica;
+use punctual_wire::ConcernObject as About;
+
+/// Problems by id.
+type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
+/// When each alert was closed, or was last seen open after it came back.
+type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
+
+/// The stored rows that the rules read only when they need them.
+trait Rows {
+    /// The state of a message's delivery, unless it has finished.
+    fn delivery(&self, tenant: TenantNo, id: &ExecutionId)
+    -> Result<Option<ExecutionState>, Fault>;
+    fn muted_until(&self, tenant: TenantNo, id: &ScheduleId) -> Result<Option<Timestamp>, Fault>;
+    fn log_tail(&self, tenant: TenantNo, job: &ExecutionId, lines: usize) -> Option<String>;
+}
+
+impl Rows for Replica {
+    fn delivery(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+    ) -> Result<Option<ExecutionState>, Fault> {
+        self.read().open_state(tenant, id)
+    }
+
+    fn muted_until(&self, tenant: TenantNo, id: &ScheduleId) -> Result<Option<Timestamp>, Fault> {
+        let found = self.read().schedule(tenant, id)?;
+        Ok(found.and_then(|(_, status)| status.muted_until))
+    }
+
+    fn log_tail(&self, tenant: TenantNo, job: &ExecutionId, lines: usize) -> Option<String> {
+        self.read().log_tail(tenant, job, None, lines).ok()
+    }
+}
+
+/// One round of decisions about one channel.
+struct Review<'a> {
+    rows: &'a dyn Rows,
+    now: Timestamp,
+    /// The cluster's feature level.
+    level: u16,
+    leader_since: Timestamp,
+    reopened: &'a BTreeSet<(TenantNo, &'a str)>,
+    channel: &'a Follower,
+    settings: &'a Notify,
+    problems: Problems<'a>,
+    /// The ids of further problems of failed jobs. They need no message in this round, so they were only counted.
+    counted: &'a BTreeSet<String>,
+}
+
+/// The result of a search for problems, as far as alerts depend on it.
+pub struct AlertReview<'a> {
+    pub finder: &'a Finder<'a>,
+    pub problems: &'a [FoundProblem],
+    /// The problems whose acknowledgement has just ended.
+    pub reopened: BTreeSet<(TenantNo, &'a str)>,
+    /// For each provider with a problem, the names of the tenants that have jobs there.
+    pub provider_users: BTreeMap<String, BTreeSet<String>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Decisions {
+    pub alerts: Vec<AlertChange>,
+    /// Store these only after `alerts`, so that a crash repeats a message instead of losing it.
+    pub heard: Vec<HeardChange>,
+}
+
+impl AlertReview<'_> {
+    pub fn decide(
+        &self,
+        followers: &Followers,
+        flapping: &mut Flapping,
+    ) -> Result<Decisions, Fault> {
+        let (replica, now) = (self.finder.replica, self.finder.now);
+        let (level, leader_since) = {
+            let state = replica.memory();
+            flapping.retain(|(tenant, _), at| {
+                let settings = state.tenants.get(tenant).and_then(|it| it.notify.as_ref());
+                settings.is_some_and(|it| now.since(*at) < it.at_most_every)
+            });
+            (state.cluster.level(), state.cluster.took_office_at)
+        };
+        let (by_tenant, none) = (self.by_tenant(), BTreeSet::new());
+        let mut all = Decisions {
+            alerts: Vec::new(),
+            heard: followers.unwanted.clone(),
+        };
+        for channel in followers.all() {
+            let (actions, heard) = match &channel.settings {
+                Some(settings) => Review {
+                    rows: replica,
+                    now,
+                    level,
+                    leader_since,
+                    reopened: &self.reopened,
+                    channel,
+                    settings,
+                    problems: followed(&by_tenant, channel.tenant, settings),
+                    counted: self
+                        .finder
+                        .counted
+                        .get(&channel.tenant)
+                        .map_or(&none, |it| &it.ids),
+                }
+                .decide(flapping)?,
+                None => {
+                    let open = channel.alerts.keys().chain(channel.bulletins.keys());
+                    let forget = open.map(|id| (id.clone(), AlertAction::Forget));
+                    (forget.collect(), Vec::new())
+                }
+            };
+            for (problem, action) in actions {
+                let open = channel.alerts.get(&problem);
+                let open = open.or_else(|| channel.bulletins.get(&problem));
+                all.alerts.push(AlertChange {
+                    tenant: channel.tenant,
+                    channel: channel.id.clone(),
+                    expected: open.map(|it| it.delivery.clone()),
+                    problem,
+                    action,
+                });
+            }
+            for (problem, heard) in heard {
+                all.heard.push(HeardChange {
+                    tenant: channel.tenant,
+                    channel: channel.id.clone(),
+                    problem,
+                    heard,
+                });
+            }
+        }
+        for closed in all
+            .alerts
+            .iter()
+            .filter(|it| it.action == AlertAction::Close)
+        {
+            flapping.insert((closed.tenant, closed.problem.clone()), now);
+        }
+        Ok(all)
+    }
+
+    /// Sorts the problems by who may hear of them.
+    fn by_tenant(&self) -> BTreeMap<TenantNo, Problems<'_>> {
+        let mut sorted = BTreeMap::<_, Problems<'_>>::new();
+        for problem in self.problems {
+            let mut tenants = vec![problem.tenant];
+            if problem.shown.object == About::Provider
+                && let Some(users) = self.provider_users.get(&problem.shown.name)
+            {
+                let all = self.finder.tenants.iter();
+                let users = all.filter(|(_, name)| users.contains(name.as_str()));
+                tenants.extend(users.map(|(no, _)| *no));
+            }
+            for tenant in tenants {
+                let own = sorted.entry(tenant).or_default();
+                own.insert(&problem.shown.id, problem);
+            }
+        }
+        sorted
+    }
+}
+
+/// The problems that the channels of `tenant` follow.
+fn followed<'a>(
+    by_tenant: &BTreeMap<TenantNo, Problems<'a>>,
+    tenant: TenantNo,
+    settings: &Notify,
+) -> Problems<'a> {
+    let cluster = settings.wants(NoticeEvent::ClusterProblems);
+    let owners = cluster.then_some(NO_TENANT).into_iter().chain([tenant]);
+    let all = owners.filter_map(|it| by_tenant.get(&it)).flatten();
+    let is_recommended = settings.wants(NoticeEvent::Recommended);
+    all.filter(|(_, it)| is_recommended || !it.subject.needs_recommended_rules())
+        .map(|(id, it)| (*id, *it))
+        .collect()
+}

@@ -1,0 +1,187 @@
+//! Builds the messages that cover several problems: news and the daily digest.
+//!
+//! Invariant: however many cases a queue has, they take a limited number of lines, and queues take turns.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Review;
+use super::message::{TEXT_MAX, shortened};
+use super::rules::REMIND_EVERY;
+use crate::case::Case;
+use crate::{FoundProblem, NextStep, Subject, Symptom, text};
+use punctual_base::fault::Fault;
+use punctual_base::width;
+use punctual_model::alert::{AlertAction, AlertMessage, AlertTopic, DIGEST, NEWS};
+
+/// An error in more queues than this, or a job with more errors than this, is a flood. A flood takes one line.
+const SIMILAR_LINES_MAX: usize = 20;
+/// A queue with more lines than this is a flood too.
+const QUEUE_LINES_MAX: usize = 100;
+const SEPARATOR: &str = " | ";
+
+#[derive(Clone, Copy)]
+pub(super) struct Item<'a> {
+    pub(super) problem: &'a FoundProblem,
+    pub(super) case: &'a Case,
+}
+
+/// Similar cases.
+pub(super) struct Line<'a> {
+    /// The newest of them, which describes them all.
+    first: Item<'a>,
+    others: Vec<Item<'a>>,
+}
+
+impl Line<'_> {
+    fn text(&self) -> String {
+        let mut seen = BTreeSet::from([self.first.case.name.as_str()]);
+        let names = self.others.iter().map(|it| it.case.name.as_str());
+        let names = Vec::from_iter(names.filter(|name| seen.insert(*name)));
+        text::bulletin_line(&self.first.case.line, &names, 1 + self.others.len())
+    }
+}
+
+/// Joins the lines whose first cases have the same key, if there are more than `max` of them. `lines` are newest first.
+fn join<'a, K: Ord>(
+    lines: Vec<Line<'a>>,
+    max: usize,
+    key: impl Fn(&'a Case) -> K,
+) -> Vec<Line<'a>> {
+    let mut groups = BTreeMap::<K, Vec<Line<'a>>>::new();
+    for line in lines {
+        groups.entry(key(line.first.case)).or_default().push(line);
+    }
+    let mut all = Vec::new();
+    for mut group in groups.into_values() {
+        if group.len() > max {
+            let rest = group.split_off(1).into_iter();
+            let items = rest.flat_map(|it| [it.first].into_iter().chain(it.others));
+            if let Some(first) = group.first_mut() {
+                first.others.extend(items);
+            }
+        }
+        all.append(&mut group);
+    }
+    all.sort_by_key(|it| Reverse(it.first.case.since));
+    all
+}
+
+/// Groups the cases into lines, in the order in which they get room in a message.
+pub(super) fn lines(mut items: Vec<Item<'_>>) -> Vec<Line<'_>> {
+    items.sort_by_key(|it| Reverse(it.case.since));
+    let line = |first| Line {
+        first,
+        others: Vec::new(),
+    };
+    let all = items.into_iter().map(line).collect();
+    let all = join(all, 1, |it| (it.queue, it.fault));
+    let all = join(all, SIMILAR_LINES_MAX, |it| it.fault);
+    let all = join(all, SIMILAR_LINES_MAX, |it| (it.queue, it.name.as_str()));
+    let all = join(all, QUEUE_LINES_MAX, |it| it.queue);
+    let mut taken = BTreeMap::<_, usize>::new();
+    let mut turns = Vec::from_iter(all.into_iter().map(|line| {
+        let turn = taken.entry(line.first.case.queue).or_default();
+        *turn += 1;
+        (*turn, line)
+    }));
+    turns.sort_by_key(|it| it.0);
+    turns.into_iter().map(|it| it.1).collect()
+}
+
+/// Renders as many lines as one message holds.
+fn fitting<'l, 'a>(lines: &'l [Line<'a>]) -> Vec<(&'l Line<'a>, String)> {
+    let mut bytes = 0;
+    let rendered = lines.iter().map(|it| (it, it.text()));
+    Vec::from_iter(rendered.take_while(|(_, text)| {
+        bytes += text.len() + SEPARATOR.len();
+        bytes <= TEXT_MAX
+    }))
+}
+
+fn bulletin(topic: AlertTopic, title: String, lines: &[(&Line<'_>, String)]) -> AlertMessage {
+    let texts = Vec::from_iter(lines.iter().map(|it| it.1.as_str()));
+    AlertMessage {
+        topic,
+        detail: texts.join(SEPARATOR),
+        next_step: text::next_step(&NextStep::ListProblems, &Symptom::Unreachable, ""),
+        execution: None,
+        title: Some(shortened(title)),
+    }
+}
+
+fn topic(name: String, cause: &str, count: usize) -> AlertTopic {
+    AlertTopic {
+        name,
+        cause: cause.to_owned(),
+        count: width::to_u64(count),
+        schedule: None,
+    }
+}
+
+impl Review<'_> {
+    /// The next message with news, and the cases in it. The other lines wait for the message after that.
+    pub(super) fn news_message<'a>(
+        &self,
+        lines: &[Line<'a>],
+    ) -> Option<(AlertMessage, Vec<Item<'a>>)> {
+        let mut shown = fitting(lines);
+        // The title has the rarest error, which a flood would otherwise drown.
+        shown.sort_by_key(|(line, _)| line.others.len());
+        let Item { problem, case } = shown.first()?.0.first;
+        let told = shown
+            .iter()
+            .flat_map(|(it, _)| [&it.first].into_iter().chain(&it.others));
+        let told = Vec::from_iter(told.copied());
+        let topic = topic(case.name.clone(), NEWS, told.len());
+        let message = match told.len() {
+            // A problem that comes alone gets its usual text, next step and log.
+            1 if problem.cases.len() == 1 && case.line == text::first_line(problem, "") => {
+                AlertMessage {
+                    topic,
+                    ..self.message(problem)
+                }
+            }
+            count => bulletin(topic, text::news_title(&case.line, count - 1), &shown),
+        };
+        Some((message, told))
+    }
+
+    /// The daily message that replaces the reminders.
+    pub(super) fn digest(&self) -> Result<Option<(String, AlertAction)>, Fault> {
+        let channel = self.channel;
+        let action = match channel.bulletins.get(DIGEST) {
+            Some(_) if !channel.has_digest => Some(AlertAction::Forget),
+            _ if channel.may_need_digest(self.now) => self.digest_message().map(AlertAction::Send),
+            Some(it) if self.can_retry_now(it)? => Some(AlertAction::Retry),
+            _ => None,
+        };
+        Ok(action.map(|it| (DIGEST.to_owned(), it)))
+    }
+
+    /// `None` if no alert would have had a reminder.
+    fn digest_message(&self) -> Option<AlertMessage> {
+        let open = self.problems.values().copied();
+        let open = Vec::from_iter(
+            open.filter(|it| self.is_reportable(it) && it.shown.acknowledged_by.is_none()),
+        );
+        let is_old = |id: &String| {
+            let alert = self.channel.alerts.get(id);
+            alert.is_some_and(|it| self.now.since(it.sent_at) >= REMIND_EVERY)
+        };
+        if !is_old(&Subject::Summary.id()) && !open.iter().any(|it| is_old(&it.shown.id)) {
+            return None;
+        }
+        let count = open.len() + self.counted.len();
+        let cases = Vec::from_iter(open.iter().map(|it| Case::of(it)));
+        let items = open.iter().zip(&cases);
+        let lines = lines(
+            items
+                .map(|(problem, case)| Item { problem, case })
+                .collect(),
+        );
+        let topic = topic(text::LIST_OF_PROBLEMS.to_owned(), DIGEST, count);
+        let title = text::digest_title(width::to_u64(count));
+        (count > 0).then(|| bulletin(topic, title, &fitting(&lines)))
+    }
+}

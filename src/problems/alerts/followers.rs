@@ -1,0 +1,198 @@
+//! Reads the channels that follow the list of problems, with what they have been told.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::rules::REMIND_EVERY;
+use crate::{CountedJobs, case};
+use punctual_base::fault::Fault;
+use punctual_base::feature::ALERT_NEWS;
+use punctual_base::ids::{ChannelId, TenantNo};
+use punctual_base::limits::CHANNEL_SOURCES;
+use punctual_base::time::Timestamp;
+use punctual_base::width;
+use punctual_model::alert::{DIGEST, HeardChange, HeardProblem, OpenAlert, is_bulletin};
+use punctual_model::channel::Channel;
+use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_model::problem::ProblemCause;
+use punctual_state::problems::ProblemRow;
+use punctual_state::reader::lists::ListReader;
+use punctual_state::replica::Replica;
+use punctual_validate::convert::channel::channel_definition_out;
+use punctual_wire::ChannelType;
+
+/// Memory of an open alert.
+const ALERT_BYTES: u64 = 768;
+/// A channel may have this many open alerts, however little memory there is.
+const ALERTS_MIN: usize = 4;
+
+/// A channel that follows the list of problems, or still has open alerts.
+pub(super) struct Follower {
+    pub(super) tenant: TenantNo,
+    pub(super) id: ChannelId,
+    /// `None` if it no longer follows problems.
+    pub(super) settings: Option<Notify>,
+    /// The open alerts by problem id.
+    pub(super) alerts: BTreeMap<String, OpenAlert>,
+    /// The latest news and the latest digest.
+    pub(super) bulletins: BTreeMap<String, OpenAlert>,
+    /// The problems that it has heard of, by id.
+    pub(super) heard: BTreeMap<String, HeardProblem>,
+    pub(super) alerts_max: usize,
+    pub(super) is_failing: bool,
+    pub(super) log_lines: Option<u32>,
+    pub(super) has_digest: bool,
+    /// When its oldest alert about a hung job was sent. Dead letters from after that can keep the alert open.
+    pub(super) hung_since: Option<Timestamp>,
+}
+
+impl Follower {
+    fn of(channel: &Channel, settings: Option<&Notify>, alerts_max: usize) -> Self {
+        let definition = channel_definition_out(&channel.definition, true);
+        let open = channel.alerts.clone().into_iter();
+        let (bulletins, alerts) = open.partition(|(id, _)| is_bulletin(id));
+        let open = channel.alerts.values();
+        let hung = open.filter(|it| it.topic.cause == ProblemCause::Hung.as_str());
+        Self {
+            hung_since: hung.map(|it| it.sent_at).min(),
+            tenant: channel.tenant,
+            id: channel.id.clone(),
+            settings: settings.cloned(),
+            alerts,
+            bulletins,
+            heard: BTreeMap::new(),
+            alerts_max,
+            is_failing: channel.failure.is_some(),
+            log_lines: definition.log_lines,
+            // In PagerDuty, a digest would be an incident of its own, whereas a reminder joins the problem's incident.
+            has_digest: settings.is_some_and(|it| it.wants(NoticeEvent::DailyDigest))
+                && ChannelType::of(&definition) != Some(ChannelType::PagerDuty),
+        }
+    }
+
+    /// Whether a day has passed since the latest digest, and since the message of some open alert.
+    pub(super) fn may_need_digest(&self, now: Timestamp) -> bool {
+        let is_old = |it: &OpenAlert| now.since(it.sent_at) >= REMIND_EVERY;
+        self.has_digest
+            && self.bulletins.get(DIGEST).is_none_or(is_old)
+            && self.alerts.values().any(is_old)
+    }
+}
+
+/// The channels that may need messages now. A muted channel catches up later.
+pub struct Followers {
+    by_tenant: BTreeMap<TenantNo, Vec<Follower>>,
+    /// The tenants with a channel that may need a message about any problem: it has a free alert, or its digest is due.
+    need_all: BTreeSet<TenantNo>,
+    has_news: bool,
+    /// Deletes what channels had heard before they were deleted or unsubscribed.
+    pub(super) unwanted: Vec<HeardChange>,
+}
+
+impl Followers {
+    /// `indexed` are the tenants that have rows in the problem index. Blocks on the store.
+    pub fn read(replica: &Replica, indexed: &[TenantNo], now: Timestamp) -> Result<Self, Fault> {
+        let (keys, limits, has_news) = {
+            let state = replica.memory();
+            let keys = Vec::from_iter(state.channels.keys().cloned());
+            (
+                keys,
+                state.cluster.state_limits,
+                state.cluster.has(ALERT_NEWS),
+            )
+        };
+        let affordable = limits.map_or(usize::MAX, |it| {
+            width::to_usize(it.channel_bytes / ALERT_BYTES) / keys.len().max(1)
+        });
+        let alerts_max = affordable.clamp(ALERTS_MIN, CHANNEL_SOURCES.longest());
+        let mut all = Self {
+            by_tenant: BTreeMap::new(),
+            need_all: BTreeSet::new(),
+            has_news,
+            unwanted: Vec::new(),
+        };
+        let mut muted = BTreeSet::new();
+        for key in keys {
+            let state = replica.memory();
+            let tenant = state.tenants.get(&key.0).filter(|it| it.deletion.is_none());
+            let Some((tenant, channel)) = tenant.zip(state.channels.get(&key)) else {
+                continue;
+            };
+            let settings = tenant.notify.as_deref();
+            let settings = settings
+                .filter(|it| it.wants(NoticeEvent::Problems) && it.channels.contains(&key.1));
+            if channel.muted_until > Some(now) {
+                muted.insert(key);
+            } else if settings.is_some() || !channel.alerts.is_empty() {
+                let follower = Follower::of(channel, settings, alerts_max);
+                if settings.is_some()
+                    && (follower.alerts.len() < alerts_max || follower.may_need_digest(now))
+                {
+                    all.need_all.insert(key.0);
+                }
+                all.by_tenant.entry(key.0).or_default().push(follower);
+            }
+        }
+        let listing = ListReader::of(replica);
+        for &tenant in indexed {
+            listing.each_problem_row(tenant, ProblemRow::Heard, |name, heard| {
+                all.add_heard(tenant, name, heard, &muted);
+                Ok(())
+            })?;
+        }
+        Ok(all)
+    }
+
+    fn add_heard(
+        &mut self,
+        tenant: TenantNo,
+        name: &str,
+        heard: HeardProblem,
+        muted: &BTreeSet<(TenantNo, ChannelId)>,
+    ) {
+        let (channel, problem) = name.rsplit_once(' ').unwrap_or_default();
+        let mut own = self.by_tenant.get_mut(&tenant).into_iter().flatten();
+        if let Some(follower) = own.find(|it| it.id.as_str() == channel && it.settings.is_some()) {
+            follower.heard.insert(problem.to_owned(), heard);
+        } else if let Ok(channel) = ChannelId::new(channel)
+            && !muted.contains(&(tenant, channel.clone()))
+        {
+            self.unwanted.push(HeardChange {
+                tenant,
+                channel,
+                problem: problem.to_owned(),
+                heard: None,
+            });
+        }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Follower> {
+        self.by_tenant.values().flatten()
+    }
+
+    /// The tenants whose channels get news.
+    #[must_use]
+    pub fn tenants_with_news(&self) -> BTreeSet<TenantNo> {
+        let following = self
+            .all()
+            .filter(|it| self.has_news && it.settings.is_some());
+        following.map(|it| it.tenant).collect()
+    }
+
+    /// Whether some channel may need a message about these failed jobs. Most old ones only need to be counted.
+    #[must_use]
+    pub fn may_need(&self, it: &CountedJobs<'_>) -> bool {
+        let is_unheard = |channel: &Follower| {
+            channel.heard.get(it.id).is_none_or(|heard| {
+                case::marks_of(it.name, it.jobs).any(|mark| !heard.marks.contains(&mark))
+            })
+        };
+        let own = self.by_tenant.get(&it.tenant).into_iter().flatten();
+        let mut following = own.filter(|channel| channel.settings.is_some());
+        self.need_all.contains(&it.tenant)
+            || following.any(|channel| {
+                channel.alerts.contains_key(it.id)
+                    || channel.hung_since.is_some_and(|at| at <= it.jobs.since)
+                    || (self.has_news && is_unheard(channel))
+            })
+    }
+}

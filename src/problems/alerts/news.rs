@@ -1,0 +1,140 @@
+//! Tells a channel what its alerts leave out.
+//!
+//! A case is news if the channel has not heard of its problem, or has heard of neither its job nor its error in that
+//! problem. What a channel has heard is stored, so a new leader neither repeats nor loses news.
+//!
+//! Invariant: a case counts as heard only once a message describes it or counts it. Until then, every round finds it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Review;
+use super::bulletins::{self, Item};
+use super::rules::Actions;
+use crate::case::Case;
+use crate::{FoundProblem, Subject};
+use punctual_base::fault::Fault;
+use punctual_base::time::Millis;
+use punctual_model::alert::{AlertAction, HeardProblem, NEWS};
+
+/// Minimum time between two messages with news.
+const NEWS_EVERY: Millis = Millis::minutes(5);
+/// A problem of one-off jobs keeps up to this many marks, including those of cases that it no longer has.
+const FORMER_MARKS_MAX: usize = 256;
+
+/// The rows to store or delete, by problem id.
+pub(super) type HeardChanges = Vec<(String, Option<HeardProblem>)>;
+type Marks = BTreeSet<u64>;
+
+fn is_news(case: &Case, heard: Option<&Marks>) -> bool {
+    let is_unheard = |marks: &Marks| {
+        !marks.contains(&case.job) && case.error.is_some_and(|it| !marks.contains(&it))
+    };
+    !case.is_held && heard.is_none_or(is_unheard)
+}
+
+fn all_marks(problem: &FoundProblem) -> Marks {
+    problem.cases.iter().flat_map(Case::marks).collect()
+}
+
+impl Review<'_> {
+    /// Adds the news to `actions`, which hold this round's other messages.
+    pub(super) fn news(&self, actions: &mut Actions) -> Result<HeardChanges, Fault> {
+        let channel = self.channel;
+        let latest = channel.bulletins.get(NEWS);
+        if latest.is_some_and(|it| self.needs_new_delivery(it)) {
+            actions.push((NEWS.to_owned(), AlertAction::Forget));
+            return Ok(self.forget_news());
+        }
+        let mut heard = self.heard_after(actions);
+        let mut items = Vec::new();
+        for problem in self.problems.values().filter(|it| self.is_reportable(it)) {
+            let marks = heard.get(problem.shown.id.as_str());
+            let cases = problem.cases.iter().filter(|it| is_news(it, marks));
+            items.extend(cases.map(|case| Item { problem, case }));
+        }
+        let is_due = match latest {
+            None => true,
+            Some(it) if self.can_retry_now(it)? => {
+                actions.push((NEWS.to_owned(), AlertAction::Retry));
+                false
+            }
+            // A newer message would end the retries of one that has not arrived.
+            Some(it) => {
+                self.now.since(it.sent_at) >= NEWS_EVERY
+                    && !it.is_undelivered
+                    && self.rows.delivery(channel.tenant, &it.delivery)?.is_none()
+            }
+        };
+        if is_due && let Some((message, told)) = self.news_message(&bulletins::lines(items)) {
+            actions.push((NEWS.to_owned(), AlertAction::Send(message)));
+            for Item { problem, case } in told {
+                let marks = heard.entry(&problem.shown.id).or_default();
+                marks.extend(case.marks());
+            }
+        }
+        // An alert outlasts its problem while the problem's state is unknown.
+        let is_over = |id: &&String| {
+            !heard.contains_key(id.as_str())
+                && !self.counted.contains(*id)
+                && !channel.alerts.contains_key(*id)
+        };
+        let over = channel.heard.keys().filter(is_over);
+        let mut changes = Vec::from_iter(over.map(|id| (id.clone(), None)));
+        for (id, marks) in heard {
+            if channel.heard.get(id).is_none_or(|it| it.marks != marks) {
+                changes.push((id.to_owned(), Some(HeardProblem { marks })));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// What the channel will have heard of the listed problems once `actions` are done.
+    fn heard_after(&self, actions: &Actions) -> BTreeMap<&str, Marks> {
+        let sent = actions
+            .iter()
+            .filter(|it| matches!(it.1, AlertAction::Send(_)));
+        let sent = BTreeSet::from_iter(sent.map(|it| it.0.as_str()));
+        let mut all = BTreeMap::new();
+        for (&id, problem) in &self.problems {
+            let mut marks = self.heard_before(id, problem);
+            if sent.contains(id) {
+                let described = Case::described_by(problem).flat_map(Case::marks);
+                marks.get_or_insert_default().extend(described);
+            }
+            all.extend(marks.map(|it| (id, it)));
+        }
+        all
+    }
+
+    fn heard_before(&self, id: &str, problem: &FoundProblem) -> Option<Marks> {
+        let has_alert = self.channel.alerts.contains_key(id);
+        if !has_alert && self.reopened.contains(&(problem.tenant, id)) {
+            return None;
+        }
+        let Some(stored) = self.channel.heard.get(id) else {
+            // An alert has no row if it was opened below feature level 7.
+            let is_known = has_alert || problem.shown.acknowledged_by.is_some();
+            return is_known.then(|| all_marks(problem));
+        };
+        // A job that has left a problem is news if it returns. But one-off jobs leave only because later ones replace them.
+        let keeps_former = matches!(problem.subject, Subject::FailedJobs(..))
+            && stored.marks.len() <= FORMER_MARKS_MAX;
+        Some(match keeps_former {
+            true => stored.marks.clone(),
+            false => &stored.marks & &all_marks(problem),
+        })
+    }
+
+    /// Nothing records which cases a lost message had, so everything that only the news can have told becomes news again.
+    fn forget_news(&self) -> HeardChanges {
+        let forgotten = self.channel.heard.keys().filter_map(|id| {
+            if !self.channel.alerts.contains_key(id) {
+                return Some((id.clone(), None));
+            }
+            let described = Case::described_by(self.problems.get(id.as_str())?);
+            let marks = described.flat_map(Case::marks).collect();
+            Some((id.clone(), Some(HeardProblem { marks })))
+        });
+        forgotten.collect()
+    }
+}

@@ -1,0 +1,117 @@
+//! Chooses which counts of failed jobs are described. These problems stay until somebody acknowledges them, so a tenant can
+//! have thousands.
+//!
+//! Invariant: a count that is not chosen costs one row of a scan, and no other read.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{EXAMINED_MAX, Finder};
+use crate::Subject;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
+use punctual_model::problem::FailedJobs;
+use punctual_state::problems::ProblemRow;
+use punctual_state::reader::lists::ListReader;
+
+/// A stored count of dead letters that have no schedule.
+pub struct CountedJobs<'a> {
+    pub tenant: TenantNo,
+    /// The id of its problem.
+    pub id: &'a str,
+    /// The name of its row.
+    pub name: &'a str,
+    pub jobs: &'a FailedJobs,
+}
+
+/// The problems of such dead letters that the caller needs in full.
+#[derive(Clone, Copy)]
+pub enum Described<'a> {
+    /// This many for each tenant, in the order of the list.
+    First(usize),
+    /// Those that pass the test, up to [`EXAMINED_MAX`] for each tenant.
+    Matching(&'a dyn Fn(&CountedJobs<'_>) -> bool),
+}
+
+/// A tenant's problems that were not described. All have the cause `failed`, and none is acknowledged.
+#[derive(Debug, Default)]
+pub struct OnlyCounted {
+    pub count: u64,
+    /// Their ids. Only [`Described::Matching`] computes them.
+    pub ids: BTreeSet<String>,
+}
+
+impl Finder<'_> {
+    /// The number of problems that the search has counted, but not returned.
+    #[must_use]
+    pub fn only_counted(&self) -> u64 {
+        self.counted.values().map(|it| it.count).sum()
+    }
+
+    /// Returns the rows to describe, and counts the others.
+    pub(super) fn chosen_rows(
+        &mut self,
+        tenant: TenantNo,
+    ) -> Result<Vec<(String, FailedJobs)>, Fault> {
+        let own = self.found.range((tenant, String::new())..);
+        let own = own.take_while(|(key, _)| key.0 == tenant);
+        let retrying = BTreeSet::from_iter(own.filter_map(|(_, it)| match &it.subject {
+            Subject::FailedJobs(_, name) => Some(name.as_str()),
+            _ => None,
+        }));
+        let (mut chosen, mut rest) = (Vec::new(), OnlyCounted::default());
+        let mut first = BTreeMap::<((Reverse<u64>, Timestamp), String), FailedJobs>::new();
+        let mut seen_queues = BTreeMap::new();
+        let visit = |name: &str, jobs: FailedJobs| {
+            // These rows are few, and some of them are no problem any more.
+            if jobs.error_group.is_none()
+                || jobs.job == punctual_base::system::STEP
+                || retrying.contains(name)
+            {
+                chosen.push((name.to_owned(), jobs));
+                return Ok(());
+            }
+            let sees = || self.sees(&self.replica.memory(), tenant, jobs.queue);
+            if !*seen_queues.entry(jobs.queue).or_insert_with(sees) {
+                return Ok(());
+            }
+            match self.described {
+                Described::First(max) => {
+                    let rank = (Reverse(jobs.count), jobs.since);
+                    let is_full = first.len() >= max;
+                    rest.count += u64::from(is_full);
+                    let last = first.last_key_value();
+                    if !is_full || last.is_some_and(|((last, _), _)| rank < *last) {
+                        first.insert((rank, name.to_owned()), jobs);
+                    }
+                    if first.len() > max {
+                        first.pop_last();
+                    }
+                }
+                Described::Matching(is_needed) => {
+                    let id = Subject::FailedJobs(tenant, name.to_owned()).id();
+                    let row = CountedJobs {
+                        tenant,
+                        id: &id,
+                        name,
+                        jobs: &jobs,
+                    };
+                    if chosen.len() < EXAMINED_MAX && is_needed(&row) {
+                        chosen.push((name.to_owned(), jobs));
+                    } else {
+                        rest.count += 1;
+                        rest.ids.insert(id);
+                    }
+                }
+            }
+            Ok(())
+        };
+        ListReader::of(self.replica).each_problem_row(tenant, ProblemRow::FailedJobs, visit)?;
+        chosen.extend(first.into_iter().map(|((_, name), jobs)| (name, jobs)));
+        if rest.count > 0 {
+            self.counted.insert(tenant, rest);
+        }
+        Ok(chosen)
+    }
+}

@@ -1,0 +1,37 @@
+//! Makes a case of each host that failed in a run on every host, so that one host's old error does not hide another's.
+
+use crate::FoundProblem;
+use crate::case::Case;
+use crate::diagnosis::Finding;
+use crate::symptom::FailedHost;
+use punctual_base::fault::Fault;
+use punctual_model::execution::ExecutionState;
+use punctual_state::problems::error_line;
+use punctual_state::reader::StateReader;
+
+/// Returns no cases for any other finding.
+pub(super) fn host_cases(
+    reader: &StateReader<'_>,
+    problem: &FoundProblem,
+    found: &Finding,
+) -> Result<Vec<Case>, Fault> {
+    let run = found.execution.as_ref();
+    let Some(run) = run.filter(|_| problem.description.failed_host.is_some()) else {
+        return Ok(Vec::new());
+    };
+    let mut cases = Vec::new();
+    for id in reader.host_jobs(problem.tenant, run, Some(ExecutionState::DeadLettered))? {
+        if let Some(job) = reader.execution(problem.tenant, &id)?
+            && let Some(name) = job.execution().host()
+        {
+            let host = FailedHost {
+                name: name.to_owned(),
+                error: error_line(job.execution(), &[]),
+                job: id,
+                others: 0,
+            };
+            cases.push(Case::of_host(problem, host));
+        }
+    }
+    Ok(cases)
+}

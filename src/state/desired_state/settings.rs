@@ -1,0 +1,68 @@
+//! Lists the optional settings of resources: those that have their own endpoint, and that a manifest manages only while
+//! its `spec` has their field.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+
+use crate::memory::MemoryState;
+use punctual_base::ids::Revision;
+use punctual_model::control::{ResourceKind, ResourceName};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setting {
+    Brake,
+    DeadLetterLimit,
+    LogLimit,
+    IndexedLabels,
+}
+
+impl Setting {
+    /// The settings that a resource of this kind can have.
+    #[must_use]
+    pub const fn of(kind: ResourceKind) -> &'static [Self] {
+        match kind {
+            ResourceKind::Queue => &[Self::Brake, Self::DeadLetterLimit, Self::LogLimit],
+            ResourceKind::Tenant => &[Self::IndexedLabels],
+            ResourceKind::ConcurrencyKey | ResourceKind::JobKind => &[Self::Brake],
+            _ => &[],
+        }
+    }
+
+    /// The setting's field in a manifest's `spec`.
+    #[must_use]
+    pub const fn field(self) -> &'static str {
+        match self {
+            Self::Brake => "brake",
+            Self::DeadLetterLimit => "dead_letter_limit",
+            Self::LogLimit => "log_limit",
+            Self::IndexedLabels => "indexed_labels",
+        }
+    }
+
+    /// The settings that a canonical `spec` manages.
+    #[must_use]
+    pub fn managed_by(kind: ResourceKind, spec: &str) -> Vec<Self> {
+        let mut settings = Self::of(kind).to_vec();
+        if !settings.is_empty() {
+            let fields: BTreeMap<String, IgnoredAny> =
+                serde_json::from_str(spec).unwrap_or_default();
+            settings.retain(|setting| fields.contains_key(setting.field()));
+        }
+        settings
+    }
+}
+
+/// The revision of a concurrency key or job kind; `None` unless it has limits or a circuit breaker. Only the breaker
+/// stores a revision.
+#[must_use]
+pub fn revision(state: &MemoryState, name: &ResourceName) -> Option<Revision> {
+    let limits = name.concurrency_key().and_then(|(tenant, key)| {
+        let row = state
+            .keys
+            .get(&(*state.tenant_numbers.get(&tenant)?, key))?;
+        (row.max_leased.is_some() || row.rate.is_some()).then(Revision::default)
+    });
+    let breaker = state.breakers.get(&name.brake_scope()?);
+    breaker.map(|row| row.revision).or(limits)
+}

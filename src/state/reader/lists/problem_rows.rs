@@ -1,0 +1,55 @@
+//! Visits a part of the problem index in one scan, without holding the state lock.
+
+use std::ops::ControlFlow;
+
+use super::ListReader;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_store::keys::{self, ProblemRow};
+use punctual_store::value::{self, StoredRow};
+use punctual_store::{Direction, Family, KeyRange};
+
+impl ListReader {
+    /// Visits the name and value of each of a tenant's rows of one kind.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`], [`Fault::Corrupt`], or the first error of `visit`.
+    pub fn each_problem_row<T: StoredRow>(
+        &self,
+        tenant: TenantNo,
+        kind: ProblemRow,
+        mut visit: impl FnMut(&str, T) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        self.each_problem_entry(tenant, kind, |name, bytes| {
+            visit(name, value::decode(bytes)?)
+        })
+    }
+
+    /// Like [`Self::each_problem_row`], but leaves the value encoded. Many kinds of rows have none.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`], or the first error of `visit`.
+    pub fn each_problem_entry(
+        &self,
+        tenant: TenantNo,
+        kind: ProblemRow,
+        mut visit: impl FnMut(&str, &[u8]) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let (prefix, mut result) = (keys::problem(tenant, kind, ""), Ok(()));
+        let range = KeyRange::prefix(&prefix);
+        self.view.scan(
+            Family::Live,
+            &range,
+            Direction::Forward,
+            &mut |key, bytes| {
+                let name = String::from_utf8_lossy(key.get(prefix.len()..).unwrap_or_default());
+                result = visit(&name, bytes);
+                match result {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(_) => ControlFlow::Break(()),
+                }
+            },
+        )?;
+        result
+    }
+}

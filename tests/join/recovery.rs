@@ -1,0 +1,135 @@
+//! Loses a cluster that has complete backups, and restores it with and without its recovery key.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::{INIT, Machine, until};
+
+impl Machine {
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} -o json"))).expect(line)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.home.path().join(name).display().to_string()
+    }
+
+    /// Saves the key that this `init` command prints, and returns the option that names its file.
+    fn save_key(&self, init: &str, on: &Self, name: &str) -> String {
+        let result = self.json(init);
+        on.write(name, result["recovery_key"].as_str().expect("a key"));
+        format!("--recovery-key-file {}", on.path(name))
+    }
+
+    fn back_up(&self) -> String {
+        let backup = self.json(&format!("backup create {}", self.path("manual")));
+        backup["path"].as_str().expect("a path").to_owned()
+    }
+
+    fn is_empty(&self) -> bool {
+        fs::read_dir(&self.home).expect("a directory").count() == 0
+    }
+}
+
+#[tokio::test]
+async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back() {
+    let [old, new, host, safe] = [(); 4].map(|()| Machine::new());
+    let init = format!("{INIT} --backups {}", old.ports);
+    let key = old.save_key(&init, &safe, "key");
+    assert_eq!(old.json(&init)["recovery_key"], Value::Null);
+    let node = old.start(INIT);
+    let _worker = host.start(&format!("join {}", old.run("invite host db1")));
+    old.run("token create shop --role producer");
+    drop(node);
+
+    let (script, uploaded) = (old.path("upload.sh"), safe.path("uploaded.tar"));
+    old.write("upload.sh", "cat > \"$1.part\" && mv \"$1.part\" \"$1\"");
+    let daily = old.read("backup-defaults.toml");
+    let upload = format!("command = [\"sh\", {script:?}, {uploaded:?}]\nfiles = [{script:?}]\n");
+    let often = daily.replace("0 3 * * *", "* * * * * * *") + &upload;
+    old.write("backup-defaults.toml", &often);
+    let settings = old.read("punctual.toml") + "private_networks = true\n";
+    let settings = format!("purge_after = \"3d\"\ninsecure_no_auth = true\n{settings}");
+    old.write("punctual.toml", &settings);
+    let node = old.start(INIT);
+    until(|| safe.has("uploaded.tar")).await;
+    drop(node);
+    let backup = safe.path("backup.tar");
+    fs::copy(&uploaded, &backup).expect("a copy");
+    let secret = &safe.read("key")[16..74];
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-rqF", secret]).arg(old.home.path()).status();
+    assert_eq!(found.expect("it starts").code(), Some(1));
+
+    let stranger = Machine::new();
+    let wrong = stranger.save_key(
+        &format!("{INIT} --backups {}", stranger.ports),
+        &safe,
+        "other",
+    );
+    let mut bytes = fs::read(&backup).expect("a backup");
+    bytes[1_024] ^= 1;
+    fs::write(safe.path("damaged.tar"), bytes).expect("a file");
+    let damaged = format!(
+        "{INIT} {} --restore {}",
+        new.ports,
+        safe.path("damaged.tar")
+    );
+    let restore = format!("{INIT} --restore {backup}");
+    new.fails(&format!("{restore} {wrong}"), "does not open this backup");
+    new.fails(&format!("{damaged} {key}"), "nothing was restored");
+    new.fails(&damaged, "nothing was restored");
+    assert!(new.is_empty());
+
+    let without_key = Machine::new();
+    let result = without_key.json(&format!("{restore} {}", without_key.ports));
+    let expected = serde_json::json!({"hosts": ["db1"], "tokens": ["shop"]});
+    assert_eq!(result["reconnect"], expected);
+    without_key.fails(&format!("{restore} {key}"), "another certificate authority");
+
+    // The ports come from the backup.
+    let new = Machine {
+        ports: String::new(),
+        ..new
+    };
+    new.write("upload.sh", "another script");
+    drop(old);
+    fs::remove_file(&uploaded).expect("a file");
+    let _node = new.start(&format!("{restore} {key}"));
+    new.run("execution submit --host db1 --command true --wait");
+    let settings = new.read("punctual.toml");
+    assert!(settings.contains("private_networks = true") && settings.contains("purge_after"));
+    assert!(!settings.contains("insecure_no_auth"));
+    assert_eq!(new.read("upload.sh"), "another script");
+    until(|| safe.has("uploaded.tar")).await;
+    new.run(&format!("backup verify {uploaded} {key}"));
+    assert!(new.has("backups"));
+}
+
+#[test]
+fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
+    let [machine, safe] = [(); 2].map(|()| Machine::new());
+    machine.fails("init --backups", "not a node");
+    let node = machine.start(INIT);
+    let plain = machine.back_up();
+    assert!(!fs::exists(format!("{plain}/state/recovery.age")).expect("a backup"));
+    drop(node);
+
+    let mut earlier = (plain, "not a complete backup");
+    for (change, keeps_authority) in [
+        ("init --backups", true),
+        ("init --new-recovery-key", true),
+        ("init --new-authority", false),
+    ] {
+        let certificate = machine.read("ca.pem");
+        let key = machine.save_key(change, &safe, "key");
+        assert_eq!(machine.read("ca.pem") == certificate, keeps_authority);
+        let _node = machine.start(INIT);
+        let backup = machine.back_up();
+        machine.run(&format!("backup verify {backup} {key}"));
+        machine.fails(&format!("backup verify {} {key}", earlier.0), earlier.1);
+        earlier = (backup, "does not open this backup");
+    }
+    assert!(machine.read("backup-defaults.toml").contains("0 3 * * *"));
+}
