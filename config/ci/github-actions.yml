@@ -6,7 +6,7 @@
 #   PUNCTUAL_ARCHIVE_SHA256  its checksum, from SHA256SUMS
 # Repository secret:
 #   PUNCTUAL_TOKEN           a token with --role producer --for-collection ops, and --for-tenant and --for-queue for the
-#                            schedules. Manifests of queues or calendars need an operator without those limits.
+#                            schedules. Manifests of queues, calendars or keys need an operator without those limits.
 #
 # A token that can plan can also apply, and every pull request from this repository gets the secret. To enforce reviews,
 # add a policy that requires approvals: docs/guides/approvals.md. Pull requests from forks get no secret and are skipped.
@@ -64,7 +64,8 @@ jobs:
           PUNCTUAL_TOKEN: ${{ secrets.PUNCTUAL_TOKEN }}
         run: |
           code=0
-          punctual plan "$MANIFESTS" -c "$COLLECTION" --prune --source "$GITHUB_SHA" --format md > "$RUNNER_TEMP/plan.md" || code=$?
+          punctual plan "$MANIFESTS" -c "$COLLECTION" --prune --source "$GITHUB_SHA" --format md --hide-credentials \
+            > "$RUNNER_TEMP/plan.md" || code=$?
           cat "$RUNNER_TEMP/plan.md" >> "$GITHUB_STEP_SUMMARY"
           # 2 means that there are changes, and 3 that they need approval. Neither fails the check.
           case $code in 0 | 2 | 3) ;; *) exit "$code" ;; esac
@@ -85,4 +86,4 @@ jobs:
         env:
           PUNCTUAL_TOKEN: ${{ secrets.PUNCTUAL_TOKEN }}
         run: |
-          punctual apply "$MANIFESTS" -c "$COLLECTION" --prune --source "$GITHUB_SHA"
+          punctual apply "$MANIFESTS" -c "$COLLECTION" --prune --source "$GITHUB_SHA" --hide-credentials

@@ -131,3 +131,25 @@ worker:
     prometheusUrl: ""
     minReplicas: 0
     maxReplicas: 10
+
+# Runs imported CronJobs as Kubernetes Jobs. See docs/guides/kubernetes-cronjobs.md.
+kubernetesWorker:
+  enabled: false
+  # Required: the namespaces of the CronJobs. The chart creates a Role in each. It lets the worker create Jobs, and
+  # thereby read the namespace's Secrets.
+  namespaces: []
+  # A Secret whose key `token` holds a token with the roles worker and viewer, limited to its tenant and queue.
+  tokenSecret: ""
+  # Instead of tokenSecret: sign in with the service account NAME-kubernetes, by the rule in config.oidc.machines that
+  # has this audience.
+  audience: ""
+  queue: kubernetes
+  # The number of Jobs that each replica runs at once.
+  slots: 100
+  # Further arguments of `punctual worker`, such as [--pod-start-timeout, 15m].
+  args: []
+  replicas: 1
+  env: []
+  resources: {}
+  nodeSelector: {}
+  tolerations: []

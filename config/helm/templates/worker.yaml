@@ -1,6 +1,7 @@
 {{- if .Values.worker.enabled }}
 {{- $worker := .Values.worker }}
 {{- $name := include "punctual.name" . }}
+{{- $_ := $worker.tokenSecret | default $worker.serviceAccountName | required "worker.tokenSecret is required, unless the worker signs in as worker.serviceAccountName" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -33,43 +34,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [punctual, worker, --queue, {{ $worker.queue | quote }}, --slots, {{ $worker.slots | quote }}]
           args: {{- toYaml $worker.args | nindent 12 }}
-          env:
-            - name: PUNCTUAL_SERVER
-              value: {{ include "punctual.scheme" . }}://{{ include "punctual.host" . }}:7070
-            {{- if .Values.tls.secretName }}
-            - name: PUNCTUAL_CA_FILE
-              value: /etc/punctual/tls/ca.crt
-            {{- end }}
-            - name: {{ empty $worker.tokenSecret | ternary "PUNCTUAL_JWT_FILE" "PUNCTUAL_TOKEN_FILE" }}
-              value: /etc/punctual/worker/token
-            {{- with $worker.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          resources: {{- toYaml $worker.resources | nindent 12 }}
-          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
-          volumeMounts:
-            - { name: tmp, mountPath: /tmp }
-            - { name: token, mountPath: /etc/punctual/worker, readOnly: true }
-            {{- if .Values.tls.secretName }}
-            - { name: tls, mountPath: /etc/punctual/tls, readOnly: true }
-            {{- end }}
-      volumes:
-        - { name: tmp, emptyDir: {} }
-        - name: token
-          {{- if $worker.tokenSecret }}
-          secret: { secretName: {{ $worker.tokenSecret | quote }}, defaultMode: 288 } # 0440
-          {{- else }}
-          {{- $_ := required "worker.tokenSecret is required, unless the worker signs in as worker.serviceAccountName" $worker.serviceAccountName }}
-          # With its own audience, the token gives jobs no access to the Kubernetes API.
-          projected:
-            sources:
-              - serviceAccountToken: { path: token, audience: {{ $worker.audience | default "punctual" | quote }} }
-          {{- end }}
-        {{- with .Values.tls.secretName }}
-        # Mount only the CA certificate: jobs must not be able to read the nodes' key.
-        - name: tls
-          secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }] }
-        {{- end }}
+          {{- include "punctual.workerPod" (list . $worker) }}
 {{- with $worker.keda.prometheusUrl }}
 ---
 apiVersion: keda.sh/v1alpha1

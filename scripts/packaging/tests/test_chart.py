@@ -29,6 +29,7 @@ RESTORE = {
     "config": {"data_dir": "/data/restored"},
     "worker": {"enabled": True, **PLACEMENT},
 }
+CRONJOBS = {"replicas": 1, "kubernetesWorker": {"enabled": True, "tokenSecret": "k", "namespaces": ["shop", "billing"]}}
 CUSTOM = {"ServiceMonitor": "prometheus-operator", "ScaledObject": "keda"}
 
 
@@ -52,6 +53,7 @@ def test_helm_lints_the_chart(chart):
     [
         ({"replicas": 1, "existingSecret": "own"}, "1.37", "Service StatefulSet"),
         ({"worker": {"enabled": True, "tokenSecret": "w"}}, "1.25", "Deployment PodDisruptionBudget Secret Service StatefulSet"),
+        (CRONJOBS, "1.37", "Deployment Role RoleBinding Secret Service ServiceAccount StatefulSet"),
         (RESTORE, "1.37", "Deployment Job PersistentVolumeClaim PodDisruptionBudget Secret Service StatefulSet"),
         (EVERYTHING, "1.37", "Deployment Ingress PodDisruptionBudget ScaledObject Secret Service ServiceMonitor StatefulSet"),
     ],
@@ -96,6 +98,8 @@ def test_configuration_values_become_variables(chart):
         ({"replica": 3}, "replica"),
         ({"image": {"repository": ""}}, "image.repository is required"),
         ({"worker": {"enabled": True}}, "worker.tokenSecret is required"),
+        ({"kubernetesWorker": {"enabled": True, "tokenSecret": "k"}}, "kubernetesWorker.namespaces is required"),
+        ({"kubernetesWorker": {"enabled": True, "namespaces": ["a"]}}, "kubernetesWorker.tokenSecret is required"),
         ({"serviceMonitor": {"enabled": True}}, "serviceMonitor.tokenSecret is required"),
         ({**RESTORE, "config": {}}, "set config.data_dir"),
         ({**RESTORE, "restore": {"from": "/data/restored/"}}, "set config.data_dir"),
@@ -124,8 +128,22 @@ def test_the_ingress_gives_the_console_url(chart, config, url):
 
 def test_values_that_the_previous_chart_lacked_may_be_absent(chart):
     worker = {"enabled": True, "tokenSecret": "w", **dict.fromkeys(PLACEMENT)}
-    objects = render(chart, {"backup": None, "restore": None, "confirmScaleDown": None, "worker": worker})
+    objects = render(
+        chart, {"backup": None, "restore": None, "confirmScaleDown": None, "kubernetesWorker": None, "worker": worker}
+    )
     assert only(objects, "StatefulSet")["spec"]["replicas"] == 3
+
+
+def test_the_kubernetes_worker_gets_a_role_in_each_namespace_even_with_an_old_charts_defaults(chart):
+    worker = {**CRONJOBS["kubernetesWorker"], **dict.fromkeys(["queue", "slots", "args", "replicas", "resources"])}
+    objects = render(chart, {"kubernetesWorker": worker})
+    assert sorted(one["metadata"]["namespace"] for one in objects if one["kind"] == "Role") == ["billing", "shop"]
+    deployment = only(objects, "Deployment")["spec"]
+    flags = deployment["template"]["spec"]["containers"][0]["command"][3:]
+    assert (deployment["replicas"], flags) == (
+        1,
+        ["--queue=kubernetes", "--slots=100", "--namespace=shop", "--namespace=billing"],
+    )
 
 
 def replicas_in_cluster(chart, documents, values):

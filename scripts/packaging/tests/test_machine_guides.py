@@ -200,9 +200,9 @@ def test_a_node_joins_with_tls_under_the_unit(install_on: Callable[[int], Machin
     new.run("punctual queue put mail")
 
 
-def follow(machines: dict[str, Machine], block: str) -> None:
+def follow(machines: dict[str, Machine], block: str) -> str:
     """Runs each line without variables, on the machine that the last comment named, and starts each new node."""
-    name, invitation = "jobs-1", ""
+    name, invitation, everything = "jobs-1", "", ""
     for line in block.splitlines():
         name = [name, *re.findall(r"# on ([\w-]+)", line)][-1]
         machine = machines[name]
@@ -214,12 +214,14 @@ def follow(machines: dict[str, Machine], block: str) -> None:
                 machines["jobs-2"].write(Path(path).name, machine.shell(f"cat {path}"))
             continue
         printed = machine.shell(f"unset PUNCTUAL_SERVER PUNCTUAL_TOKEN\nPUNCTUAL_REQUEST_TIMEOUT=2m {words}")
+        everything += printed
         invitation = [invitation, *re.findall(r"punctual_invitation_\S+", printed)][-1]
         if "is now node" in printed:
             machine.scheme, machine.address = "https", address
             machine.write("punctual.toml", machine.shell("cat /etc/punctual/punctual.toml") + "\n" + RAFT)
             machine.run("systemctl start punctual")
             machine.wait_for("test ! -e /var/lib/punctual/joining && echo voter", "voter")
+    return everything
 
 
 def test_an_invited_cluster_recovers_from_a_theft_and_a_total_loss(install_on: Callable[[int], Machine]) -> None:
@@ -230,7 +232,7 @@ def test_an_invited_cluster_recovers_from_a_theft_and_a_total_loss(install_on: C
     reconnect = examples("disaster-recovery", "Reconnect hosts and applications")[0] + "punctual cluster connection"
 
     stolen.crash()
-    follow(machines, examples("disaster-recovery", "A node was stolen")[0])
+    (key,) = re.findall(r"AGE-SECRET-KEY-\S+", follow(machines, examples("disaster-recovery", "A node was stolen")[0]))
     for machine in (first, second):
         machine.run("systemctl stop punctual\nsystemctl start punctual")
     follow(machines, reconnect)
@@ -241,6 +243,8 @@ def test_an_invited_cluster_recovers_from_a_theft_and_a_total_loss(install_on: C
         machine.crash()
     new = machines["jobs-1"] = install_on(5)
     shutil.copytree(next((first.root / "rescue").iterdir()), new.root / "BACKUP")
-    follow(machines, examples("disaster-recovery", "On new machines")[0] + "punctual schedule get backup")
+    restore = examples("disaster-recovery", "On new machines")[0].strip()
+    assert "none of the old addresses" in follow(machines, f"{restore} <<<{key}\npunctual schedule get backup")
+    assert "/var/backups/punctual" in new.shell("cat /etc/punctual/backup-defaults.toml")
     follow(machines, reconnect)
     follow(machines, "punctual backup create /again\npunctual backup verify /again/*")
