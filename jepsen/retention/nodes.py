@@ -68,11 +68,12 @@ class Node:
             raise OSError(f"{method} {path}: {response.status} {text}")
         return json.loads(text or "null")
 
-    def cli(self, *words: str | Path) -> None:
+    def cli(self, *words: str | Path) -> str:
         command = [os.environ["PUNCTUAL_BIN"], "--server", f"http://{self.address}", *words]
         done = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise SystemExit(f"{words} failed:\n{done.stdout}{done.stderr}")
+        return done.stdout
 
     def work(self, worker: str, log: str, action: str = "complete", **report: object) -> int:
         """Runs all ready jobs, and returns their number."""

@@ -14,6 +14,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use jepsen::chaos::check::Verdict;
 use jepsen::chaos::deployed::matrix;
+use jepsen::chaos::join::Scenario;
 use jepsen::chaos::{full, join, network, run, soak};
 
 /// Breaks a Punctual cluster while clients use it, and checks what they saw.
@@ -34,10 +35,12 @@ enum ChaosCommand {
     Check { dir: PathBuf },
     /// Run the six 60-second chaos tests of scripts/test in parallel
     Ci,
-    /// Run every workload once, including --reorder and those that `--workload all` leaves out
+    /// Run every workload once, including --reorder and those that `--workload all` leaves out, and `recovery`
     Full(full::FullOptions),
     /// Build a cluster with init, invite and join, replace its first machine, and let its certificates expire
     Join(join::JoinOptions),
+    /// Build a cluster, replace two nodes, destroy all three, and restore it from a backup and the recovery key
+    Recovery(join::JoinOptions),
     /// Run every lasting fault with the shipped clients, and print their failover times
     Matrix(matrix::MatrixOptions),
     /// Run many chaos tests, and append each result to a results file
@@ -56,10 +59,18 @@ async fn main() -> ExitCode {
         Some(ChaosCommand::Check { dir }) => run::check_run(&dir),
         Some(ChaosCommand::Ci) => soak::ci().await,
         Some(ChaosCommand::Full(options)) => full::full(&options).await,
-        Some(ChaosCommand::Join(options)) => match join::join(&options).await.transpose() {
-            Some(judged) => judged,
-            None => return ExitCode::from(77),
-        },
+        Some(ChaosCommand::Join(options)) => {
+            match join::join(Scenario::Join, &options).await.transpose() {
+                Some(judged) => judged,
+                None => return ExitCode::from(77),
+            }
+        }
+        Some(ChaosCommand::Recovery(options)) => {
+            match join::join(Scenario::Recovery, &options).await.transpose() {
+                Some(judged) => judged,
+                None => return ExitCode::from(77),
+            }
+        }
         Some(ChaosCommand::Matrix(options)) => match matrix::matrix(&options).await.transpose() {
             Some(judged) => judged,
             None => return ExitCode::from(77),

@@ -7,7 +7,7 @@ use super::check::Verdict;
 use super::deployed::site;
 use super::run::{fresh_dir, names, seconds};
 use super::workloads::Workload;
-use super::{ChaosResult, soak};
+use super::{ChaosResult, network, soak};
 use crate::skip::skip;
 
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ fn workload_runs() -> Vec<String> {
 }
 
 /// Runs every workload under all ordinary faults. Then runs the shipped clients, with `--reorder` and with a lasting
-/// fault, if this machine can.
+/// fault, and the recovery from a backup, if this machine can.
 ///
 /// # Errors
 /// Fails if a run cannot be started.
@@ -53,6 +53,10 @@ pub async fn full(options: &FullOptions) -> ChaosResult<(Verdict, String)> {
         _ if !has_clients => skip("--reorder and --lasting need scripts/chaos in a checkout"),
         Some(why) => skip(why),
         None => runs.push("--lasting frozen".to_owned()),
+    }
+    match network::can_isolate(false, "") {
+        true => runs.push("recovery".to_owned()),
+        false => skip("recovery needs network namespaces and iproute2"),
     }
     let dir = fresh_dir();
     let launched = (1..)

@@ -49,6 +49,22 @@ impl<'a> Machine<'a> {
         })
     }
 
+    /// A new, empty machine that takes over this one's address.
+    pub(super) fn successor(&self) -> ChaosResult<Self> {
+        let home = self.home.with_file_name(format!("{}-new", self.address));
+        fs::create_dir(&home)?;
+        Ok(Self {
+            control_file: FaultControlField::create_file(&home)?,
+            log: self.log.try_clone()?,
+            address: self.address.clone(),
+            home,
+            network: self.network,
+            place: self.place,
+            service: RefCell::default(),
+            process: RefCell::default(),
+        })
+    }
+
     fn enter(&self) -> Command {
         let mut command = Command::from(self.network.enter(self.place));
         let library = self.home.with_file_name("machine.so");
@@ -69,10 +85,16 @@ impl<'a> Machine<'a> {
         Ok(serde_json::from_str(&printed)?)
     }
 
-    /// Runs `init` or `join`, starts the printed command, and checks that a repeat changes nothing.
-    pub(super) async fn set_up(&self, words: &[&str]) -> ChaosResult {
+    /// Runs `init` or `join`, and keeps the printed command for [`Self::start`].
+    pub(super) async fn prepare(&self, words: &[&str]) -> ChaosResult<Value> {
         let printed = self.cli(words).await?;
         self.service.replace(printed.list("command").to_vec());
+        Ok(printed)
+    }
+
+    /// Runs `init` or `join`, starts the printed command, and checks that a repeat changes nothing.
+    pub(super) async fn set_up(&self, words: &[&str]) -> ChaosResult {
+        let printed = self.prepare(words).await?;
         self.start()?;
         let repeat = self.cli(words).await?;
         require(

@@ -4,11 +4,14 @@
 //! The harness writes no configuration, and only invitations pass from one machine to another.
 
 mod machine;
+mod recovery;
 
 use std::fs;
 use std::io::Write;
+use std::path::PathBuf;
 
 use clap::Args;
+use serde_json::json;
 use tokio::process::Command;
 
 use self::machine::Machine;
@@ -27,8 +30,18 @@ const LEAP_SECONDS: i64 = 400 * 86_400;
 
 #[derive(Debug, Args)]
 pub struct JoinOptions {
+    /// The directory for the logs
+    #[arg(long)]
+    out: Option<PathBuf>,
     #[arg(long, hide = true)]
     isolated: bool,
+}
+
+/// What happens to the machines.
+#[derive(Clone, Copy, Debug)]
+pub enum Scenario {
+    Join,
+    Recovery,
 }
 
 fn say(step: &str) {
@@ -238,14 +251,21 @@ async fn play(machines: &[Machine<'_>]) -> ChaosResult {
 ///
 /// # Errors
 /// Fails if the machines cannot be prepared, or the run is interrupted.
-pub async fn join(options: &JoinOptions) -> ChaosResult<Option<(Verdict, String)>> {
+pub async fn join(
+    scenario: Scenario,
+    options: &JoinOptions,
+) -> ChaosResult<Option<(Verdict, String)>> {
+    let (name, count) = match scenario {
+        Scenario::Join => ("join", MACHINE_COUNT),
+        Scenario::Recovery => ("recovery", recovery::MACHINE_COUNT),
+    };
     if !options.isolated {
-        if shell("openssl version").await.is_ok() {
+        if matches!(scenario, Scenario::Recovery) || shell("openssl version").await.is_ok() {
             network::isolate(false);
         }
-        crate::skip::skip(
-            "the test of joining, because it needs network namespaces, iproute2 and openssl",
-        );
+        crate::skip::skip(&format!(
+            "the {name} scenario, because it needs network namespaces, iproute2 and openssl"
+        ));
         return Ok(None);
     }
     let found = execute(Command::new(binary()).arg("--version")).await;
@@ -253,17 +273,23 @@ pub async fn join(options: &JoinOptions) -> ChaosResult<Option<(Verdict, String)
     let scratch = tempfile::Builder::new()
         .prefix("punctual-chaos-")
         .tempdir()?;
-    let logs = fresh_dir();
+    let logs = options.out.clone().unwrap_or_else(fresh_dir);
     fs::create_dir_all(&logs)?;
     compile_machine_library(scratch.path()).await?;
-    let network = Network::create(MACHINE_COUNT, true, scratch.path()).await?;
-    let machines = (0..MACHINE_COUNT)
+    let network = Network::create(count, true, scratch.path()).await?;
+    let machines = (0..count)
         .map(|place| Machine::new(&network, place, scratch.path(), &logs))
         .collect::<ChaosResult<Vec<_>>>()?;
+    let playing = async {
+        match scenario {
+            Scenario::Join => play(&machines).await,
+            Scenario::Recovery => recovery::play(&machines, scratch.path()).await,
+        }
+    };
     let played = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => None,
-        played = play(&machines) => Some(played),
+        played = Box::pin(playing) => Some(played),
     };
     for machine in &machines {
         machine.kill().await?;
@@ -272,5 +298,7 @@ pub async fn join(options: &JoinOptions) -> ChaosResult<Option<(Verdict, String)
         Ok(()) => (Verdict::Valid, "valid".to_owned()),
         Err(error) => (Verdict::Invalid, format!("invalid: {error}")),
     };
+    let summary = json!({"command": format!("scripts/chaos {name}"), "verdict": verdict.name(), "network": "namespaces"});
+    fs::write(logs.join("summary.json"), summary.to_string())?;
     Ok(Some((verdict, format!("{text}\nlogs: {}", logs.display()))))
 }
