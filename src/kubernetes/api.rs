@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES: usize = 32 << 20;
 const PAGE_ITEMS: usize = 100;
-/// A list ends after this many pages.
-const PAGES_MAX: usize = 200;
+/// A longer list is an error, because a caller would take a part of it for the whole.
+const ITEMS_MAX: usize = 20_000;
 
 pub(crate) type Body = BoxStream<'static, Result<Bytes, String>>;
 
@@ -75,15 +75,16 @@ impl Api {
     ) -> Result<Vec<T>, ApiError> {
         let first = format!("{path}?limit={PAGE_ITEMS}&{}={}", query.0, encode(query.1));
         let (mut items, mut next) = (Vec::new(), first.clone());
-        for _ in 0..PAGES_MAX {
+        for _ in 0..ITEMS_MAX / PAGE_ITEMS {
             let page = self.call(Method::GET, &next, None).await?;
             items.extend(array(&page["items"]).iter().map(keep));
             match text(&page["metadata"]["continue"]) {
-                "" => break,
+                "" => return Ok(items),
                 token => next = format!("{first}&continue={}", encode(token)),
             }
         }
-        Ok(items)
+        let selector = query.1;
+        Err(format!("{path} has more than {ITEMS_MAX} objects with {selector}; delete those that have finished").into())
     }
 
     pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<(), ApiError> {
@@ -177,4 +178,38 @@ pub(crate) fn text(field: &Value) -> &str {
 /// A list field, or no items if it is absent.
 pub(crate) fn array(field: &Value) -> &[Value] {
     field.as_array().map_or(&[], Vec::as_slice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Serves a list with this many objects.
+    struct List(usize);
+
+    impl Transport for List {
+        fn send<'a>(
+            &'a self,
+            _: Method,
+            path: &'a str,
+            _: Option<&'a Value>,
+        ) -> BoxFuture<'a, Result<(u16, Body), String>> {
+            let token = path.split_once("&continue=");
+            let start = token.map_or(0, |it| it.1.parse().unwrap());
+            let end = self.0.min(start + PAGE_ITEMS);
+            let next = (end < self.0).then(|| end.to_string());
+            let page = json!({"items": vec![0; end - start], "metadata": {"continue": next}});
+            let body: Body = futures::stream::iter([Ok(Bytes::from(page.to_string()))]).boxed();
+            Box::pin(async move { Ok((200, body)) })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_list_with_one_object_too_many_is_an_error() {
+        let (full, longer) = (Api::new(List(20_000)), Api::new(List(20_001)));
+        let all = full.list("/jobs", ("labelSelector", "a"), |_| ()).await;
+        assert_eq!(all.unwrap().len(), 20_000);
+        let all = longer.list("/jobs", ("labelSelector", "a"), |_| ()).await;
+        assert!(all.unwrap_err().message.contains("more than 20000"));
+    }
 }
