@@ -15,6 +15,7 @@ use punctual_model::control::{
     ChangePlan, DesiredState, ResourceKind, ResourceName, ResourceSpec, plan_id,
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
+use punctual_problems::DISABLED_REASON;
 use punctual_problems::facts::ManagedGroup;
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
@@ -122,8 +123,11 @@ impl Findings {
             && !is_external
             && (health.state() == PAUSED
                 || matches!(health.sync, SyncState::InSync | SyncState::Drifted))
-            && native_resources::schedule(reader, &spec.name)?.is_some_and(|(_, status)| {
-                matches!(status.state, ScheduleState::Paused(pause)
+            && native_resources::schedule(reader, &spec.name)?.is_some_and(|(row, status)| {
+                let is_intended =
+                    spec.desired.paused && row.spec.template.labels.contains_key(DISABLED_REASON);
+                !is_intended
+                    && matches!(status.state, ScheduleState::Paused(pause)
                     if pause.by != PAUSED_BY_ITSELF && pause.until.is_none())
             });
         for (applies, condition) in [(is_unhealthy, health.state()), (is_paused, PAUSED)] {

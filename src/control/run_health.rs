@@ -19,7 +19,7 @@ use punctual_model::provider::{
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
 use punctual_problems::diagnosis::{Diagnosis, HUNG_IF_NEW, HUNG_MAX};
-use punctual_problems::text;
+use punctual_problems::{DISABLED_REASON, text};
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::JobRuns;
@@ -237,7 +237,12 @@ pub(super) fn in_this_scheduler(
             health: PAUSED,
             problem: format!("{} paused it", pause.by),
             fix: match spec.desired.paused {
-                true => "remove `disabled` from its manifest, and apply it".to_owned(),
+                true if schedule.spec.template.labels.contains_key(DISABLED_REASON) => {
+                    "no action is needed, because its manifest gives a reason".to_owned()
+                }
+                true => format!(
+                    "remove `disabled` from its manifest, and apply it; to keep it disabled, add the label {DISABLED_REASON}"
+                ),
                 false => format!(
                     "run `punctual schedule resume {} --tenant {tenant}`",
                     schedule.id

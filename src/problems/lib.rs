@@ -35,3 +35,6 @@ pub use other_program::other_program;
 pub use subject::{Scope, Subject};
 pub use symptom::Symptom;
 pub use workers::ConnectedWorkers;
+
+/// The label with which a user says why a schedule is disabled, so that its pause is not a problem.
+pub const DISABLED_REASON: &str = "punctual.disabled-reason";

@@ -14,11 +14,11 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, from = "crate::manifest_kinds::Written")]
 pub struct Manifest {
-    /// The kind of object. A request can also use `Channel`. In responses, a channel has no `kind`, and its `name` is
-    /// `Channel/tenant/name`; requests can use that form too.
+    /// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
+    /// `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
     #[schema(required)]
     pub kind: Option<ResourceKind>,
-    /// The object's name. For a schedule, a calendar or a channel, write `tenant/name`.
+    /// The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`.
     #[schema(required)]
     pub name: String,
     /// The object's definition: the body of its `PUT` request, a `PolicySpec`, a `ProviderSpec`, or an external job in its
@@ -38,7 +38,8 @@ pub struct Manifest {
     pub expected_version: Option<u64>,
     /// For an external job: its name at the provider. By default, it is derived from `name`.
     pub external_name: Option<String>,
-    /// For a schedule: keep it, but paused, or disabled at its provider.
+    /// For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem, unless it
+    /// has the label `punctual.disabled-reason`.
     pub disabled: Option<bool>,
     /// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was deleted
     /// or its `class` begins with `prod`, and otherwise `automatic`.

@@ -262,3 +262,35 @@ async fn created_objects_have_a_location_and_edits_a_summary() {
         ["generation 2: changed rule, priority"]
     );
 }
+
+#[tokio::test]
+async fn a_schedule_that_is_disabled_for_a_reason_is_not_a_problem() {
+    let admin = TestUser::upgraded().await;
+    let channel = json!({"type": "slack", "url": "${unused}"});
+    let path = "/v1/tenants/default/channels/ops";
+    admin.ask("PUT", path, channel).await.must(201);
+    let notify = json!({"channels": ["ops"], "on": ["problems", "recommended"]});
+    let path = "/v1/tenants/default/notify";
+    admin.ask("PUT", path, notify).await.must(200);
+    let is_listed = async || {
+        let problems = admin.get("/v1/problems").await.to_string();
+        problems.contains("\"paused\"")
+    };
+    let labels = json!({"punctual.disabled-reason": "replaced"});
+    let explained = with(job("a", 1), "spec.labels", labels);
+    let disabled = |manifest: Value| json!([with(manifest, "disabled", json!(true))]);
+
+    admin.apply(disabled(explained.clone()), &[]).await;
+    assert!(!is_listed().await);
+    admin.0.wait(Millis::days(8));
+    assert!(!is_listed().await);
+    admin.apply(disabled(job("a", 1)), &[]).await;
+    assert!(is_listed().await);
+
+    // The label does not explain a pause by hand.
+    admin.apply(json!([explained]), &[]).await;
+    assert!(!is_listed().await);
+    let pause = format!("{JOBS}/a:pause");
+    admin.ask("POST", &pause, Value::Null).await.must(200);
+    assert!(is_listed().await);
+}

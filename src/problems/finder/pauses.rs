@@ -3,7 +3,7 @@
 use super::{EXAMINED_MAX, Finder};
 use crate::diagnosis::{Finding, SharedCause};
 use crate::facts::Access;
-use crate::{NextStep, Subject, Symptom};
+use crate::{DISABLED_REASON, NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantNo};
@@ -79,6 +79,7 @@ impl Finder<'_> {
         let since = pause.since.plus(FORGOTTEN_AFTER);
         if pause.until.is_some()
             || pause.by == PAUSED_BY_ITSELF
+            || row.spec.template.labels.contains_key(DISABLED_REASON)
             || self.now < since
             || !has_recommended_rules(state, row.tenant)
         {
