@@ -11,23 +11,26 @@ use punctual_wire::{ChangeAction, Json, Manifest, PlanChange};
 
 const PLAIN_HEADERS: [&str; 3] = ["accept", "content-type", "user-agent"];
 /// A field of a webhook's template holds a credential if its name contains one of these.
-const SECRET_WORDS: [&str; 5] = ["token", "key", "secret", "password", "auth"];
+const SECRET_WORDS: [&str; 5] = ["token", "key", "secret", "password", "authorization"];
 
 fn is_literal(value: &Value) -> bool {
     value.as_str().is_some_and(|text| !text.contains("${"))
 }
 
-fn template_has_credential(template: &Value) -> bool {
-    match template {
-        Value::Array(items) => items.iter().any(template_has_credential),
-        Value::Object(fields) => fields.iter().any(|(name, value)| {
-            let name = name.to_lowercase();
-            let is_secret = SECRET_WORDS.iter().any(|word| name.contains(word))
-                && value.as_str().is_some_and(|text| !text.contains("{{"));
-            is_secret || template_has_credential(value)
-        }),
-        _ => false,
-    }
+/// Whether a field of a webhook's template looks like a credential.
+fn is_secret_field(name: &str, text: &str) -> bool {
+    let name = name.to_lowercase();
+    SECRET_WORDS.iter().any(|word| name.contains(word))
+        && !text.is_empty()
+        && !text.contains("${")
+        && !text.contains("{{")
+}
+
+/// Whether a template that is a single string, such as a form, has a field that looks like a credential.
+fn text_has_credential(template: &str) -> bool {
+    let fields = template.split(['&', ',', '\n']);
+    let mut pairs = fields.filter_map(|field| field.split_once(['=', ':']));
+    pairs.any(|(name, text)| is_secret_field(name, text))
 }
 
 /// Whether the field of a channel at `path`, such as `headers.Authorization`, holds a credential. Any webhook's URL counts,
@@ -37,10 +40,14 @@ fn is_credential(path: &str, value: &Value) -> bool {
         Some(("headers", name)) => {
             is_literal(value) && !PLAIN_HEADERS.contains(&name.to_lowercase().as_str())
         }
+        Some(("body", name)) => {
+            let own = name.rsplit('.').next().unwrap_or(name);
+            value.as_str().is_some_and(|it| is_secret_field(own, it))
+        }
         _ if path == "url" => {
             is_literal(value) && !value.as_str().is_some_and(|url| url.starts_with("smtp"))
         }
-        _ if path == "body" => template_has_credential(value),
+        _ if path == "body" => value.as_str().is_some_and(text_has_credential),
         _ => matches!(path, "key" | "password") && is_literal(value),
     }
 }
@@ -54,13 +61,13 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
         };
         let channel = channel.to_owned();
         let mut spec: Value = manifest.spec.parse().unwrap_or_default();
-        for (path, value) in fields(&mut spec) {
+        for (path, value) in fields(String::new(), &mut spec) {
             if !is_credential(&path, value) {
                 continue;
             }
             let advice = match (replaces, path == "body") {
                 (_, true) => {
-                    "a template cannot refer to a secret, so move it to a header, or keep this file out of git"
+                    "keep it out of git: replace it with '${NAME}', which refers to a secret"
                 }
                 (false, false) => {
                     "keep it out of git: write '${NAME}' to refer to a secret, or export with --hide-credentials"
@@ -86,24 +93,22 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
     notes
 }
 
-/// The fields of a channel by their paths, with one for each header.
-fn fields(spec: &mut Value) -> Vec<(String, &mut Value)> {
-    let mut all = Vec::new();
-    for (name, value) in spec.as_object_mut().into_iter().flatten() {
-        if name != "headers" {
-            all.push((name.clone(), value));
-        } else if let Some(headers) = value.as_object_mut() {
-            let named = headers.iter_mut();
-            all.extend(named.map(|(name, value)| (format!("headers.{name}"), value)));
-        }
-    }
-    all
+/// The values within `value` by their paths, such as `headers.Authorization` or `body.items.0.token`.
+fn fields(path: String, value: &mut Value) -> Vec<(String, &mut Value)> {
+    let inner: Vec<(String, &mut Value)> = match value {
+        Value::Object(members) => members.iter_mut().map(|(k, v)| (k.clone(), v)).collect(),
+        Value::Array(items) => (0_usize..).map(|at| at.to_string()).zip(items).collect(),
+        plain => return vec![(path, plain)],
+    };
+    let dot = if path.is_empty() { "" } else { "." };
+    let nested = |(name, value)| fields(format!("{path}{dot}{name}"), value);
+    inner.into_iter().flat_map(nested).collect()
 }
 
 /// Chooses a name that is also valid in an environment variable. `taken` has the names so far, with their tenants.
 fn secret_name(channel: &str, path: &str, taken: &mut BTreeSet<(String, String)>) -> String {
     let (tenant, id) = channel.split_once('/').unwrap_or_default();
-    let field = path.strip_prefix("headers.").unwrap_or(path);
+    let field = path.split_once('.').map_or(path, |(_, rest)| rest);
     let stem = format!("{id}_{field}")
         .to_lowercase()
         .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
@@ -122,7 +127,10 @@ fn credentials_in(change: &mut PlanChange) -> Vec<&mut Json> {
     for field in change.fields.iter_mut().filter(|_| is_channel) {
         let path = field.path.strip_prefix("spec.").unwrap_or_default();
         for value in [&mut field.before, &mut field.after] {
-            if is_credential(path, &value.parse().unwrap_or_default()) {
+            // A plan shows a template as one value.
+            let mut parsed: Value = value.parse().unwrap_or_default();
+            let parts = fields(path.to_owned(), &mut parsed);
+            if parts.iter().any(|(path, it)| is_credential(path, it)) {
                 found.push(value);
             }
         }
@@ -190,8 +198,18 @@ mod tests {
 
     #[test]
     fn a_template_counts_only_if_a_field_looks_like_a_credential() {
-        assert!(is_credential("body", &json!({"a": [{"apiToken": "x"}]})));
-        let harmless = json!({"text": "hi", "dedup_key": "{{problem_id}}"});
-        assert!(!is_credential("body", &harmless));
+        let body = |token: &str| json!({"body": {"a": [{"apiToken": token}], "secret": "${own}", "dedup_key": "{{problem_id}}", "text": "hi"}});
+        assert_eq!(
+            exported(&[("t/hook", body("x"))]),
+            [body("${hook_a_0_apitoken}")]
+        );
+        for (text, is_secret) in [
+            ("text={{text}}&token=x", true),
+            (r#"{"api_key": "x", "text": "{{text}}"}"#, true),
+            ("text={{text}}&token=${own}", false),
+            ("{{title}}: {{text}}", false),
+        ] {
+            assert_eq!(is_credential("body", &json!(text)), is_secret, "{text}");
+        }
     }
 }
