@@ -30,7 +30,7 @@ pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
     let bytes = match std::fs::read(&file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let what = format!(
-                "{} has no manifest, so it is not a complete backup",
+                "{} has no manifest, so it is unfinished, or is not a backup",
                 path.display()
             );
             return Err(Fault::corrupt(what));

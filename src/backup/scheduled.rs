@@ -66,8 +66,13 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
 /// Whether a backup is due at the cluster's time `now`.
 fn is_due(schedule: &BackupSchedule, cluster: &ClusterState, now: Timestamp) -> bool {
     let (next, failed) = (schedule.next(cluster), cluster.failed_backup.as_ref());
+    // Until its first upload, a new command protects nothing, and nobody knows whether it works.
+    let awaits_upload = |last: &BackupAttempt| schedule.uploads && last.is_uploaded == Some(false);
     next.is_some_and(|at| at <= cluster.corrections.shown(now))
-        || failed.is_some_and(|it| now.since(it.started_at) >= RETRY)
+        || match failed {
+            Some(failed) => now.since(failed.started_at) >= RETRY,
+            None => cluster.last_backup.as_ref().is_some_and(awaits_upload),
+        }
 }
 
 /// Borrows the memory of the verifying process from the store's cache, because a container's limit includes child
@@ -296,7 +301,7 @@ mod tests {
             schedule: Some("CRON_TZ=Europe/Berlin 0 3 * * *".to_owned()),
             ..BackupConfig::default()
         };
-        let schedule = BackupSchedule {
+        let mut schedule = BackupSchedule {
             rule: config.rule().unwrap(),
             timeout: config.timeout,
             uploads: false,
@@ -315,6 +320,16 @@ mod tests {
         let due = ["05T02:00", "06T01:59", "06T02:00", "09T12:00"]
             .map(|time| is_due(&schedule, &cluster, at(time)));
         assert_eq!(due, [false, false, true, true]);
+        for (uploads, is_uploaded, expected) in [
+            (false, Some(false), false),
+            (true, None, false),
+            (true, Some(true), false),
+            (true, Some(false), true),
+        ] {
+            schedule.uploads = uploads;
+            cluster.last_backup.as_mut().unwrap().is_uploaded = is_uploaded;
+            assert_eq!(is_due(&schedule, &cluster, at("05T12:00")), expected);
+        }
         cluster.failed_backup = Some(attempt("06T02:00", Some("no space")));
         let due = ["06T02:04", "06T02:05"].map(|time| is_due(&schedule, &cluster, at(time)));
         assert_eq!(due, [false, true]);

@@ -179,7 +179,7 @@ fn a_flipped_byte_or_a_missing_end_of_any_file_is_found_later() {
     assert!(check(&path).is_ok(), "reading changes nothing");
     fs::remove_file(path.join(NAME)).expect("removed");
     let none = check(&path).expect_err("no backup").to_string();
-    assert!(none.contains("not a complete backup"), "{none}");
+    assert!(none.contains("has no manifest"), "{none}");
 }
 
 fn config(dir: &Path) -> ServeConfig {

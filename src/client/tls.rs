@@ -115,6 +115,7 @@ fn describe_tls_error(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
             "{certificate} is signed by an untrusted CA; pass that CA's certificate with --ca-file or PUNCTUAL_CA_FILE. \
+             If the cluster has a new authority, an invited host needs `punctual join --replace INVITATION`. \
              For HTTP jobs and notifications, install ca-certificates on the node, or set SSL_CERT_FILE there"
         ),
         // rustls has no variant of its own for this error.

@@ -39,7 +39,7 @@ pub(crate) fn write_backup_defaults(
         "# These settings apply unless {CONFIG} has a [backup] table.\n{}",
         backup.to_toml().unwrap_or_default()
     );
-    machine.write(BACKUP_DEFAULTS, &text, Access::Config)?;
+    machine.replace(BACKUP_DEFAULTS, &text, Access::Config)?;
     output.note(&format!(
         "this node's backup settings are in {}",
         machine.path(BACKUP_DEFAULTS).display()

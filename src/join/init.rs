@@ -225,6 +225,12 @@ async fn set_up(
     machine.write(CONFIG, &text, Access::Config)?;
     if args.backups.is_some() {
         complete_backups::show_key(machine, new_key.as_ref(), output);
+    } else if node.authority.recovery_recipient.is_none() {
+        output.note(&format!(
+            "backups of this cluster will lack its certificate authority; run `punctual init --backups` for daily, complete \
+             backups, or keep a copy of {} elsewhere",
+            machine.path(AUTHORITY).display()
+        ));
     }
     Ok(node)
 }

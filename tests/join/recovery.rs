@@ -47,8 +47,7 @@ async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back()
     old.write("upload.sh", "cat > \"$1.part\" && mv \"$1.part\" \"$1\"");
     let daily = old.read("backup-defaults.toml");
     let upload = format!("command = [\"sh\", {script:?}, {uploaded:?}]\nfiles = [{script:?}]\n");
-    let often = daily.replace("0 3 * * *", "* * * * * * *") + &upload;
-    old.write("backup-defaults.toml", &often);
+    old.write("backup-defaults.toml", &(daily + &upload));
     let settings = old.read("punctual.toml") + "private_networks = true\n";
     let settings = format!("purge_after = \"3d\"\ninsecure_no_auth = true\n{settings}");
     old.write("punctual.toml", &settings);

@@ -36,8 +36,12 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
             output.line(&last_backup(&backup.value));
         }
         for it in &overview.differing_settings {
+            let advice = match it.keys.iter().any(|key| key == "recovery key") {
+                true => "copy authority.pem from the node that printed your recovery key to the others, and restart all nodes",
+                false => "compare them with `punctual config dump`",
+            };
             output.line(&format!(
-                "settings differ between node {} and the leader, node {}: {}; compare them with `punctual config dump`",
+                "settings differ between node {} and the leader, node {}: {}; {advice}",
                 it.node,
                 it.leader,
                 it.keys.join(", ")

@@ -112,7 +112,12 @@ async fn found(node: &Machine<'_>, outside: &Outside) -> ChaosResult {
     fs::write(outside.directory.join("key"), printed.text("recovery_key"))?;
     let file = node.home.join("punctual/punctual.toml");
     let text = fs::read_to_string(&file)?;
-    let text = text.replace("[http_calls]\n", "[http_calls]\nprivate_networks = true\n");
+    fs::write(
+        file,
+        text.replace("[http_calls]\n", "[http_calls]\nprivate_networks = true\n"),
+    )?;
+    let file = node.home.join("punctual/backup-defaults.toml");
+    let text = fs::read_to_string(&file)?;
     let upload = format!(
         "cd {} && cat >{{name}} && mv {{name}} {{name}}.tar",
         outside.directory.display()
