@@ -66,6 +66,20 @@ fn the_unique_key_ignores_field_order_but_keeps_every_digit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_that_a_manifest_manages_still_gets_its_jobs() {
+    const LIMITED: Task<u32> = Task::new("t").key_limit(2);
+    let key = answer(200, r#"{"key":"k","max_leased":1}"#);
+    let managed = problem(409, "managed_by_manifest", None);
+    let responses = [key, managed, created_response(), created_response()];
+    let (client, script) = client("a:1", responses);
+    for _ in 0..2 {
+        let job = LIMITED.with(&1).concurrency_key("k");
+        job.enqueue(&client).await.unwrap();
+    }
+    assert_eq!(script.seen.lock().len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_limit_is_stored_once_and_keeps_the_rate() {
     const LIMITED: Task<u32> = Task::new("t").key_limit(2).expires_after(SECOND);
     let key = || answer(200, r#"{"key":"k","rate":{"count":5,"per":"1s"}}"#);
