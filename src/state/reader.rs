@@ -33,8 +33,8 @@ use punctual_store::{Direction, Family, KeyRange, View, due_keys, keys, value};
 /// encoded value.
 type QueuedRow = (Timestamp, ExecutionId, Vec<u8>);
 
-/// Maximum number of tenant and priority combinations read to find a queue's oldest ready execution.
-const HEADS_READ: usize = 1_000;
+/// Maximum number of tenants that are searched for a queue's oldest ready execution.
+const HEAD_TENANTS_MAX: usize = 2_000;
 
 /// Reads a consistent view of the state. It holds the read lock on the in-memory state, and dereferences to that state.
 pub struct StateReader<'a> {
@@ -251,8 +251,8 @@ impl<'a> StateReader<'a> {
         Ok(None)
     }
 
-    /// Returns when a queue's oldest ready execution was queued. Makes one seek per tenant and priority, up to
-    /// [`HEADS_READ`] seeks.
+    /// Returns when a queue's oldest ready execution was queued. Makes about one seek per tenant and priority in
+    /// use, for up to [`HEAD_TENANTS_MAX`] tenants.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -272,22 +272,21 @@ impl<'a> StateReader<'a> {
         let waiting = self
             .tenant_counts(queue)
             .filter(|(tenant, counts)| counts.ready > 0 && is_wanted(*tenant));
-        let ranges = waiting.flat_map(|(tenant, _)| {
-            let prefix = keys::ready_prefix(queue, tenant);
-            (0..=9_u8).map(move |rank| [prefix.as_slice(), &[rank]].concat())
-        });
         let mut oldest: Option<Timestamp> = None;
-        for prefix in ranges.take(HEADS_READ) {
-            let order = prefix.len() - 1;
-            let mut head = None;
-            let range = KeyRange::prefix(&prefix);
-            self.store
-                .scan(Family::Queues, &range, Direction::Forward, &mut |key, _| {
-                    head = keys::decode_queue_order(key.get(order..).unwrap_or_default());
-                    ControlFlow::Break(())
-                })?;
-            if let Some((_, at, _)) = head {
+        for (tenant, _) in waiting.take(HEAD_TENANTS_MAX) {
+            let prefix = keys::ready_prefix(queue, tenant);
+            let mut range = KeyRange::prefix(&prefix);
+            loop {
+                let mut head = None;
+                self.store
+                    .scan(Family::Queues, &range, Direction::Forward, &mut |key, _| {
+                        head = key.get(prefix.len()..).and_then(keys::decode_queue_order);
+                        ControlFlow::Break(())
+                    })?;
+                let Some((priority, at, _)) = head else { break };
                 oldest = Some(oldest.map_or(at, |oldest| oldest.min(at)));
+                // The key holds 9 minus the priority, so this skips to the next lower one.
+                range.from = [prefix.as_slice(), &[10 - priority]].concat();
             }
         }
         Ok(oldest)

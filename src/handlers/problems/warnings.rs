@@ -6,9 +6,12 @@ use punctual_api::joined_hosts::never_connected_warning;
 use punctual_api::reads::sees_jobs;
 use punctual_base::command_job::ALL_HOSTS_QUEUE;
 use punctual_base::ids::TenantId;
+use punctual_problems::EXAMINED_MAX;
+use punctual_problems::facts::{Access, Viewer};
+use punctual_state::problems::{ProblemRow, has_recommended_rules};
 use punctual_wire::Warning;
 
-/// Maximum number of queues that a warning names, and of tenants that get a warning about their hosts.
+/// Maximum number of queues that a warning names, and of tenants that get each other warning.
 const NAMED_MAX: usize = 10;
 
 /// The warnings that the caller may see, for one tenant or all. Blocks on the store.
@@ -31,7 +34,36 @@ pub(crate) fn warnings(
         last.detail = format!("{}; further tenants with such hosts: {more}", last.detail);
     }
     all.extend(omitted_queues(api, rights));
+    all.extend(unexamined_pauses(api, rights, tenant));
     all
+}
+
+/// Names the tenants that have too many paused schedules for the search for forgotten pauses.
+fn unexamined_pauses(api: &Api, rights: &CallerPermissions, only: Option<&str>) -> Option<Warning> {
+    let tenants = {
+        let memory = api.replica.memory();
+        let wanted = memory.tenants.iter().filter(|(no, row)| {
+            let name = row.id.as_str();
+            only.is_none_or(|it| it == name)
+                && has_recommended_rules(&memory, **no)
+                && Viewer::may(rights, Access::WholeTenant(name))
+        });
+        Vec::from_iter(wanted.map(|(no, row)| (*no, row.id.clone())))
+    };
+    let full = tenants.iter().filter(|(no, _)| {
+        let reader = api.replica.read();
+        let paused = reader.problem_names(*no, ProblemRow::Paused, EXAMINED_MAX + 1);
+        paused.is_ok_and(|it| it.len() > EXAMINED_MAX)
+    });
+    let names = Vec::from_iter(full.map(|(_, name)| name.as_str()).take(NAMED_MAX));
+    (!names.is_empty()).then(|| Warning {
+        code: "pauses_not_examined".to_owned(),
+        detail: format!(
+            "these tenants have more than {EXAMINED_MAX} paused schedules, so a forgotten pause may not be reported: {}; \
+             resume or delete some of the schedules",
+            names.join(", ")
+        ),
+    })
 }
 
 fn tenants_with_host_runs(api: &Api, rights: &CallerPermissions) -> Vec<TenantId> {

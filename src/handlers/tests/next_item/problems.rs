@@ -99,3 +99,29 @@ async fn a_group_of_failed_jobs_counts_the_kinds_that_it_cannot_remember() {
         "k70 failed: E: broken (latest of 71 dead letters in q)"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn more_paused_schedules_than_are_examined_get_a_warning() {
+    let site = Site::new().await;
+    let rules = json!({"channels": ["ops"], "on": ["problems", "recommended"]});
+    site.send("PUT", "notify", rules).await;
+    let schedule =
+        |n| json!({"schedule_id": format!("s{n}"), "rule": {"every": "1d"}, "queue": "q"});
+    site.create("schedules", 10_001, schedule).await;
+    let pause = json!({"tenant": "default", "action": "pause_schedules", "filter": {"queue": "q"}, "rate": 10_000});
+    let operation = site.send("POST", "/v1/operations", pause).await;
+    let path = format!(
+        "/v1/operations/{}",
+        operation["operation"].as_str().unwrap()
+    );
+    while site.get(&path).await["state"] == "running" {
+        site.node().cluster.pass(1_000).await;
+    }
+    let warns = async || {
+        let problems = site.get("/v1/problems").await;
+        problems.to_string().contains("pauses_not_examined")
+    };
+    assert!(warns().await);
+    site.send("POST", "schedules/s0:resume", json!({})).await;
+    assert!(!warns().await);
+}

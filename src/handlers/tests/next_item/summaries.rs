@@ -138,3 +138,42 @@ async fn an_error_lists_only_the_first_invalid_fields() {
         assert_eq!(length(&response.must(422).body["errors"]), listed);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_ready_job_is_found_beyond_a_hundred_tenants_and_at_any_priority() {
+    let site = Site::new().await;
+    let submit = async |tenant: usize, priority: u8| {
+        let job = json!({"kind": "k", "queue": "q", "priority": priority});
+        let path = format!("/v1/tenants/t{tenant}/executions");
+        site.send("POST", &path, job).await;
+    };
+    for n in 0..=100 {
+        site.send("PUT", &format!("/v1/tenants/t{n}"), json!({}))
+            .await;
+    }
+    submit(100, 4).await;
+    site.pass(Millis::hours(1)).await;
+    submit(100, 5).await;
+    submit(100, 0).await;
+    for n in 0..100 {
+        submit(n, 9).await;
+    }
+    let stats = site.get("/v1/queues/q/stats").await;
+    assert!(
+        stats["oldest_wait_ms"].as_u64() >= Some(3_600_000),
+        "{stats}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hosts_activity_says_if_there_are_too_many_schedules_to_search() {
+    let site = Site::new().await;
+    site.claim("h").await;
+    site.node().cluster.pass(20_000).await;
+    let schedule = |n| json!({"schedule_id": format!("s{n}"), "rule": {"every": "1d"}, "queue": "q", "each": "host"});
+    for count in [299, 301] {
+        site.create("schedules", count, schedule).await;
+        let hosts = site.get("hosts?activity=true").await;
+        assert_eq!(hosts["items"][0]["activity"]["truncated"], count > 300);
+    }
+}
