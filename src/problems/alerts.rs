@@ -9,6 +9,7 @@ mod bulletins;
 mod followers;
 mod message;
 mod news;
+mod rarity;
 mod redelivery;
 mod rules;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Review;
 use super::message::{TEXT_MAX, shortened};
+use super::rarity::rare_lines;
 use super::rules::REMIND_EVERY;
 use crate::case::Case;
 use crate::{FoundProblem, NextStep, Subject, Symptom, text};
@@ -31,6 +32,8 @@ pub(super) struct Line<'a> {
     /// The newest of them, which describes them all.
     first: Item<'a>,
     others: Vec<Item<'a>>,
+    /// Whether it is unlike the other lines of its queue. Such a line goes first, and does not join their flood.
+    is_rare: bool,
 }
 
 impl Line<'_> {
@@ -42,15 +45,17 @@ impl Line<'_> {
     }
 }
 
-/// Joins the lines whose first cases have the same key, if there are more than `max` of them. `lines` are newest first.
+/// Joins the lines that have the same key, if there are more than `max` of them. `key` gets a line's first case, and whether
+/// the line is rare. `lines` are newest first.
 fn join<'a, K: Ord>(
     lines: Vec<Line<'a>>,
     max: usize,
-    key: impl Fn(&'a Case) -> K,
+    key: impl Fn(&'a Case, bool) -> K,
 ) -> Vec<Line<'a>> {
     let mut groups = BTreeMap::<K, Vec<Line<'a>>>::new();
     for line in lines {
-        groups.entry(key(line.first.case)).or_default().push(line);
+        let key = key(line.first.case, line.is_rare);
+        groups.entry(key).or_default().push(line);
     }
     let mut all = Vec::new();
     for mut group in groups.into_values() {
@@ -67,18 +72,38 @@ fn join<'a, K: Ord>(
     all
 }
 
+fn mark_rare(lines: &mut [Line<'_>]) {
+    let mut by_queue = BTreeMap::<_, Vec<_>>::new();
+    for line in lines {
+        let queue = line.first.case.queue;
+        by_queue.entry(queue).or_default().push(line);
+    }
+    for own in by_queue.into_values() {
+        let texts = Vec::from_iter(own.iter().map(|it| it.first.case.line.as_str()));
+        let marks = rare_lines(&texts);
+        for (line, is_rare) in own.into_iter().zip(marks) {
+            line.is_rare = is_rare;
+        }
+    }
+}
+
 /// Groups the cases into lines, in the order in which they get room in a message.
 pub(super) fn lines(mut items: Vec<Item<'_>>) -> Vec<Line<'_>> {
     items.sort_by_key(|it| Reverse(it.case.since));
     let line = |first| Line {
         first,
         others: Vec::new(),
+        is_rare: false,
     };
     let all = items.into_iter().map(line).collect();
-    let all = join(all, 1, |it| (it.queue, it.fault));
-    let all = join(all, SIMILAR_LINES_MAX, |it| it.fault);
-    let all = join(all, SIMILAR_LINES_MAX, |it| (it.queue, it.name.as_str()));
-    let all = join(all, QUEUE_LINES_MAX, |it| it.queue);
+    let all = join(all, 1, |it, _| (it.queue, it.fault));
+    let mut all = join(all, SIMILAR_LINES_MAX, |it, _| it.fault);
+    mark_rare(&mut all);
+    let all = join(all, SIMILAR_LINES_MAX, |it, is_rare| {
+        (it.queue, it.name.as_str(), is_rare)
+    });
+    let mut all = join(all, QUEUE_LINES_MAX, |it, is_rare| (it.queue, is_rare));
+    all.sort_by_key(|it| !it.is_rare);
     let mut taken = BTreeMap::<_, usize>::new();
     let mut turns = Vec::from_iter(all.into_iter().map(|line| {
         let turn = taken.entry(line.first.case.queue).or_default();

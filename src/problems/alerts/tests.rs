@@ -451,6 +451,31 @@ fn a_flood_takes_one_message_and_hides_no_other_queue() {
 }
 
 #[test]
+fn errors_that_contain_names_hide_no_other_failure_in_their_queue() {
+    let error = |n| format!("mailbox {}@example.com is full", word(n));
+    for count in [15, 90, 3_000] {
+        for (job, other) in [
+            ("remind.u{}", "backup"),
+            ("mail", "backup"),
+            ("mail", "mail"),
+        ] {
+            let (mut channel, mut all) = Channel::full();
+            all.extend((0..count).map(|n| {
+                let mut it = failed(&job.replace("{}", &n.to_string()), 1, &error(n));
+                it.shown.id = n.to_string();
+                it
+            }));
+            all.push(edited(failed(other, 1, "disk full"), |it| {
+                it.shown.since = Some(Timestamp::EPOCH.into());
+            }));
+            let sent = channel.round(5, &all);
+            let title = format!("news: {other} failed: disk full (and ");
+            assert!(sent[0].starts_with(&title), "{count} {job}: {sent:?}");
+        }
+    }
+}
+
+#[test]
 fn lines_that_do_not_fit_wait_for_the_next_message() {
     let (mut channel, mut all) = Channel::full();
     all.extend((0..30).map(|n| failed(&format!("job{n}x"), 1, &word(n).repeat(30))));

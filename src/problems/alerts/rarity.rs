@@ -1,0 +1,35 @@
+//! Tells a lone failure from a flood whose errors all differ, as those that contain a user's name do.
+//!
+//! The lines of a flood share most of their words. A line's *shape* is the set of its words that many lines have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A word or shape is rare if at most this many lines have it, or at most one line in [`RARE_SHARE`].
+const RARE_LINES: usize = 3;
+const RARE_SHARE: usize = 50;
+
+fn words(line: &str) -> BTreeSet<&str> {
+    let all = line.split(|it: char| !it.is_alphanumeric());
+    all.filter(|it| !it.is_empty() && !it.contains(char::is_numeric))
+        .collect()
+}
+
+fn counted<T: Ord>(all: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
+    let mut counts = BTreeMap::new();
+    for it in all {
+        *counts.entry(it).or_default() += 1;
+    }
+    counts
+}
+
+/// For each line, whether few of the others resemble it.
+pub(super) fn rare_lines(lines: &[&str]) -> Vec<bool> {
+    let few = RARE_LINES.max(lines.len() / RARE_SHARE);
+    let mut shapes = Vec::from_iter(lines.iter().map(|it| words(it)));
+    let by_word = counted(shapes.iter().flatten().copied());
+    for shape in &mut shapes {
+        shape.retain(|word| by_word.get(word) > Some(&few));
+    }
+    let by_shape = counted(shapes.iter());
+    Vec::from_iter(shapes.iter().map(|it| by_shape.get(it) <= Some(&few)))
+}
