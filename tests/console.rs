@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 mod batches;
 mod burst;
 mod outcomes;
+mod problems;
 mod tenants;
 mod week;
 

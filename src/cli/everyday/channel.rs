@@ -250,7 +250,8 @@ pub(crate) struct SubscribeArgs {
     #[arg(long, requires = "problems")]
     digest: bool,
     /// Use the recommended rules: respect each schedule's timeouts and --notify-after-failures, ignore short reboots and runs
-    /// of another command, report schedules that are paused for a week, and remind daily.
+    /// of another command, report schedules that are paused for a week, jobs that are given back for a day and deadlines, and
+    /// remind daily.
     #[arg(long, requires = "problems")]
     recommended: bool,
     /// Event to notify on: failed, recovered, problem, attempt_failed, dead_lettered, succeeded, skipped, paused_itself or

@@ -81,7 +81,7 @@ pub(crate) async fn hint_at_problems(
         .await;
     if !of_tenant.is_ok_and(|it| reports_waits(&it.value)) {
         output.note(&format!(
-            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems --recommended"
+            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems --recommended --digest"
         ));
     }
 }
