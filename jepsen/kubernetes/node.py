@@ -139,7 +139,7 @@ class Node:
         process = subprocess.Popen(
             command, cwd=self.cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
         )
-        run = Run(metadata["namespace"], metadata["labels"]["app"], metadata["name"], process, time.time())
+        run = Run(metadata["namespace"], metadata["labels"].get("app", ""), metadata["name"], process, time.time())
         self.runs.append(run)
         collector = threading.Thread(target=run.collect_output, daemon=True)
         collector.start()

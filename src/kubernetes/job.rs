@@ -37,6 +37,8 @@ pub(crate) struct Job {
     pub(crate) template: Option<Value>,
     /// Whether an earlier attempt has created the Job.
     pub(crate) was_created: bool,
+    tenant: String,
+    execution: String,
 }
 
 impl fmt::Display for Job {
@@ -93,11 +95,20 @@ impl Job {
             cronjob: cronjob.to_owned(),
             was_created: saved.is_some(),
             template: is_template.then_some(payload),
+            tenant: lease.tenant.clone(),
+            execution: lease.execution_id.clone(),
         })
     }
 
     pub(crate) fn path(&self) -> String {
         format!("{}/{}", jobs_path(&self.namespace), self.name)
+    }
+
+    /// Whether this execution created `object`. The name alone proves nothing, because any worker of the queue can
+    /// write the progress that contains it.
+    pub(crate) fn is(&self, object: &Value) -> bool {
+        let annotations = &object["metadata"]["annotations"];
+        annotations[TENANT] == self.tenant && annotations[EXECUTION] == self.execution
     }
 
     /// The execution's progress and result.

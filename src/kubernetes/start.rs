@@ -94,7 +94,7 @@ impl JobRunner {
 
     async fn create(&self, job: &Job, lease: &Lease) -> Result<(), Obstacle> {
         // An earlier attempt may have crashed before it saved its progress, or a response may have been lost.
-        if self.api.get(&job.path()).await?.is_some() {
+        if self.find(job).await?.is_some() {
             return Ok(());
         }
         let (manifest, policy) = match &job.template {
@@ -136,7 +136,8 @@ impl JobRunner {
         };
         let (spec, status) = (&cronjob["spec"], &cronjob["status"]);
         let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
-        let has_run = last_time.is_some() && last_time == lease.nominal_at;
+        // Runs that waited for a worker may be several scheduled times behind.
+        let has_run = lease.nominal_at.is_some() && last_time >= lease.nominal_at;
         if matches!(lease.cause, Cause::Due | Cause::CatchUp)
             && (has_run || spec["suspend"] != true)
         {

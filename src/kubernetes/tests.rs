@@ -88,6 +88,7 @@ async fn a_scheduled_time_never_runs_in_both_schedulers() {
     for patch in [
         json!({"spec": {"suspend": false}}),
         json!({"status": {"lastScheduleTime": "2030-01-01T00:00:00Z"}}),
+        json!({"status": {"lastScheduleTime": "2030-01-01T00:01:00Z"}}),
     ] {
         let cluster = Cluster::new();
         let runner = cluster.runner();
@@ -137,6 +138,22 @@ async fn later_attempts_attach_and_never_replace_a_vanished_job() {
     cluster.0.lock().objects.clear();
     assert!(failure(advance(runner.run_attempt(&third), 5).await).starts_with("JobDeleted"));
     assert_eq!(cluster.0.lock().created, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_cannot_attach_an_execution_to_the_job_of_another() {
+    let cluster = Cluster::new();
+    let runner = cluster.runner();
+    let first = crash(&runner, &json!({})).await;
+    let progress: Value = first.progress.lock().parse().unwrap();
+    for mut lease in [json!({"execution_id": "e2"}), json!({"tenant": "other"})] {
+        lease["progress"] = progress.clone();
+        let other = TestAttempt::new(&lease);
+        assert!(failure(advance(runner.run_attempt(&other), 5).await).starts_with("JobDeleted"));
+        other.stop.send_replace(Some(Stop::CancelRequested));
+        assert!(failure(advance(runner.run_attempt(&other), 5).await).starts_with("Stopped"));
+    }
+    assert_eq!(cluster.jobs().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -107,13 +107,18 @@ impl JobRunner {
     /// Deletes the Job, and waits for its pods to stop. If that fails, the sweep deletes it later.
     pub(crate) async fn abort(&self, job: &Job, log: &Log<'_>) {
         log.note(&format!("deleting the Job {job}"));
-        let path = job.path();
         let deletion = async {
-            while let Err(error) = self.api.delete(&path).await {
-                log.note(&format!("{error}; retrying"));
-                sleep(POLL_MAX).await;
-            }
-            while !matches!(self.api.get(&path).await, Ok(None)) {
+            loop {
+                let step = match self.find(job).await {
+                    Ok(None) => return,
+                    Ok(Some(object)) if job::is_being_deleted(&object) => Ok(()),
+                    Ok(Some(_)) => self.api.delete(&job.path()).await,
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = step {
+                    log.note(&format!("{error}; retrying"));
+                    sleep(POLL_MAX).await;
+                }
                 sleep(POLL_MIN).await;
             }
         };
@@ -122,12 +127,17 @@ impl JobRunner {
         }
     }
 
+    /// Returns `None` if the Job does not exist, or belongs to another execution.
+    pub(crate) async fn find(&self, job: &Job) -> Result<Option<Value>, ApiError> {
+        Ok(self.api.get(&job.path()).await?.filter(|it| job.is(it)))
+    }
+
     /// Reads the Job and its pods. The Job's outcome counts even if they cannot be read.
     async fn read(
         &self,
         job: &Job,
     ) -> Result<Option<(Value, Result<Vec<Pod>, ApiError>)>, ApiError> {
-        let Some(object) = self.api.get(&job.path()).await? else {
+        let Some(object) = self.find(job).await? else {
             return Ok(None);
         };
         let labels = object["spec"]["selector"]["matchLabels"].as_object();
