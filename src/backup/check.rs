@@ -1,11 +1,13 @@
 //! Verifies that a backup is complete and unmodified, and that its state is consistent.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use xxhash_rust::xxh3::Xxh3;
 
+use super::receive::MANIFEST_MAX;
 use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_model::cluster::ClusterState;
@@ -20,6 +22,17 @@ pub(super) const CACHE_BYTES: usize = 64 << 20;
 /// Size of the write buffer, which can be small because almost nothing is written.
 pub(super) const MEMTABLE_BYTES: usize = 8 << 20;
 
+/// Opens a file of a backup, and returns its length too. A named pipe or a device in its place would never end.
+fn open_regular(path: &Path) -> io::Result<(File, u64)> {
+    let flags = nix::fcntl::OFlag::O_NONBLOCK.bits();
+    let file = File::options().read(true).custom_flags(flags).open(path)?;
+    let about = file.metadata()?;
+    match about.is_file() {
+        true => Ok((file, about.len())),
+        false => Err(io::Error::other("it is not a regular file")),
+    }
+}
+
 /// Reads the manifest of the backup in `path`, and checks that this release supports its format.
 ///
 /// # Errors
@@ -27,8 +40,9 @@ pub(super) const MEMTABLE_BYTES: usize = 8 << 20;
 /// release.
 pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
     let file = path.join(NAME);
-    let bytes = match std::fs::read(&file) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+    let (mut bytes, limit) = (Vec::new(), width::to_u64(MANIFEST_MAX));
+    match open_regular(&file).and_then(|(it, _)| it.take(limit).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let what = format!(
                 "{} has no manifest, so it is unfinished, or is not a backup",
                 path.display()
@@ -65,7 +79,7 @@ pub fn check_with_cache(path: &Path, cache_bytes: Option<usize>) -> Result<Verif
     verify(image.as_ref())
 }
 
-/// Passes a file to `take` in chunks, then checks its length and checksum against the manifest.
+/// Passes a file to `take` in chunks, and checks its length and checksum against the manifest.
 pub(super) fn read_file(
     backup: &Path,
     listed: &BackupFile,
@@ -74,13 +88,19 @@ pub(super) fn read_file(
     let path = backup.join(FOLDER).join(&listed.name);
     let damaged =
         |what: &str| Fault::corrupt(format!("{} {what}; use another backup", path.display()));
-    let mut file = match File::open(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+    let (file, len) = match open_regular(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damaged("is missing"));
         }
         opened => opened.map_err(|e| Fault::storage(format!("open {}", path.display()), e))?,
     };
-    let (mut piece, mut sum, mut len) = (vec![0; PIECE], Xxh3::new(), 0);
+    if len != listed.len {
+        return Err(damaged(&format!(
+            "has {len} bytes, but the manifest lists {}",
+            listed.len
+        )));
+    }
+    let (mut file, mut piece, mut sum) = (file.take(len), vec![0; PIECE], Xxh3::new());
     loop {
         let read = file.read(&mut piece);
         let read = read.map_err(|e| Fault::storage(format!("read {}", path.display()), e))?;
@@ -89,15 +109,10 @@ pub(super) fn read_file(
             break;
         }
         sum.update(content);
-        len += width::to_u64(read);
         take(content)?;
     }
-    match (len == listed.len, sum.digest() == listed.sum) {
-        (true, true) => Ok(()),
-        (true, false) => Err(damaged("has changed since the backup was made")),
-        (false, _) => Err(damaged(&format!(
-            "has {len} bytes, but the manifest lists {}",
-            listed.len
-        ))),
+    match file.limit() == 0 && sum.digest() == listed.sum {
+        true => Ok(()),
+        false => Err(damaged("has changed since the backup was made")),
     }
 }

@@ -1,13 +1,13 @@
 //! Presents a tar archive or a stopped node's data directory as a backup directory, which `check` and `restore` read.
 
-use std::fs::File;
-use std::io::Read;
+use std::fs::{self, File};
+use std::io::{Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::check::{CACHE_BYTES, MEMTABLE_BYTES, PIECE};
+use super::check::{CACHE_BYTES, MEMTABLE_BYTES, PIECE, manifest, read_file};
 use super::{Incoming, RestoreError};
 use punctual_base::fault::Fault;
 use punctual_base::width;
@@ -16,7 +16,7 @@ use punctual_node::DataDir;
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::archive::ArchiveWriter;
-use punctual_state::backup::manifest::Manifest;
+use punctual_state::backup::manifest::{FOLDER, Manifest, NAME};
 use punctual_state::memory::MemoryState;
 use punctual_state::replica::{Replica, log_index_of};
 use punctual_state::state_machine::ReplicatedStateMachine;
@@ -49,7 +49,10 @@ impl Source {
         }
         let temporary = temporary_directory()?;
         let unpacked = match node {
-            Some(node) => back_up_node(&DataDir::lock(path)?, node.cluster, temporary.path())?,
+            Some(node) => {
+                reject_links(path, true)?;
+                back_up_node(&DataDir::lock(path)?, node.cluster, temporary.path())?
+            }
             None => unpack(path, temporary.path()).map_err(|fault| match fault {
                 Fault::Corrupt(why) => Fault::corrupt(format!(
                     "{}: {why}. If the file is compressed or encrypted, undo that first. If you packed it yourself, unpack it \
@@ -64,6 +67,50 @@ impl Source {
             _temporary: Some(temporary),
         })
     }
+
+    /// Opens a backup whose signature will be checked. A directory is copied too, without the files that its manifest
+    /// does not list, so that nobody can change or add a file after the check.
+    pub(crate) fn private_copy(path: &Path) -> Result<Self, RestoreError> {
+        if !path.is_dir() {
+            return Self::open(path);
+        }
+        let (manifest, temporary) = (manifest(path)?, temporary_directory()?);
+        let unwritable = |e| Fault::storage("copy the backup to TMPDIR", e);
+        let folder = temporary.path().join(FOLDER);
+        fs::create_dir(&folder).map_err(unwritable)?;
+        for listed in &manifest.files {
+            let mut copy = File::create_new(folder.join(&listed.name)).map_err(unwritable)?;
+            read_file(path, listed, |it| copy.write_all(it).map_err(unwritable))?;
+        }
+        fs::write(temporary.path().join(NAME), manifest.render()).map_err(unwritable)?;
+        Ok(Self {
+            path: temporary.path().to_owned(),
+            _temporary: Some(temporary),
+        })
+    }
+}
+
+pub(crate) fn is_data_directory(path: &Path) -> bool {
+    path.is_dir() && !path.join(NAME).exists() && matches!(NodeIdentity::read(path), Ok(Some(_)))
+}
+
+/// Opening a data directory writes to its files, often as root, so a link could overwrite any file. A link at the top may
+/// lead to a directory, because the state or the log can be on another disk.
+fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
+    // An unreadable directory, such as `lost+found`, cannot be opened later either.
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if path.is_symlink() && !(is_top && path.is_dir()) {
+            return Err(Fault::corrupt(format!(
+                "{} is a symbolic link, which no node creates; remove it, or use another data directory or a backup",
+                path.display()
+            )));
+        }
+        if path.is_dir() {
+            reject_links(&path, false)?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a temporary directory that only its owner can read, because it will hold payloads.

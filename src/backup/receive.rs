@@ -22,7 +22,7 @@ use punctual_store::is_plain_file_name;
 /// Name prefix of the directory of an incomplete backup.
 pub(super) const UNFINISHED: &str = "unfinished-";
 /// Maximum size of a manifest, enough for a few hundred thousand files.
-const MANIFEST_MAX: usize = 16 << 20;
+pub(super) const MANIFEST_MAX: usize = 16 << 20;
 /// Maximum number of numbered suffixes to try when a backup's name is taken.
 const NAMES_MAX: u32 = 1_000;
 

@@ -22,6 +22,7 @@ pub use files::{Entry, Files};
 pub use key::RecoveryKey;
 
 use super::check::{manifest, read_file};
+use super::input_directory::{Source, is_data_directory};
 use punctual_api::Api;
 use punctual_api::invitations::recovery_recipient;
 use punctual_config::ServeConfig;
@@ -99,12 +100,45 @@ pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
     manifest(path).is_ok_and(|it| is_signed_by(path, &it, authority).unwrap_or(false))
 }
 
-/// Decrypts the backup in `path`, and checks the signature of all its files. Writes nothing.
+/// Opens `path` for a restore without the key, after which the node keeps the authority in `authority_file`. Hosts will
+/// run the backup's commands, so an authority that signs its backups must have signed this one.
 ///
 /// # Errors
 /// A message with the cause and the fix.
-pub fn open(path: &Path, key: &RecoveryKey) -> Result<Bundle, String> {
+pub fn open_for_authority(path: &Path, authority_file: Option<&Path>) -> Result<Source, String> {
+    let kept = authority_file.and_then(|it| Authority::read(it).ok());
+    let signer = kept.filter(|it| it.recovery_recipient.is_some() && !is_data_directory(path));
+    let Some(authority) = signer else {
+        return Source::open(path).map_err(|why| why.to_string());
+    };
+    let source = Source::private_copy(path).map_err(|why| why.to_string())?;
+    let manifest = manifest(&source.path).map_err(|fault| fault.to_string())?;
+    match is_signed_by(&source.path, &manifest, &authority)? {
+        true => Ok(source),
+        false => Err(
+            "this machine's certificate authority did not sign the backup, so someone may have changed or forged it. If the \
+             backup is older than the recovery key or the authority, and you trust it, add --allow-unsigned"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Copies the backup in `path` to `TMPDIR`, decrypts it, and checks the signature of all its files. Only the returned copy
+/// can be trusted.
+///
+/// # Errors
+/// A message with the cause and the fix.
+pub fn open(path: &Path, key: &RecoveryKey) -> Result<(Source, Bundle), String> {
     const FORGED: &str = "Someone has changed or forged it; use another backup, and check who can write to your backups";
+    if is_data_directory(path) {
+        return Err(format!(
+            "{} is a node's data directory, which has neither the authority nor a signature; name a complete backup, or \
+             omit --recovery-key-file to restore only the data",
+            path.display()
+        ));
+    }
+    let source = Source::private_copy(path).map_err(|why| why.to_string())?;
+    let path = &source.path;
     let manifest = manifest(path).map_err(|fault| fault.to_string())?;
     let listed = manifest.files.iter().find(|it| it.name == BUNDLE).ok_or(
         "this is not a complete backup, because the node that took it had no recovery key; use another backup, or omit \
@@ -125,7 +159,7 @@ pub fn open(path: &Path, key: &RecoveryKey) -> Result<Bundle, String> {
         ));
     }
     bundle.config()?;
-    Ok(bundle)
+    Ok((source, bundle))
 }
 
 /// Reads a small file of a backup into memory.

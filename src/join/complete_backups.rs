@@ -121,7 +121,7 @@ pub(crate) fn show_key(machine: &mut Machine, key: Option<&RecoveryKey>, output:
     let word = key.map(RecoveryKey::reveal);
     output.note(match word {
         Some(_) => "this is the recovery key. It is shown only once; keep it in a password manager, and not on a node or with the backups:",
-        None => "this node already has a recovery key; if you have lost it, run `punctual init --new-recovery-key`",
+        None => "this node already has a recovery key; if you do not have it, run `punctual init --new-recovery-key`",
     });
     if let Some(word) = word.as_ref().filter(|_| !output.is_json()) {
         output.line(word);

@@ -42,6 +42,9 @@ pub struct InitArgs {
     /// and the settings, so hosts and applications reconnect by themselves.
     #[arg(long, value_name = "FILE", requires = "restore")]
     recovery_key_file: Option<PathBuf>,
+    /// Accept a backup that this machine's certificate authority did not sign. Needed only if it has a recovery key.
+    #[arg(long, requires = "restore", conflicts_with = "recovery_key_file")]
+    allow_unsigned: bool,
     /// Replace this node's certificate authority after a theft. Afterwards, copy authority.pem and ca.pem to the other
     /// nodes, restart all nodes, and invite each host again. A cluster with a recovery key gets a new one.
     #[arg(long, conflicts_with_all = SET_UP)]
@@ -93,7 +96,13 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
             (node, true)
         }
     };
-    node.start(&machine, has_changed, output).await
+    let started = node.start(&machine, has_changed, output).await;
+    // In JSON, a new key is part of the result, and a repeat of the command cannot show it.
+    let new_key = machine.result_fields.get("recovery_key");
+    if started.is_err() && output.is_json() && new_key.is_some_and(|it| it.is_string()) {
+        output.json(&machine.result_fields);
+    }
+    started
 }
 
 /// Keeps the settings of a machine that is already a node. Returns whether data was restored.
@@ -131,7 +140,9 @@ fn repeat(
         output.note(&format!("this node was already restored from that path, and keeps its data; to restore again, stop it and move {} away", data.display()));
         return Ok(false);
     }
-    let (backup, bundle) = Backup::open(machine, data, path, key)?;
+    let signer = node.config.authority_file.as_deref();
+    let signer = signer.filter(|_| !args.allow_unsigned);
+    let (backup, bundle) = Backup::open(machine, data, path, key, signer)?;
     prepare_data_dir(machine, data)?;
     backup.restore(machine, &node.config, output)?;
     if bundle.is_some() {
@@ -156,7 +167,8 @@ async fn set_up(
     key: Option<&RecoveryKey>,
     output: &Output,
 ) -> Result<Node, Failure> {
-    let open = |path: &PathBuf| Backup::open(machine, &machine.data_dir, path, key);
+    let signer = (!args.allow_unsigned).then(|| machine.path(AUTHORITY));
+    let open = |it: &PathBuf| Backup::open(machine, &machine.data_dir, it, key, signer.as_deref());
     let (backup, bundle) = args.restore.as_ref().map(open).transpose()?.unzip();
     let bundle = bundle.flatten();
     let authority = match &bundle {
@@ -168,7 +180,7 @@ async fn set_up(
         }
         None => Authority::generate(),
     };
-    let mut authority = authority.map_err(Failure::other)?;
+    let authority = authority.map_err(Failure::other)?;
     if machine.is_in_other_cluster(&authority.certificate())? {
         return Err(Failure::usage(format!(
             "this machine belongs to another cluster; to leave that cluster, remove {}",
@@ -199,9 +211,7 @@ async fn set_up(
             "require_secret_list = true",
         )?,
     };
-    let needs_key = args.backups.is_some() && authority.recovery_recipient.is_none();
-    let new_key = needs_key.then(|| RecoveryKey::issue(&mut authority));
-    let node = Node { config, authority };
+    let mut node = Node { config, authority };
     node.write_secrets(machine, &token)?;
     match &backup {
         Some(backup) => backup.restore(machine, &node.config, output)?,
@@ -223,7 +233,11 @@ async fn set_up(
         backup.name_clients(machine, &node, members, output)?;
     }
     machine.write(CONFIG, &text, Access::Config)?;
+    // The key comes last, so that no failure leaves a key in effect that was never shown.
     if args.backups.is_some() {
+        let needs_key = node.authority.recovery_recipient.is_none();
+        let new_key = needs_key.then(|| RecoveryKey::issue(&mut node.authority));
+        machine.write(AUTHORITY, &node.authority.to_pem(), Access::Node)?;
         complete_backups::show_key(machine, new_key.as_ref(), output);
     } else if node.authority.recovery_recipient.is_none() {
         output.note(&format!(
@@ -240,7 +254,14 @@ fn replace_authority(machine: &mut Machine, output: &Output) -> Result<(), Failu
     let path = path.ok_or_else(|| {
         Failure::usage("this machine is not a node; run this command on a remaining node")
     })?;
-    let had_key = Authority::read(&path).is_ok_and(|old| old.recovery_recipient.is_some());
+    let old = Authority::read(&path);
+    if old.is_err() {
+        output.note(
+            "warning: the old authority is unreadable, so no recovery key is issued. If the cluster has complete backups, \
+             run `punctual init --new-recovery-key` before you copy the files",
+        );
+    }
+    let had_key = old.is_ok_and(|it| it.recovery_recipient.is_some());
     let mut authority = Authority::generate().map_err(Failure::other)?;
     let key = had_key.then(|| RecoveryKey::issue(&mut authority));
     machine.write(&path, &authority.to_pem(), Access::Node)?;

@@ -57,21 +57,25 @@ fn failed(why: &dyn std::fmt::Display) -> Failure {
 }
 
 impl Backup {
-    /// Checks a backup for a restore into `data_dir`. With a key, also returns its authority and settings.
+    /// Checks a backup for a restore into `data_dir`. With a key, also returns its authority and settings. Without one,
+    /// `signer` is the file of the authority whose signature the backup needs.
     pub(crate) fn open(
         machine: &Machine,
         data_dir: &Path,
         path: &Path,
         key: Option<&RecoveryKey>,
+        signer: Option<&Path>,
     ) -> Result<(Self, Option<Bundle>), Failure> {
         // This fails at once, whereas checking a large backup takes minutes.
         if has_data(data_dir)? {
             prepare_data_dir(machine, data_dir)?;
         }
-        let source = Source::open(path).map_err(|why| failed(&why))?;
         // The signature comes first, so that RocksDB never parses a forged file.
-        let bundle = key.map(|key| recovery::open(&source.path, key)).transpose();
-        let bundle = bundle.map_err(|why| failed(&why))?;
+        let opened = match key {
+            Some(key) => recovery::open(path, key).map(|(source, bundle)| (source, Some(bundle))),
+            None => recovery::open_for_authority(path, signer).map(|source| (source, None)),
+        };
+        let (source, bundle) = opened.map_err(|why| failed(&why))?;
         let manifest = punctual_backup::check_restorable(&source.path, SystemClock.wall());
         let backup = Self {
             is_complete: recovery::is_complete(&manifest.map_err(|why| failed(&why))?),

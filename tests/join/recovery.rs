@@ -36,6 +36,8 @@ impl Machine {
 async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back() {
     let [old, new, host, safe] = [(); 4].map(|()| Machine::new());
     let init = format!("{INIT} --backups {}", old.ports);
+    // An interrupted command must not use up the only showing of the key.
+    old.interrupt(&format!("{INIT} --backups"), &["backup-defaults.toml"]);
     let key = old.save_key(&init, &safe, "key");
     assert_eq!(old.json(&init)["recovery_key"], Value::Null);
     let node = old.start(INIT);
@@ -115,7 +117,7 @@ fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
     assert!(!fs::exists(format!("{plain}/state/recovery.age")).expect("a backup"));
     drop(node);
 
-    let mut earlier = (plain, "not a complete backup");
+    let mut earlier = (plain.clone(), "not a complete backup");
     for (change, keeps_authority) in [
         ("init --backups", true),
         ("init --new-recovery-key", true),
@@ -131,4 +133,16 @@ fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
         earlier = (backup, "does not open this backup");
     }
     assert!(machine.read("backup-defaults.toml").contains("0 3 * * *"));
+
+    let (data, config) = (machine.path("data"), machine.path("punctual.toml"));
+    for restore in [
+        format!("{INIT} --restore"),
+        format!("backup restore --config {config}"),
+    ] {
+        fs::remove_dir_all(&data).expect("a directory");
+        machine.fails(&format!("{restore} {plain}"), "did not sign");
+        machine.run(&format!("{restore} {plain} --allow-unsigned"));
+        fs::remove_dir_all(&data).expect("a directory");
+        machine.run(&format!("{restore} {}", earlier.0));
+    }
 }

@@ -35,6 +35,10 @@ fn pin_of(authority: &Authority) -> String {
     hash.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
+fn set_terminal(mode: &str) {
+    let _may_be_missing = std::process::Command::new("stty").arg(mode).status();
+}
+
 impl RecoveryKey {
     /// Creates a key that pins `authority`, and puts the public half into the authority.
     pub fn issue(authority: &mut Authority) -> Self {
@@ -66,9 +70,13 @@ impl RecoveryKey {
         let bytes = if name != "-" {
             std::fs::File::open(path).and_then(text::read_bytes)
         } else if input.is_terminal() {
-            prompt("paste the recovery key, and press Enter:");
+            // The key must not stay in the scrollback of a node's terminal.
+            set_terminal("-echo");
+            prompt("paste the recovery key, and press Enter; the key is not shown:");
             let mut line = String::new();
-            input.read_line(&mut line).map(|_| line.into_bytes())
+            let read = input.read_line(&mut line);
+            set_terminal("echo");
+            read.map(|_| line.into_bytes())
         } else {
             text::read_bytes(input)
         };

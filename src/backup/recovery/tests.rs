@@ -53,7 +53,7 @@ fn the_key_opens_the_authority_the_settings_and_their_files() {
         format!("http_calls.secrets = \"{home}/secrets\"\noidc.ca_file = \"{home}/gone\"");
     let path = backup(&dir.path().join("backups"), &authority, &settings);
 
-    let opened = open(&path, &key).unwrap();
+    let (_, opened) = open(&path, &key).unwrap();
     assert_eq!(opened.authority.to_pem(), authority);
     assert_eq!(opened.settings, settings);
     assert_eq!(opened.files, bundle(&authority, &settings).unwrap().files);
@@ -125,6 +125,58 @@ fn a_backup_that_the_pinned_authority_did_not_sign_is_rejected() {
     about.files.retain(|it| !is_recovery_file(it));
     fs::write(path.join(NAME), about.render()).unwrap();
     fails(open(&path, &key), "not a complete backup");
+}
+
+#[test]
+fn a_backup_cannot_change_after_its_signature_was_checked() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, key) = cluster();
+    let path = backup(dir.path(), &authority, "");
+    fs::write(path.join(FOLDER).join("999999.log"), "unsigned").unwrap();
+    let (source, bundle) = open(&path, &key).unwrap();
+    tamper(&path, "CURRENT", b"MANIFEST-999999\n");
+    assert!(belongs_to(&source.path, &bundle.authority));
+    assert!(!source.path.join(FOLDER).join("999999.log").exists());
+}
+
+#[test]
+fn an_authority_with_a_recovery_key_accepts_only_its_own_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, file) = (cluster().0, dir.path().join("authority.pem"));
+    let own = backup(dir.path(), &authority, "");
+    let foreign = backup(dir.path(), &cluster().0, "");
+    let unsigned = put(dir.path(), &archive_of(NOW, |data, _| data)).unwrap();
+    fs::write(&file, &authority).unwrap();
+    open_for_authority(&own, Some(&file)).unwrap();
+    for path in [&foreign, &unsigned] {
+        fails(open_for_authority(path, Some(&file)), "--allow-unsigned");
+    }
+    fs::write(&file, authority.split_once('#').unwrap().0).unwrap();
+    open_for_authority(&unsigned, Some(&file)).unwrap();
+}
+
+#[test]
+fn links_and_pipes_in_a_forged_directory_do_no_harm() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((authority, key), canary) = (cluster(), dir.path().join("canary"));
+    let path = backup(dir.path(), &authority, "");
+    let piped = path.join(FOLDER).join("CURRENT");
+    fs::remove_file(&piped).unwrap();
+    nix::unistd::mkfifo(&piped, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    fails(open(&path, &key), "not a regular file");
+
+    let identity = punctual_store::log::identity::NodeIdentity {
+        cluster: "demo".into(),
+        node: 1,
+    };
+    let forged = dir.path().join("forged");
+    fs::create_dir(&forged).unwrap();
+    identity.claim(&forged).unwrap();
+    fs::write(&canary, "alive").unwrap();
+    std::os::unix::fs::symlink(&canary, forged.join("LOCK")).unwrap();
+    fails(open(&forged, &key), "is a node's data directory");
+    fails(open_for_authority(&forged, None), "is a symbolic link");
+    assert_eq!(fs::read_to_string(&canary).unwrap(), "alive");
 }
 
 #[test]

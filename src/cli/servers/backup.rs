@@ -78,6 +78,9 @@ pub(crate) struct RestoreArgs {
     /// Data directory to create. It must be empty or absent. Pass the same flag when you start the node.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Accept a backup that the node's certificate authority did not sign. Needed only if the node has a recovery key.
+    #[arg(long)]
+    allow_unsigned: bool,
 }
 
 pub(crate) async fn run(
@@ -251,9 +254,8 @@ fn verify(
 ) -> Result<Code, Failure> {
     let key = key_file.map(|path| RecoveryKey::read(path, |prompt| output.note(prompt)));
     let key = key.transpose().map_err(Failure::usage)?;
-    let source = Source::open(backup).map_err(failed)?;
-    if let Some(key) = key {
-        let bundle = recovery::open(&source.path, &key).map_err(failed)?;
+    let source = if let Some(key) = key {
+        let (source, bundle) = recovery::open(backup, &key).map_err(failed)?;
         let addresses = Vec::from_iter(bundle.members.iter().map(|it| it.api.as_str()));
         output.note(&format!(
             "the recovery key opens this backup, and the cluster's authority signed it. Its nodes were at {}",
@@ -264,7 +266,10 @@ fn verify(
                 "warning: the backup lacks files that the settings name, because on its node {why}"
             ));
         }
-    }
+        source
+    } else {
+        Source::open(backup).map_err(failed)?
+    };
     let report = check_with_cache(&source.path, cache_bytes).map_err(failed)?;
     // A backup contains no Raft log, so there are no entries to replay.
     store::show(&report, &store::UnappliedEntries::default(), output);
@@ -295,7 +300,9 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
     for warning in warnings {
         output.note(&format!("warning: {warning}"));
     }
-    let source = Source::open(&args.backup).map_err(failed)?;
+    let signer = config.authority_file.as_deref();
+    let signer = signer.filter(|_| !args.allow_unsigned);
+    let source = recovery::open_for_authority(&args.backup, signer).map_err(failed)?;
     let runtime = TokioRuntime::new(
         tokio::runtime::Handle::current(),
         std::sync::Arc::new(SystemClock),

@@ -19,7 +19,7 @@ use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
 const ASIDE: &str = "restored";
-const RESERVED: [&str; 9] = [
+const RESERVED: [&str; 10] = [
     CONFIG,
     BACKUP_DEFAULTS,
     AUTHORITY,
@@ -29,6 +29,7 @@ const RESERVED: [&str; 9] = [
     SERVERS,
     PENDING,
     "cron.env",
+    "command-secrets",
 ];
 
 /// Paths on the old node, each with its new place.
@@ -137,6 +138,8 @@ fn write(machine: &Machine, entries: &[(PathBuf, &Entry)]) -> Result<(), Failure
             machine.give_to_node(directory)?;
         }
         match entry {
+            // It may have files that the node's user must not get.
+            Entry::Directory if path.exists() => {}
             Entry::Directory => machine.give_to_node(path)?,
             Entry::File {
                 content,
