@@ -36,6 +36,13 @@ fn all_marks(problem: &FoundProblem) -> Marks {
     problem.cases.iter().flat_map(Case::marks).collect()
 }
 
+/// The ids of the alerts that get a message in this round.
+fn sent_now(actions: &Actions) -> BTreeSet<&str> {
+    let all = actions.iter();
+    let sent = all.filter(|it| matches!(it.1, AlertAction::Send(_)));
+    sent.map(|it| it.0.as_str()).collect()
+}
+
 impl Review<'_> {
     /// Adds the news to `actions`, which hold this round's other messages.
     pub(super) fn news(&self, actions: &mut Actions) -> Result<HeardChanges, Fault> {
@@ -65,7 +72,10 @@ impl Review<'_> {
                     && self.rows.delivery(channel.tenant, &it.delivery)?.is_none()
             }
         };
-        if is_due && let Some((message, told)) = self.news_message(&bulletins::lines(items)) {
+        if is_due
+            && !self.can_wait(&items, actions)
+            && let Some((message, told)) = self.news_message(&bulletins::lines(items))
+        {
             actions.push((NEWS.to_owned(), AlertAction::Send(message)));
             for Item { problem, case } in told {
                 let marks = heard.entry(&problem.shown.id).or_default();
@@ -88,12 +98,31 @@ impl Review<'_> {
         Ok(changes)
     }
 
+    /// Whether a new summary has just counted the cases, and alerts have named their errors. Sending the rest of a flood at
+    /// once would make a different failure wait for five minutes.
+    fn can_wait(&self, items: &[Item<'_>], actions: &Actions) -> bool {
+        let (channel, sent) = (self.channel, sent_now(actions));
+        let sent_at = |id: &str| match sent.contains(id) {
+            true => Some(self.now),
+            false => channel.alerts.get(id).map(|it| it.sent_at),
+        };
+        // Cases that were already waiting for the next news must not wait twice.
+        let latest = channel.bulletins.get(NEWS);
+        let is_new = sent_at(&Subject::Summary.id()).is_some_and(|at| {
+            self.now.since(at) < NEWS_EVERY
+                && latest.is_none_or(|it| at.since(it.sent_at) >= NEWS_EVERY)
+        });
+        is_new && {
+            let alerted = self.problems.iter().filter(|it| sent_at(it.0).is_some());
+            let described = alerted.flat_map(|it| Case::described_by(it.1));
+            let known = BTreeSet::from_iter(described.map(|it| it.fault));
+            items.iter().all(|it| known.contains(&it.case.fault))
+        }
+    }
+
     /// What the channel will have heard of the listed problems once `actions` are done.
     fn heard_after(&self, actions: &Actions) -> BTreeMap<&str, Marks> {
-        let sent = actions
-            .iter()
-            .filter(|it| matches!(it.1, AlertAction::Send(_)));
-        let sent = BTreeSet::from_iter(sent.map(|it| it.0.as_str()));
+        let sent = sent_now(actions);
         let mut all = BTreeMap::new();
         for (&id, problem) in &self.problems {
             let mut marks = self.heard_before(id, problem);

@@ -346,6 +346,22 @@ fn a_problem_without_an_alert_is_news_once_and_at_most_every_five_minutes() {
 }
 
 #[test]
+fn the_rest_of_a_flood_does_not_delay_a_different_failure() {
+    let flood = Vec::from_iter((0..4).map(|n| failed(&format!("u{n}"), 1, "Http: 404")));
+    let flooded = || {
+        let mut channel = Channel::new(2, &[]);
+        assert_eq!(channel.causes(0, &flood), ["failed", "failed", "too_many"]);
+        channel
+    };
+    let all = [flood.clone(), vec![failed("backup", 1, "Http: 403")]].concat();
+    let sent = flooded().round(1, &all);
+    assert_eq!(sent, ["news: backup failed: Http: 403 (and 2 more)"]);
+    let mut channel = flooded();
+    assert_eq!(channel.round(4, &flood), NONE);
+    assert_eq!(channel.causes(1, &flood), ["news"]);
+}
+
+#[test]
 fn news_waits_for_an_earlier_message_and_repeats_a_lost_one() {
     let (mut channel, mut all) = Channel::full();
     all.push(failed("backup", 1, "full"));
