@@ -89,6 +89,9 @@ async fn acknowledge_matching(
             true => format!("matching problems: {} (dry run: nothing was changed)", total + it.more),
             false => format!("acknowledged problems: {total}"),
         });
+        if total + it.skipped == 0 {
+            output.note("no unacknowledged problem matches; `punctual problem list` shows the causes, and --all-tenants includes the cluster and other tenants");
+        }
         if it.more > 0 && !filter.dry_run {
             output.line(&format!("{} more match by now; run the command again", it.more));
         }

@@ -27,6 +27,14 @@ fn a_dry_run_counts_all_matches_with_one_request() {
 }
 
 #[test]
+fn a_filter_that_matches_nothing_gets_a_hint() {
+    let server = serve(&[(200, "{}")]);
+    let (code, out, err) = punctual(&server.url, &["problem", "ack", "--cause", "typo"]);
+    assert_eq!((code, out.as_str()), (0, "acknowledged problems: 0\n"));
+    assert!(err.contains("no unacknowledged problem matches"), "{err}");
+}
+
+#[test]
 fn an_id_excludes_the_filters_and_one_of_them_is_required() {
     for flags in [
         &[][..],
