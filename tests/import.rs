@@ -293,6 +293,19 @@ fn an_exported_payload_is_adopted_unchanged() {
 }
 
 #[test]
+fn keys_are_exported_without_a_token_and_never_share_a_file() {
+    let node = Node::start();
+    for key in ["db", "DB"] {
+        node.ask(&format!("key put {key} --max-leased 1"));
+    }
+    let files = node.ask("export out --all-settings")["files"].take();
+    assert_eq!(files[0], "out/concurrencykey/default/DB.yaml");
+    let second = files[1].as_str().expect("a second file");
+    assert!(second.contains("/db.key-"), "{second}");
+    assert_eq!(node.ask("adopt out -c all")["change_count"], 2);
+}
+
+#[test]
 fn holiday_files_and_audit_exports_are_read_as_windows_saves_them() {
     let node = Node::start();
     let save =

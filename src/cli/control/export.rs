@@ -211,10 +211,14 @@ impl ExportArgs {
         outdated: &OutdatedFields,
         output: &Output,
     ) -> Result<Vec<PathBuf>, Failure> {
-        let mut paths = Vec::new();
+        let (mut paths, mut taken) = (Vec::new(), BTreeSet::new());
         for manifest in manifests {
             let (kind, name) = manifest.resource().unwrap_or_default();
-            let stem = file_stem(kind, name);
+            let mut stem = file_stem(kind, name);
+            // On macOS and Windows, the keys `db` and `DB` would share one file.
+            if !taken.insert(stem.to_lowercase()) {
+                stem = format!("{stem}.{}", punctual_crontab::schedule_id("key", &[name]));
+            }
             let path = self.dir.join(format!("{stem}.yaml"));
             if path.exists() || stem.split('/').any(|part| part == "..") {
                 return Err(Failure::usage(format!(

@@ -144,6 +144,14 @@ impl SettingsExport<'_> {
         Ok(is_on.then(|| note.to_owned()))
     }
 
+    async fn sees_payloads(&self) -> Result<bool, Error> {
+        match self.get("/v1/tokens:self".to_owned()).await {
+            // The other requests have succeeded, so the node runs without tokens.
+            Err(error) if error.status() == Some(401) => Ok(true),
+            own => Ok(own?["payloads"] != false),
+        }
+    }
+
     /// Adds the settings that no manifest manages yet to `manifests`, if they are to be written. Returns the others.
     pub(super) async fn run(&self, manifests: &mut Vec<Manifest>) -> Result<Vec<LeftOut>, Failure> {
         let name_of = |it: &Manifest| it.resource().map(|(kind, id)| ResourceName::new(kind, id));
@@ -152,8 +160,7 @@ impl SettingsExport<'_> {
             .filter_map(|(place, it)| Some((name_of(it)?, place)))
             .collect();
         let (checker, mut left_out) = (checker()?.0, Vec::new());
-        let sees_payloads =
-            !self.writes || self.get("/v1/tokens:self".to_owned()).await?["payloads"] != false;
+        let sees_payloads = !self.writes || self.sees_payloads().await?;
         for (name, mut fields) in self.read().await? {
             let row = self.managed.get(&name.to_string());
             if let Some(row) = row {
