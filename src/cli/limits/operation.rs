@@ -427,7 +427,7 @@ fn show_started(answer: &Answer<Operation>, output: &Output) {
             output.line(&match o.managed {
                 None => format!("{count} would be affected{such_as}"),
                 Some(managed) => format!(
-                    "{affected} would be affected, because manifests manage {managed} of the {count} matches{such_as}"
+                    "{affected} would be affected, because manifests manage {managed} of the {count} matches. The matches include:"
                 ),
             });
             for one in &o.sample {
