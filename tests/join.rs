@@ -28,12 +28,20 @@ impl Machine {
         }
     }
 
-    fn attempt(&self, line: &str) -> Result<String, String> {
+    fn output(&self, line: &str) -> std::process::Output {
         let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
         command
             .env("PUNCTUAL_HOME", self.home.path())
             .stdout(Stdio::piped());
-        let done = command.output().expect("it starts");
+        command.output().expect("it starts")
+    }
+
+    fn notes(&self, line: &str) -> String {
+        String::from_utf8_lossy(&self.output(line).stderr).into_owned()
+    }
+
+    fn attempt(&self, line: &str) -> Result<String, String> {
+        let done = self.output(line);
         match done.status.success() {
             true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
             false => Err(String::from_utf8_lossy(&done.stderr).into_owned()),
@@ -265,6 +273,10 @@ fn a_restore_and_a_new_authority_end_open_invitations() {
         host.run("cluster connection")
             .ends_with(&new.read("ca.pem"))
     );
+    let advice = "token revoke cron-db1";
+    assert!(new.notes("host retire db1").contains(advice));
+    new.run(advice);
+    assert_eq!(new.notes("host retire db1"), "");
 }
 
 #[test]

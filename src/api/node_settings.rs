@@ -50,6 +50,8 @@ pub struct InheritedBackup {
 #[derive(Debug, Default)]
 pub struct KnownSettings {
     pub own: Mutex<Arc<NodeSettings>>,
+    /// Why this node cannot read a path in `backup.files`.
+    pub backup_files_error: Mutex<Option<String>>,
     reported: Mutex<BTreeMap<u64, NodeSettings>>,
 }
 

@@ -14,8 +14,11 @@ mod signature;
 #[cfg(test)]
 mod tests;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
 
 pub use bundle::{Bundle, Member};
 pub use files::{Entry, Files};
@@ -25,6 +28,8 @@ use super::check::{manifest, read_file};
 use super::input_directory::{Source, is_data_directory};
 use punctual_api::Api;
 use punctual_api::invitations::recovery_recipient;
+use punctual_base::rt::blocking;
+use punctual_base::ticks::next_tick;
 use punctual_config::ServeConfig;
 use punctual_http::tls::authority::Authority;
 use punctual_state::backup::manifest::{BackupFile, Manifest};
@@ -37,17 +42,45 @@ const BUNDLE: &str = "recovery.age";
 const SIGNATURE: &str = "recovery.sig";
 /// Leaves space for the tar headers of the largest number of files.
 const BUNDLE_BYTES_MAX: u64 = 128 << 20;
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Makes this node's backups complete, if its authority has a recovery key.
-pub fn complete_backups(api: &Api, config: &ServeConfig) {
+/// Makes this node's backups complete, if its authority has a recovery key. Returns the task that watches
+/// `backup.files`.
+pub fn complete_backups(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()> {
     let inviter = api.inviter.get();
-    if inviter.is_some_and(|it| recovery_recipient(&it.authority).is_some()) {
+    let has_key = inviter.is_some_and(|it| recovery_recipient(&it.authority).is_some());
+    if has_key {
         api.backup_completer.get_or_init(|| complete);
-    } else if !config.backup.files.is_empty() {
+    }
+    if !config.backup.files.is_empty() {
+        if has_key {
+            return Box::pin(watch_files(api, config.backup.files.clone().into()));
+        }
         tracing::warn!(
             "backup.files has no effect, because this node has no recovery key; copy authority.pem from a node that has \
              one, or create one with `punctual init --backups`"
         );
+    }
+    Box::pin(std::future::ready(()))
+}
+
+/// Reports a path that this node lacks. Otherwise, a follower's fault would show only once it leads and a backup is due.
+async fn watch_files(api: Arc<Api>, paths: Arc<[PathBuf]>) {
+    loop {
+        let paths = Arc::clone(&paths);
+        let check = move || {
+            paths.iter().find_map(|path| {
+                let error = nix::unistd::access(path, nix::unistd::AccessFlags::R_OK).err()?;
+                Some(format!(
+                    "{} cannot be read ({})",
+                    path.display(),
+                    error.desc()
+                ))
+            })
+        };
+        let error = blocking(api.runtime.as_ref(), check).await.flatten();
+        *api.settings.backup_files_error.lock() = error;
+        next_tick(FILE_CHECK_INTERVAL).await;
     }
 }
 

@@ -171,6 +171,7 @@ fn run_node(
     };
     stop::end_process_on_panic();
     punctual_base::ticks::align();
+    let as_written = config.clone();
     let files = resource_limits::open_files(&config)?;
     config.bounds.connections_max = files.connections;
     resource_limits::check_memory(&config);
@@ -194,7 +195,7 @@ fn run_node(
     }
     let raft_handle = raft_threads.handle().clone();
     let outcome = api_threads.block_on(lifecycle::serve(
-        config,
+        (config, as_written),
         &data,
         files.store,
         first,

@@ -55,9 +55,10 @@ use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
 /// How long a graceful shutdown waits for another node to become leader.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
-/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open.
+/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open. `as_written` is
+/// `config` before it was fitted to this machine's disk and file limit.
 pub(super) async fn serve(
-    config: ServeConfig,
+    (config, as_written): (ServeConfig, ServeConfig),
     data: &DataDir,
     open_files: u16,
     first: BootstrapToken,
@@ -109,11 +110,11 @@ pub(super) async fn serve(
     });
     api.enable_sso(issuers);
     enable_invitations(&config, &api, &tls, &raft);
-    crate::shared_settings::publish(&config, &api);
+    crate::shared_settings::publish(&as_written, &api);
     api.set_pages(Arc::new(Console::default()));
     late.0
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
-    let (calls, _reloading_settings) = reloader.start(&config, &api)?;
+    let (calls, _reloading_settings) = reloader.start(&config, as_written, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
     let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
     start_watchdog(&config, &api, &raft, &listener, &tls)?;
@@ -151,7 +152,7 @@ fn enable_invitations(config: &ServeConfig, api: &Api, tls: &Certificates, raft:
             fingerprint: authority.fingerprint(),
             authority: authority.to_pem(),
             http_calls: crate::settings::http_calls_toml(config).into(),
-            settings: config.changed_settings().into(),
+            settings: String::new().into(),
             last_node: Box::new(move || known.last_node()),
         });
     }

@@ -71,6 +71,7 @@ impl SettingsReloader {
     pub(super) fn start(
         self,
         config: &ServeConfig,
+        as_written: ServeConfig,
         api: &Arc<Api>,
     ) -> Result<(Arc<BuiltInHttpWorker>, AbortOnDrop), NodeError> {
         let calls = BuiltInHttpWorker::start(config, api)
@@ -81,8 +82,8 @@ impl SettingsReloader {
             while hangup.recv().await.is_some() {
                 let (api, calls, reread) =
                     (Arc::clone(&own), Arc::clone(&worker), Arc::clone(&reread));
-                let old = config.clone();
-                let reload = move || reload_settings(&old, reread()?, &api, &calls);
+                let (old, as_written) = (config.clone(), as_written.clone());
+                let reload = move || reload_settings(&old, reread()?, as_written, &api, &calls);
                 match blocking(own.runtime.as_ref(), reload).await {
                     Some(Ok(new)) => {
                         config = new;
@@ -108,6 +109,7 @@ impl SettingsReloader {
 fn reload_settings(
     old: &ServeConfig,
     read: ServeConfig,
+    mut as_written: ServeConfig,
     api: &Api,
     calls: &BuiltInHttpWorker,
 ) -> Result<ServeConfig, String> {
@@ -130,9 +132,9 @@ fn reload_settings(
     }
     if let Some(inviter) = api.inviter.get() {
         *inviter.http_calls.lock() = crate::settings::http_calls_toml(&new);
-        *inviter.settings.lock() = new.changed_settings();
     }
-    crate::shared_settings::publish(&new, api);
+    (as_written.oidc, as_written.http_calls) = (new.oidc.clone(), new.http_calls.clone());
+    crate::shared_settings::publish(&as_written, api);
     api.enable_sso(issuers);
     Ok(new)
 }

@@ -29,10 +29,12 @@ const NOT_MISSED: [&str; 17] = [
     "bounds.waiting_claims_max",
 ];
 
-/// Makes `config` the settings that this node reports. It looks at files, so call it where blocking is allowed.
+/// Makes `config` the settings that this node reports and backs up. They must not have been fitted to this machine's
+/// disk, because other machines get them. It looks at files, so call it where blocking is allowed.
 pub(super) fn publish(config: &ServeConfig, api: &Api) {
     let mut settings = summarise(config);
     if let Some(inviter) = api.inviter.get() {
+        *inviter.settings.lock() = config.changed_settings();
         let recipient = recovery_recipient(&inviter.authority).map(str::to_owned);
         settings.shared.insert("recovery key".to_owned(), recipient);
     }

@@ -101,7 +101,8 @@ async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back()
     new.run("execution submit --host db1 --command true --wait");
     let settings = new.read("punctual.toml");
     assert!(settings.contains("private_networks = true") && settings.contains("purge_after"));
-    assert!(!settings.contains("insecure_no_auth"));
+    // The old node fitted its disk reserve to its own disk.
+    assert!(!settings.contains("insecure_no_auth") && !settings.contains("disk_reserve"));
     assert_eq!(new.read("upload.sh"), "another script");
     until(|| safe.has("uploaded.tar")).await;
     new.run(&format!("backup verify {uploaded} {key}"));
@@ -145,4 +146,24 @@ fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
         fs::remove_dir_all(&data).expect("a directory");
         machine.run(&format!("{restore} {}", earlier.0));
     }
+}
+
+#[tokio::test]
+async fn a_follower_that_lacks_a_file_for_backups_is_a_problem() {
+    let [first, second] = [(); 2].map(|()| Machine::new());
+    first.run(&format!("{INIT} --backups {}", first.ports));
+    first.write("rclone.conf", "");
+    let files = format!("files = [{:?}]\n", first.path("rclone.conf"));
+    let settings = first.read("backup-defaults.toml") + &files;
+    first.write("backup-defaults.toml", &settings);
+    let _first = first.start(INIT);
+    let join = format!("join {}", first.run("invite node"));
+    second.run(&format!("{join} {}", second.ports));
+    let inherited = second.read("backup-defaults.toml");
+    let own = inherited.replace(&first.path("rclone.conf"), &second.path("rclone.conf"));
+    second.write("backup-defaults.toml", &own);
+    let _second = second.start(&join);
+    let status = || first.attempt("status").unwrap_or_default();
+    until(|| status().contains("Node 2 cannot take backups")).await;
+    assert!(!status().contains("Node 1 cannot"));
 }

@@ -1,4 +1,4 @@
-//! Finds the problems of a node's own disk and certificates. Followers report theirs to the leader.
+//! Finds the problems of a node's own disk, certificates and backup files. Followers report theirs to the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,7 +68,14 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
     let disk = disk.map(|warning| (ProblemCause::Disk, disk_warning(node, &warning)));
     let certificate =
         certificate_deadline(api).map(|it| (ProblemCause::Certificate, deadline_detail(&it)));
-    disk.into_iter().chain(certificate).collect()
+    let backup = api.settings.backup_files_error.lock().clone().map(|why| {
+        let text = format!(
+            "Node {node} cannot take backups, because {why}. Copy that from another node, readable for the node's user, or \
+             remove it from backup.files"
+        );
+        (ProblemCause::Backup, text)
+    });
+    disk.into_iter().chain(certificate).chain(backup).collect()
 }
 
 /// Sends this follower's warnings to the leader, if it has any.

@@ -7,6 +7,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use punctual_base::command_job::host_queue;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
 use punctual_client::worker::HOST_LABEL;
@@ -58,10 +59,33 @@ pub(crate) async fn run(
         HostCommand::Retire { host, reason } => {
             let answer = client.retire_host(&host, reason.as_deref()).await?;
             output.response(&answer, |_| output.line(&format!("retired host {host}")));
+            if is_listed(&host, client).await {
+                output.note(&format!(
+                    "warning: {host} stays listed while its worker runs or its token is valid; stop the worker, and for an \
+                     invited host run `punctual token revoke {}`",
+                    host_queue(&host)
+                ));
+            }
             note_schedules(&host, client, output).await;
         }
     }
     Ok(Code::Ok)
+}
+
+/// A failed search is not an error, because the host is already retired.
+async fn is_listed(host: &str, client: &Client) -> bool {
+    let mut cursor = None::<String>;
+    for _ in 0..PAGES_MAX {
+        let Ok(page) = client.list_hosts(Some(1_000), cursor.as_deref()).await else {
+            break;
+        };
+        let is_found = page.value.items.iter().any(|it| it.host == host);
+        cursor = page.value.next_cursor;
+        if is_found || cursor.is_none() {
+            return is_found;
+        }
+    }
+    false
 }
 
 /// Names the schedules that still target `host`. The host is already retired, so a failed search is not an error.

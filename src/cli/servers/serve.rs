@@ -169,11 +169,11 @@ pub(crate) fn run(args: &ServeArgs, output: &Output) -> Result<Code, Failure> {
     let reread =
         Arc::new(move || ServeConfig::load(file.as_deref(), &flags).map_err(|e| e.to_string()));
     let background: node::Background = |api, config| {
-        punctual_backup::recovery::complete_backups(&api, config);
+        let files = punctual_backup::recovery::complete_backups(Arc::clone(&api), config);
         let first_start = punctual_join::finish_first_start(Arc::clone(&api), config.clone());
         let backups = punctual_backup::on_schedule(api, config);
         Box::pin(async {
-            futures::future::join(first_start, backups).await;
+            futures::future::join3(first_start, backups, files).await;
         })
     };
     node::run(config, Box::new(tell), background, reread)
