@@ -10,6 +10,7 @@
 mod bundle;
 mod files;
 mod key;
+mod listing;
 mod signature;
 #[cfg(test)]
 mod tests;
@@ -38,7 +39,7 @@ use signature::{SignedCheckpoint, is_signed_by};
 
 /// The [`Bundle`] as a tar archive, encrypted in the age format.
 const BUNDLE: &str = "recovery.age";
-/// The authority's signature of all other files.
+/// The authority's signature of the other files.
 const SIGNATURE: &str = "recovery.sig";
 /// Leaves space for the tar headers of the largest number of files.
 const BUNDLE_BYTES_MAX: u64 = 128 << 20;
@@ -115,16 +116,12 @@ fn seal(
         .map_err(|error| format!("cannot put the node's settings into the backup: {error}"))?;
     let encrypted = key::encrypt(&bundle.authority, &archive)?;
     let signed = SignedCheckpoint::new(data, encrypted, bundle.authority, about);
-    Ok(Arc::new(signed))
+    Ok(Arc::new(signed.map_err(|fault| fault.to_string())?))
 }
 
 #[must_use]
 pub fn is_complete(manifest: &Manifest) -> bool {
     manifest.files.iter().any(|it| it.name == BUNDLE)
-}
-
-pub(crate) fn is_recovery_file(file: &BackupFile) -> bool {
-    [BUNDLE, SIGNATURE].contains(&file.name.as_str())
 }
 
 /// Whether the backup in `path` is a complete one of the cluster that has this `authority`.

@@ -8,7 +8,6 @@
 use std::path::Path;
 
 use super::check::{CACHE_BYTES, MEMTABLE_BYTES, check, manifest, read_file};
-use super::recovery::is_recovery_file;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_config::ServeConfig;
@@ -115,7 +114,7 @@ pub fn restore_with_admin(
     let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let store = RocksStore::open(data.path(), &memory)?;
     let mut staging = store.stage()?;
-    for listed in manifest.files.iter().filter(|it| !is_recovery_file(it)) {
+    for listed in &manifest.files {
         staging.append(&listed.name, &[])?;
         read_file(path, listed, |piece| staging.append(&listed.name, piece))?;
     }

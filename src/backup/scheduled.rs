@@ -44,6 +44,9 @@ const MEMORY_WAIT: Duration = Duration::from_secs(30);
 
 /// The task that takes a node's scheduled backups. It ends at once if there is no schedule.
 pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()> {
+    let authority_file = config.authority_file.as_deref();
+    let key_file = authority_file.filter(|_| api.backup_completer.get().is_some());
+    let key_written_at = key_file.and_then(modified_at);
     let config = config.backup.clone();
     let Some((rule, directory)) = config.rule().zip(config.directory.clone()) else {
         return Box::pin(std::future::ready(()));
@@ -59,8 +62,15 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
         directory,
         not_uploaded: None,
         lost_since: None,
+        key_written_at,
     };
     Box::pin(runner.run())
+}
+
+fn modified_at(path: &Path) -> Option<Timestamp> {
+    let time = path.metadata().ok()?.modified().ok()?;
+    let millis = time.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis();
+    Some(Timestamp::from_millis(millis.try_into().ok()?))
 }
 
 /// Whether a backup is due at the cluster's time `now`.
@@ -92,6 +102,8 @@ struct BackupScheduler {
     not_uploaded: Option<PathBuf>,
     /// When this leader found that the newest backup had left with a removed node.
     lost_since: Option<Timestamp>,
+    /// When this node got its recovery key, which may not open any earlier backup. `None` after the node's first attempt.
+    key_written_at: Option<Timestamp>,
 }
 
 impl BackupScheduler {
@@ -102,6 +114,7 @@ impl BackupScheduler {
             if !self.api.leader.is_leading() || !self.prepare(started_at).await {
                 continue;
             }
+            self.key_written_at = None;
             let taken = tokio::time::timeout(self.config.timeout, self.take()).await;
             let taken = taken
                 .unwrap_or_else(|_| Err("the backup took longer than backup.timeout".to_owned()));
@@ -138,8 +151,11 @@ impl BackupScheduler {
         let (is_wanted, is_news) = {
             let cluster = &self.api.replica.memory().cluster;
             let schedule = self.api.backup_schedule.get();
+            let last = cluster.last_backup.as_ref();
+            let has_new_key =
+                last.map(|it| cluster.corrections.shown(it.started_at)) < self.key_written_at;
             let is_wanted = cluster.has(feature::SCHEDULED_BACKUPS)
-                && schedule.is_some_and(|it| is_due(it, cluster, now));
+                && (has_new_key || schedule.is_some_and(|it| is_due(it, cluster, now)));
             let stored = cluster.backup_expectation;
             let is_news = stored.is_none_or(|it| is_wanted && !it.is_expected);
             (is_wanted, is_news && cluster.has(feature::EXPECTED_BACKUPS))

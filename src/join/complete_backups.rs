@@ -108,8 +108,8 @@ fn issue_key(
     let path = node.config.authority_file.clone().unwrap_or_default();
     machine.write(&path, &node.authority.to_pem(), Access::Node)?;
     output.note(&format!(
-        "now copy {} to each other node, {step}and restart all nodes. The new key opens only backups from then on, so take \
-         one with `punctual backup create DIR`",
+        "now copy {} to each other node, {step}and restart all nodes. The new key opens only backups from then on. With a \
+         backup schedule, the leader takes one at once",
         path.display()
     ));
     show_key(machine, Some(&key), output);

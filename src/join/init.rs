@@ -273,8 +273,8 @@ fn replace_authority(machine: &mut Machine, output: &Output) -> Result<(), Failu
     ));
     if had_key {
         output.note(
-            "then take a backup with `punctual backup create DIR`. Stop using the old recovery key, because it trusts \
-             whatever the old authority signs",
+            "with a backup schedule, the leader then takes a backup at once. Stop using the old recovery key, because it \
+             trusts whatever the old authority signs",
         );
         complete_backups::show_key(machine, key.as_ref(), output);
     }

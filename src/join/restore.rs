@@ -140,7 +140,7 @@ impl Backup {
         let old_urls = Vec::from_iter(members.into_iter().flatten().map(|it| it.api.as_str()));
         let is_same = |old: &&str| old.trim_end_matches('/').eq_ignore_ascii_case(&url);
         if old_urls.iter().any(is_same) {
-            output.note("hosts and applications reconnect by themselves, because the cluster has its old authority and address");
+            output.note(&format!("hosts and applications that know {url} reconnect by themselves, because the cluster has its old authority"));
             machine
                 .result_fields
                 .insert("reconnect".into(), json!({"hosts": [], "tokens": []}));

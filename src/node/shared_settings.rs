@@ -29,6 +29,10 @@ const NOT_MISSED: [&str; 17] = [
     "bounds.waiting_claims_max",
 ];
 
+/// The keys whose values may differ between nodes. A node that lacks one, or a restore from its backup, does not know the
+/// name that clients use.
+const SET_ON_ALL_OR_NONE: [&str; 2] = ["api_hosts", "console_url"];
+
 /// Makes `config` the settings that this node reports and backs up. They must not have been fitted to this machine's
 /// disk, because other machines get them. It looks at files, so call it where blocking is allowed.
 pub(super) fn publish(config: &ServeConfig, api: &Api) {
@@ -52,7 +56,10 @@ fn summarise(config: &ServeConfig) -> NodeSettings {
         !NOT_MISSED.iter().any(is_listed)
             && (is_secret_set || (key.get)(config) != (key.get)(&defaults))
     };
-    let shared = keys().filter(|key| key.scope == Scope::Cluster && key.path != "admin_token_file");
+    let shared = keys().filter(|key| {
+        (key.scope == Scope::Cluster && key.path != "admin_token_file")
+            || SET_ON_ALL_OR_NONE.contains(&key.path)
+    });
     let files = [
         &config.http_calls.secrets,
         &config.oidc.client_secret_file,
@@ -79,6 +86,9 @@ fn comparable(key: &Key, config: &ServeConfig) -> Option<String> {
         |it: &Path| it == Path::new(PACKAGED_BACKUPS) || it == config.backups_beside_data();
     match key.path {
         "backup.directory" if directory.is_some_and(is_default) => Some("default".to_owned()),
+        path if SET_ON_ALL_OR_NONE.contains(&path) => {
+            ((key.get)(config) != (key.get)(&ServeConfig::default())).then(|| "set".to_owned())
+        }
         _ => (key.get)(config),
     }
 }
@@ -132,6 +142,13 @@ mod tests {
         assert_eq!(settings.left_out, ["api_hosts", "purge_after"]);
         assert_eq!(settings.files, ["/etc/secrets"]);
         assert_eq!(settings.backup.unwrap().files, [path]);
+    }
+
+    #[test]
+    fn nodes_may_have_different_names_but_none_may_lack_one() {
+        let named = of("api_hosts = [\"jobs\", \"a\"]").shared;
+        assert_eq!(named, of("api_hosts = [\"jobs\", \"b\"]").shared);
+        assert_ne!(named, of("").shared);
     }
 
     #[test]

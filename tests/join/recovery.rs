@@ -109,8 +109,8 @@ async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back()
     assert!(new.has("backups"));
 }
 
-#[test]
-fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
+#[tokio::test]
+async fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
     let [machine, safe] = [(); 2].map(|()| Machine::new());
     machine.fails("init --backups", "not a node");
     let node = machine.start(INIT);
@@ -128,6 +128,16 @@ fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
         let key = machine.save_key(change, &safe, "key");
         assert_eq!(machine.read("ca.pem") == certificate, keeps_authority);
         let _node = machine.start(INIT);
+        // The leader does not wait for the night, because the new key opens no earlier backup.
+        let opens = |path: &std::path::Path| {
+            let line = format!("backup verify {} {key}", path.display());
+            machine.attempt(&line).is_ok()
+        };
+        let is_backed_up = || {
+            let all = fs::read_dir(machine.path("backups")).expect("a directory");
+            all.flatten().any(|it| opens(&it.path()))
+        };
+        until(is_backed_up).await;
         let backup = machine.back_up();
         machine.run(&format!("backup verify {backup} {key}"));
         machine.fails(&format!("backup verify {} {key}", earlier.0), earlier.1);

@@ -1,13 +1,15 @@
 //! Signs a backup while it is sent, and verifies that signature.
 //!
 //! The signed message is [`CONTEXT`] and one SHA-256 hash. That hash covers the manifest without its checksums, which
-//! fixes each file's name and length, and then the content of each file but the signature.
+//! fixes each file's name and length, and then the content of each file before the signature. Only the checkpoint's list
+//! of checksums follows the signature, because it includes the signature's. A changed list can only make a restore fail.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use sha2::{Digest as _, Sha256};
 
+use super::listing::{LISTING, extended};
 use super::{BUNDLE, SIGNATURE, read_whole};
 use crate::check::read_file;
 use punctual_base::fault::Fault;
@@ -37,13 +39,16 @@ fn message(hash: Sha256) -> Vec<u8> {
     [CONTEXT, &hash.finalize()[..]].concat()
 }
 
-/// A checkpoint with the two files of a complete backup at its end. It must be read once, in order.
+/// A checkpoint with the two files of a complete backup. It must be read once, in order.
 pub(super) struct SignedCheckpoint {
     data: Arc<dyn Checkpoint>,
     files: Vec<CheckpointFile>,
     bundle: Vec<u8>,
     authority: Authority,
+    /// The list of files of `data`.
+    listing: String,
     hash: Mutex<Sha256>,
+    signature: OnceLock<Vec<u8>>,
 }
 
 impl SignedCheckpoint {
@@ -52,21 +57,30 @@ impl SignedCheckpoint {
         bundle: Vec<u8>,
         authority: Authority,
         about: &Manifest,
-    ) -> Self {
-        let added = [(BUNDLE, bundle.len()), (SIGNATURE, SIGNATURE_BYTES)];
+    ) -> Result<Self, Fault> {
+        let listing = String::from_utf8_lossy(&data.read(LISTING, 0, usize::MAX)?).into_owned();
+        let unsigned = [(BUNDLE, &bundle[..]), (SIGNATURE, &[0; SIGNATURE_BYTES])];
+        let added = [
+            (BUNDLE, bundle.len()),
+            (SIGNATURE, SIGNATURE_BYTES),
+            (LISTING, extended(&listing, unsigned).len()),
+        ];
         let added = added.map(|(name, len)| CheckpointFile {
             name: name.to_owned(),
             len: width::to_u64(len),
         });
-        let files = [data.files(), &added].concat();
+        let kept = data.files().iter().filter(|it| it.name != LISTING);
+        let files = Vec::from_iter(kept.cloned().chain(added));
         let hash = begin_hash(about, files.iter().map(|it| (&it.name, it.len)));
-        Self {
+        Ok(Self {
             data,
             files,
             bundle,
             authority,
+            listing,
             hash: Mutex::new(hash),
-        }
+            signature: OnceLock::new(),
+        })
     }
 
     fn signature_file(&self, hash: Sha256) -> Result<Vec<u8>, String> {
@@ -86,11 +100,23 @@ impl Checkpoint for SignedCheckpoint {
 
     fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, Fault> {
         let mut hash = self.hash.lock().unwrap_or_else(PoisonError::into_inner);
+        let piece_of = |all: &[u8]| -> Vec<u8> {
+            let rest = all.iter().skip(width::to_usize(offset));
+            rest.take(len).copied().collect()
+        };
         let piece = match name {
-            SIGNATURE => return self.signature_file(hash.clone()).map_err(Fault::invariant),
-            BUNDLE => {
-                let rest = self.bundle.iter().skip(width::to_usize(offset));
-                rest.take(len).copied().collect()
+            BUNDLE => piece_of(&self.bundle),
+            SIGNATURE => {
+                let file = self.signature_file(hash.clone());
+                let file = file.map_err(Fault::invariant)?;
+                piece_of(self.signature.get_or_init(|| file))
+            }
+            LISTING => {
+                let signature = self.signature.get();
+                let signature =
+                    signature.ok_or_else(|| Fault::invariant("the signature is read first"))?;
+                let added = [(BUNDLE, &self.bundle[..]), (SIGNATURE, &signature[..])];
+                piece_of(&extended(&self.listing, added))
             }
             _ => self.data.read(name, offset, len)?,
         };
@@ -113,10 +139,12 @@ pub(super) fn is_signed_by(
     manifest: &Manifest,
     authority: &Authority,
 ) -> Result<bool, String> {
-    let last = manifest.files.split_last();
-    let Some((last, signed)) = last.filter(|(it, _)| it.name == SIGNATURE) else {
+    let [signed @ .., signature, listing] = &manifest.files[..] else {
         return Ok(false);
     };
+    if signature.name != SIGNATURE || listing.name != LISTING {
+        return Ok(false);
+    }
     let mut hash = begin_hash(manifest, manifest.files.iter().map(|it| (&it.name, it.len)));
     for listed in signed {
         let read = read_file(path, listed, |piece| {
@@ -125,7 +153,7 @@ pub(super) fn is_signed_by(
         });
         read.map_err(|fault| fault.to_string())?;
     }
-    let file = read_whole(path, last, width::to_u64(SIGNATURE_BYTES))?;
+    let file = read_whole(path, signature, width::to_u64(SIGNATURE_BYTES))?;
     let signature = file.split_first();
     let signature = signature.and_then(|(len, rest)| rest.get(..usize::from(*len)));
     Ok(signature.is_some_and(|it| authority.has_signed(&message(hash), it)))

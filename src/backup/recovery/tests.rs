@@ -66,7 +66,8 @@ fn the_key_opens_the_authority_the_settings_and_their_files() {
     assert!(!String::from_utf8_lossy(&encrypted).contains("s3cret"));
 }
 
-/// Release 0.5.0 accepts only this manifest format and listed files in `state`, and gives all of them to RocksDB.
+/// Release 0.5.0 accepts only this manifest format and listed files in `state`, and restores all of them as one
+/// checkpoint, as `restore` does.
 #[test]
 fn a_release_that_knows_no_recovery_files_can_read_the_data() {
     let dir = tempfile::tempdir().unwrap();
@@ -82,6 +83,11 @@ fn a_release_that_knows_no_recovery_files_can_read_the_data() {
     );
     assert!(text.contains("file recovery.age ") && text.contains("file recovery.sig "));
     assert!(crate::check(&path).unwrap().is_sound());
+    let config = ServeConfig {
+        data_dir: dir.path().join("data"),
+        ..ServeConfig::default()
+    };
+    crate::restore(&path, &config, NOW, 5).unwrap();
 }
 
 #[test]
@@ -122,7 +128,7 @@ fn a_backup_that_the_pinned_authority_did_not_sign_is_rejected() {
     about.log_time = punctual_base::time::Timestamp::EPOCH;
     fs::write(path.join(NAME), about.render()).unwrap();
     fails(open(&path, &key), "did not sign");
-    about.files.retain(|it| !is_recovery_file(it));
+    about.files.retain(|it| it.name != BUNDLE);
     fs::write(path.join(NAME), about.render()).unwrap();
     fails(open(&path, &key), "not a complete backup");
 }

@@ -1,0 +1,21 @@
+//! Adds the files of a complete backup to a checkpoint's own list of files. Release 0.5.0, like this one, restores a
+//! checkpoint only if that list names exactly the files that it finds, so this format cannot change.
+
+use std::collections::BTreeSet;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(super) const LISTING: &str = "LISTING";
+
+/// `original` has a header, a sorted line for each file, and a checksum. The result's length depends only on the names and
+/// lengths of the `added` files.
+pub(super) fn extended(original: &str, added: [(&str, &[u8]); 2]) -> Vec<u8> {
+    let mut lines = original.lines();
+    let (header, _checksum) = (lines.next().unwrap_or_default(), lines.next_back());
+    let line = |(name, content): (&str, &[u8])| {
+        format!("{name} {} {:016x}", content.len(), xxh3_64(content))
+    };
+    let files: BTreeSet<String> = lines.map(str::to_owned).chain(added.map(line)).collect();
+    let text = format!("{header}\n{}\n", Vec::from_iter(files).join("\n"));
+    format!("{text}sum {:016x}\n", xxh3_64(text.as_bytes())).into_bytes()
+}
