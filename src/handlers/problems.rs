@@ -42,6 +42,7 @@ pub(crate) fn finder<'a>(api: &'a Api, rights: &'a CallerPermissions) -> Finder<
     let seen = api.problems.observations.lock();
     facts.first_seen.clone_from(&seen.first_seen);
     facts.excused.clone_from(&seen.excused);
+    facts.fully_indexed.clone_from(&seen.fully_indexed);
     drop(seen);
     Finder::new(&api.replica, rights, api.leader.now(), facts)
 }

@@ -42,9 +42,10 @@ pub struct JobFacts {
     pub list_bytes: usize,
     /// The parts of the memory budget that each tenant has used up.
     pub shortages: BTreeMap<TenantNo, Vec<Part>>,
-    /// See [`Observations`](crate::observations::Observations) for this field and the next.
+    /// See [`Observations`](crate::observations::Observations) for this field and the next two.
     pub first_seen: BTreeMap<(TenantNo, String), Timestamp>,
     pub excused: BTreeSet<(TenantNo, QueueNo)>,
+    pub fully_indexed: BTreeSet<TenantNo>,
 }
 
 /// The other facts, as far as the caller may see them.

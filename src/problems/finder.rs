@@ -99,6 +99,8 @@ pub struct Finder<'a> {
     pub outdated: Vec<EvidenceChange>,
     /// The deadlines that are not problems, nearest first.
     pub deadlines: Vec<Deadline>,
+    /// The examined tenants that have no dead letters from before the problem index.
+    pub fully_indexed: BTreeSet<TenantNo>,
 }
 
 impl<'a> Finder<'a> {
@@ -134,6 +136,7 @@ impl<'a> Finder<'a> {
             unreported_waits: BTreeMap::new(),
             outdated: Vec::new(),
             deadlines: Vec::new(),
+            fully_indexed: BTreeSet::new(),
         }
     }
 

@@ -34,6 +34,9 @@ pub struct Observations {
     pub old_outcomes_from: (TenantNo, Option<Vec<u8>>),
     /// The feature level at which that search began. A higher level indexes more, so the search begins again.
     pub old_outcomes_level: u16,
+    /// The tenants that have no dead letters from before the problem index. They cannot get any, so their history is not
+    /// searched again.
+    pub fully_indexed: BTreeSet<TenantNo>,
 }
 
 /// Tells a backlog that drains from one that falls further and further behind. Only its size shows that, because the

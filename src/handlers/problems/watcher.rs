@@ -176,6 +176,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     let mut seen = api.problems.observations.lock().clone();
     log_unreported_waits(&finder, &mut seen);
     delayed_overlaps::log(api, &mut seen.logged_waits)?;
+    seen.fully_indexed.clone_from(&finder.fully_indexed);
     seen.first_seen.retain(|key, _| finder.timed.contains(key));
     for key in &finder.timed {
         seen.first_seen.entry(key.clone()).or_insert(finder.now);

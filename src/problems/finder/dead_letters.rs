@@ -9,6 +9,7 @@ use crate::diagnosis::{Finding, Wait};
 use crate::symptom::{Description, Title};
 use crate::{NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
+use punctual_base::feature::PROBLEM_INDEX;
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
@@ -150,10 +151,21 @@ impl Finder<'_> {
 
     /// Finds the dead letters from before the cluster reached feature level 4.
     pub(super) fn untracked_dead_letters(&mut self) -> Result<(), Fault> {
+        let memory = self.replica.memory();
+        let tracks_new_ones =
+            memory.cluster.has(PROBLEM_INDEX) && memory.cluster.dead_letters_grouped;
+        drop(memory);
         let listing = ListReader::of(self.replica);
         for tenant in Vec::from_iter(self.tenants.keys().copied().take(UNTRACKED_MAX)) {
-            let mut groups = listing.dead_groups(tenant)?.0;
+            // A search takes a seek in every period of the history, even for an idle tenant.
+            let (mut groups, is_whole) = match self.facts.fully_indexed.contains(&tenant) {
+                true => (Vec::new(), true),
+                false => listing.dead_groups(tenant)?,
+            };
             groups.retain(|(_, row)| !row.is_tracked);
+            if tracks_new_ones && is_whole && groups.is_empty() {
+                self.fully_indexed.insert(tenant);
+            }
             groups.sort_by_key(|(_, row)| row.last_at);
             for (group, row) in groups.into_iter().rev().take(UNTRACKED_MAX) {
                 let last = row

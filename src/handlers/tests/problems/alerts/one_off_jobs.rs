@@ -184,3 +184,22 @@ async fn jobs_that_are_given_back_for_a_day_are_one_problem_under_the_recommende
         assert_eq!(site.idle(1, 10).await, [CLOSED]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_history_without_old_dead_letters_is_searched_only_once() {
+    let site = Site::with(rarely()).await;
+    site.node.cluster.pass(10_000).await;
+    let watch = crate::watch_problems(std::sync::Arc::clone(&site.node.api));
+    let _two_rounds = tokio::time::timeout(std::time::Duration::from_secs(12), watch).await;
+    let seen = site.node.api.problems.observations.lock().clone();
+    let tenants = Vec::from_iter(site.node.api.replica.memory().tenants.keys().copied());
+    assert_eq!(Vec::from_iter(seen.fully_indexed), tenants);
+
+    site.send(
+        "POST executions",
+        json!({"kind": "k", "queue": "q", "retry": {"max_attempts": 1}}),
+    )
+    .await;
+    site.work("fail").await;
+    assert_eq!(site.causes().await, ["failed"]);
+}
