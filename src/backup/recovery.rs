@@ -43,7 +43,7 @@ const BUNDLE: &str = "recovery.age";
 const SIGNATURE: &str = "recovery.sig";
 /// Leaves space for the tar headers of the largest number of files.
 const BUNDLE_BYTES_MAX: u64 = 128 << 20;
-const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Makes this node's backups complete, if its authority has a recovery key. Returns the task that watches
 /// `backup.files`.
@@ -65,22 +65,20 @@ pub fn complete_backups(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'stati
     Box::pin(std::future::ready(()))
 }
 
-/// Reports a path that this node lacks. Otherwise, a follower's fault would show only once it leads and a backup is due.
+/// Reports a path that this node's backups would lack. Otherwise, that would show only in a restore.
 async fn watch_files(api: Arc<Api>, paths: Arc<[PathBuf]>) {
     loop {
         let paths = Arc::clone(&paths);
         let check = move || {
-            paths.iter().find_map(|path| {
-                let error = nix::unistd::access(path, nix::unistd::AccessFlags::R_OK).err()?;
-                Some(format!(
-                    "{} cannot be read ({})",
-                    path.display(),
-                    error.desc()
-                ))
-            })
+            let mut read = Files::new();
+            paths.iter().find_map(|it| files::add(&mut read, it).err())
         };
         let error = blocking(api.runtime.as_ref(), check).await.flatten();
-        *api.settings.backup_files_error.lock() = error;
+        let earlier =
+            std::mem::replace(&mut *api.settings.backup_files_error.lock(), error.clone());
+        if let (None, Some(why)) = (earlier, error) {
+            tracing::warn!("this node's backups lack a path in backup.files: {why}");
+        }
         next_tick(FILE_CHECK_INTERVAL).await;
     }
 }

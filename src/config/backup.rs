@@ -172,8 +172,8 @@ pub(super) const KEYS: &[Key] = &[
         ..shared(
             "backup.files",
             &[
-                "Further files that a complete backup holds, encrypted to the recovery key. The backup",
-                "fails if the node cannot read one of them.",
+                "Further files that a complete backup holds, encrypted to the recovery key. If the",
+                "node cannot read one, the backup lacks it, and a `backup` problem says so.",
             ],
         )
     },

@@ -113,6 +113,7 @@ impl Backup {
             "restored the state of {}; later writes are lost, and jobs that already ran can run again",
             restored.manifest.log_time
         ));
+        output.note("the old nodes' admin tokens stay valid, and so do tokens that you revoked after that time; check `punctual token list`");
         for lease in &restored.renewed.leased {
             output.note(&format!(
                 "the job {}/{} was running, and its lease has ended",
@@ -148,7 +149,7 @@ impl Backup {
         }
         let cause = if members.is_some() {
             format!(
-                "{url} is none of the old addresses ({}), so hosts and applications cannot find the cluster",
+                "{url} is none of the old addresses ({}), so hosts cannot find the cluster, nor can applications that know only those",
                 old_urls.join(", ")
             )
         } else if recovery::belongs_to(&self.source.path, &node.authority) {

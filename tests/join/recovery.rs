@@ -174,6 +174,30 @@ async fn a_follower_that_lacks_a_file_for_backups_is_a_problem() {
     second.write("backup-defaults.toml", &own);
     let _second = second.start(&join);
     let status = || first.attempt("status").unwrap_or_default();
-    until(|| status().contains("Node 2 cannot take backups")).await;
-    assert!(!status().contains("Node 1 cannot"));
+    until(|| status().contains("Backups on node 2 lack files")).await;
+    assert!(!status().contains("on node 1 lack"));
+    second.run(&format!("backup create {} --stale", second.path("rescue")));
+}
+
+#[test]
+fn a_backup_of_the_settings_directory_is_restored_file_by_file() {
+    let [old, new, safe] = [(); 3].map(|()| Machine::new());
+    let init = format!("{INIT} --backups {} {}", safe.path("daily"), old.ports);
+    let key = old.save_key(&init, &safe, "key");
+    // The package keeps the data outside the settings' directory.
+    fs::rename(old.path("data"), safe.path("data")).expect("a directory");
+    let settings = old.read("punctual.toml");
+    let settings = settings.replace(&old.path("data"), &safe.path("data"));
+    old.write("punctual.toml", &settings);
+    let files = |machine: &Machine| format!("files = [{:?}]\n", machine.home.path());
+    let defaults = old.read("backup-defaults.toml") + &files(&old);
+    old.write("backup-defaults.toml", &defaults);
+    old.write("rclone.conf", "secret");
+    let _node = old.start(INIT);
+    let backup = old.json(&format!("backup create {}", safe.path("manual")));
+    let backup = backup["path"].as_str().expect("a path");
+    new.run(&format!("{INIT} {} --restore {backup} {key}", new.ports));
+    assert_eq!(new.read("rclone.conf"), "secret");
+    assert!(new.read("backup-defaults.toml").ends_with(&files(&new)));
+    assert!(!new.has("restored"));
 }

@@ -70,8 +70,8 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
         certificate_deadline(api).map(|it| (ProblemCause::Certificate, deadline_detail(&it)));
     let backup = api.settings.backup_files_error.lock().clone().map(|why| {
         let text = format!(
-            "Node {node} cannot take backups, because {why}. Copy that from another node, readable for the node's user, or \
-             remove it from backup.files"
+            "Backups on node {node} lack files, because {why}. Copy the file from another node, readable for the node's \
+             user, or correct backup.files"
         );
         (ProblemCause::Backup, text)
     });

@@ -41,8 +41,8 @@ struct About {
 }
 
 impl Bundle {
-    /// Reads the files that `settings` name. Only those in `backup.files` must be readable, because a node runs without
-    /// the others, and its data must still be backed up.
+    /// Reads the files that `settings` name. An unreadable one is left out, because the data must still be backed up,
+    /// above all from the last surviving node.
     pub(super) fn collect(
         authority: Authority,
         settings: String,
@@ -56,17 +56,13 @@ impl Bundle {
             left_out: Vec::new(),
         };
         let config = bundle.config()?;
-        for path in &config.backup.files {
-            files::add(&mut bundle.files, path).map_err(|why| {
-                format!("backup.files: {why}; correct that on node {}, or remove the path from the setting", config.node_id)
-            })?;
-        }
         let named = [
             &config.oidc.client_secret_file,
             &config.oidc.ca_file,
             &config.http_calls.secrets,
         ];
-        for path in named.into_iter().flatten() {
+        let listed = config.backup.files.iter();
+        for path in listed.chain(named.into_iter().flatten()) {
             if let Err(why) = files::add(&mut bundle.files, path) {
                 tracing::warn!("the backup lacks files that the settings name: {why}");
                 bundle.left_out.push(why);

@@ -186,10 +186,14 @@ fn links_and_pipes_in_a_forged_directory_do_no_harm() {
 }
 
 #[test]
-fn listed_files_must_be_readable_and_within_the_limits() {
+fn a_listed_path_is_left_out_unless_it_is_readable_and_within_the_limits() {
     let dir = tempfile::tempdir().unwrap();
     let (authority, path) = (cluster().0, dir.path().join("listed"));
-    let collect = || bundle(&authority, &format!("backup.files = [{path:?}]"));
+    let collect = || {
+        let mut bundle = bundle(&authority, &format!("backup.files = [{path:?}]")).unwrap();
+        assert!(bundle.files.is_empty());
+        bundle.left_out.pop().map_or(Ok(()), Err)
+    };
     fails(collect(), "listed cannot be read");
     fs::write(&path, vec![0; (16 << 20) + 1]).unwrap();
     fails(collect(), "exceeds the limit");

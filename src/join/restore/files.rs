@@ -19,18 +19,16 @@ use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
 const ASIDE: &str = "restored";
-const RESERVED: [&str; 10] = [
+pub(super) const OF_NODE: [&str; 7] = [
     CONFIG,
     BACKUP_DEFAULTS,
     AUTHORITY,
     ADMIN_TOKEN,
-    HOST_TOKEN,
     CERTIFICATE,
     SERVERS,
     PENDING,
-    "cron.env",
-    "command-secrets",
 ];
+const OF_HOST: [&str; 3] = [HOST_TOKEN, "cron.env", "command-secrets"];
 
 /// Paths on the old node, each with its new place.
 #[derive(Default)]
@@ -112,8 +110,9 @@ pub(super) fn put_back(
 }
 
 fn is_allowed(machine: &Machine, place: &Path) -> bool {
-    let mut own = RESERVED
+    let mut own = OF_NODE
         .iter()
+        .chain(&OF_HOST)
         .map(|name| machine.path(name))
         .chain([machine.data_dir.clone()]);
     !own.any(|it| it.starts_with(place) || place.starts_with(&it))

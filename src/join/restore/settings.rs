@@ -2,7 +2,7 @@
 
 use toml::{Table, Value};
 
-use super::files::{Moves, put_back};
+use super::files::{Moves, OF_NODE, put_back};
 use crate::address::Endpoints;
 use crate::inherited::default_backup_directory;
 use crate::machine::Machine;
@@ -51,12 +51,18 @@ pub(crate) fn settings(
     let invalid = || Failure::other("the backup's settings are not valid; use another backup");
     let old = bundle.config().map_err(Failure::other)?;
     let mut table: Table = bundle.settings.parse().map_err(|_| invalid())?;
-    let mut moves = Moves::default();
+    let (mut moves, mut files) = (Moves::default(), bundle.files.clone());
     moves.add(old.backups_beside_data(), default_backup_directory(machine));
     if let Some(directory) = old.authority_file.as_ref().and_then(|it| it.parent()) {
         moves.add(directory.to_owned(), machine.directory.clone());
+        // If backup.files names the whole directory, each file in it gets its own place. The new node writes its own.
+        if files.remove(directory).is_some() {
+            for name in OF_NODE {
+                files.remove(&directory.join(name));
+            }
+        }
     }
-    put_back(machine, &bundle.files, &mut moves, output)?;
+    put_back(machine, &files, &mut moves, output)?;
     for (section, key) in WITH_PATHS {
         if let Some(value) = table.get_mut(section).and_then(|it| it.get_mut(key)) {
             relocate(value, &moves);
