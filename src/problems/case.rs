@@ -2,8 +2,12 @@
 //!
 //! Invariant: channels store the hashes that this file computes. A change makes them report known jobs once more.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use crate::symptom::{Awaited, FailedHost, Lack, SystemSymptom};
 use crate::{FoundProblem, Symptom, stored_error, text};
+use punctual_base::command_job;
 use punctual_base::ids::QueueNo;
 use punctual_base::time::Timestamp;
 use punctual_model::problem::FailedJobs;
@@ -26,6 +30,31 @@ pub(crate) struct Case {
     pub(crate) since: Timestamp,
     /// Whether it is pending or muted.
     pub(crate) is_held: bool,
+    /// For a one-off job, the hash of its kind. The channel then needs no case for the kind alone.
+    kind: Option<u64>,
+    /// Whether it is the one-off job that describes its problem.
+    is_latest: bool,
+}
+
+/// A one-off job that has failed.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedJob {
+    pub(crate) kind: String,
+    pub(crate) program: Option<String>,
+    pub(crate) host: Option<String>,
+    pub(crate) error: String,
+    pub(crate) ended_at: Timestamp,
+}
+
+/// Marks a one-off job by its program or kind, and by the part of its error that can differ within its problem.
+fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool) -> u64 {
+    let variant = match has_mixed_errors {
+        // The program is unknown once the dead letter has expired. That must not look like another job.
+        _ if name == command_job::KIND => String::new(),
+        true => stored_error::pattern(error),
+        false => stored_error::statuses(error),
+    };
+    job_mark(format!("{name} {variant}").trim_end())
 }
 
 fn job_mark(name: &str) -> u64 {
@@ -53,18 +82,11 @@ fn error_mark(problem: &FoundProblem) -> Option<u64> {
     Some(fingerprint(&format!("error {error}")))
 }
 
-/// The mark of the latest error, if the jobs are not grouped by their error.
-fn mixed_error_mark(jobs: &FailedJobs) -> Option<u64> {
-    let pattern = || format!("{} {}", jobs.job, stored_error::pattern(&jobs.error));
-    (has_mixed_errors(jobs) && !jobs.error.is_empty()).then(|| job_mark(&pattern()))
-}
-
-/// The marks of the cases that [`Case::of_failed_jobs`] would return, and that can be news in a known problem.
+/// The marks of the kinds of one-off jobs that the row `name` counts.
 pub(crate) fn marks_of<'a>(name: &str, jobs: &'a FailedJobs) -> impl Iterator<Item = u64> + 'a {
     let has_kinds = !counts_runs(name);
     let kinds = jobs.earlier_kinds.iter().chain([&jobs.job]);
-    let marks = kinds.map(|it| job_mark(it)).chain(mixed_error_mark(jobs));
-    marks.filter(move |_| has_kinds)
+    kinds.map(|it| job_mark(it)).filter(move |_| has_kinds)
 }
 
 impl Case {
@@ -84,6 +106,8 @@ impl Case {
             queue: problem.queue,
             since: shown.since.map_or(Timestamp::MAX, |it| it.0),
             is_held: shown.pending || problem.is_muted,
+            kind: None,
+            is_latest: false,
         }
     }
 
@@ -97,35 +121,82 @@ impl Case {
         }
     }
 
-    /// One case for each kind of one-off job in the row `name`. Former schedules were reported while they existed.
-    pub(crate) fn of_failed_jobs(
-        problem: &FoundProblem,
-        name: &str,
-        jobs: &FailedJobs,
-    ) -> Vec<Self> {
-        let mut latest = Self::of(problem).named(&jobs.job);
-        latest.since = jobs
-            .last_at
-            .map_or(latest.since, |it| punctual_wire::Instant::from(it).0);
-        if counts_runs(name) {
-            latest.error = None;
-            return vec![latest];
-        }
-        let error = match has_mixed_errors(jobs) {
-            true => "",
-            false => &problem.description.error,
-        };
-        let earlier = jobs.earlier_kinds.iter().filter(|it| **it != jobs.job);
-        let mut all = Vec::from_iter(earlier.map(|kind| Self {
-            line: text::failed_kind(kind, error),
-            ..latest.clone().named(kind)
-        }));
-        all.extend(mixed_error_mark(jobs).map(|mark| Self {
+    /// The case of the one-off job that describes `problem`.
+    pub(crate) fn of_one_off(problem: &FoundProblem, kind: &str, has_mixed_errors: bool) -> Self {
+        let name = problem.job.as_deref().unwrap_or(kind);
+        let mark = one_off_mark(name, &problem.description.error, has_mixed_errors);
+        Self {
             job: mark,
             error: Some(mark),
-            ..latest.clone()
-        }));
-        all.push(latest);
+            name: name.to_owned(),
+            kind: Some(job_mark(kind)),
+            ..Self::of(problem)
+        }
+    }
+
+    /// Describes `job` as if it were the only one in `problem`.
+    fn of_failed_job(problem: &FoundProblem, job: FailedJob, has_mixed_errors: bool) -> Self {
+        let mut own = problem.clone();
+        if let Symptom::FailedJobs { count, .. } = &mut own.description.symptom {
+            *count = 1;
+        }
+        own.job = Some(job.program.unwrap_or_else(|| job.kind.clone()));
+        (own.host, own.description.error) = (job.host, job.error);
+        own.shown.since = Some(job.ended_at.into());
+        Self::of_one_off(&own, &job.kind, has_mixed_errors)
+    }
+
+    /// One case for each kind, program and status of the one-off jobs in the row `name`. `recent` are some of those jobs.
+    pub(crate) fn of_failed_jobs(
+        problem: &FoundProblem,
+        (name, jobs): (&str, &FailedJobs),
+        mut recent: Vec<FailedJob>,
+    ) -> Vec<Self> {
+        let is_mixed = has_mixed_errors(jobs);
+        let latest = FailedJob {
+            kind: jobs.job.clone(),
+            program: problem.job.clone(),
+            host: problem.host.clone(),
+            error: problem.description.error.clone(),
+            ended_at: jobs.last_at.unwrap_or(jobs.since),
+        };
+        let mut first = Self::of_failed_job(problem, latest.clone(), is_mixed);
+        first.is_latest = true;
+        // Former schedules were reported while they existed.
+        if counts_runs(name) {
+            first.error = None;
+            first.line = text::first_line(problem, "");
+            return vec![first];
+        }
+        let mut marks = BTreeSet::from([first.job]);
+        recent.sort_by_key(|it| Reverse(it.ended_at));
+        recent.retain(|it| {
+            let name = it.program.as_ref().unwrap_or(&it.kind);
+            marks.insert(one_off_mark(name, &it.error, is_mixed))
+        });
+        let is_unseen =
+            |kind: &&String| **kind != jobs.job && recent.iter().all(|it| it.kind != **kind);
+        let earlier = jobs.earlier_kinds.iter().filter(is_unseen).map(|kind| {
+            let job = FailedJob {
+                kind: kind.clone(),
+                program: None,
+                host: None,
+                error: if is_mixed {
+                    String::new()
+                } else {
+                    latest.error.clone()
+                },
+                ended_at: latest.ended_at,
+            };
+            Self::of_failed_job(problem, job, is_mixed).named(kind)
+        });
+        let mut all = Vec::from_iter(earlier);
+        let recent = recent.into_iter();
+        all.extend(recent.map(|job| Self::of_failed_job(problem, job, is_mixed)));
+        if all.is_empty() {
+            first.line = text::first_line(problem, "");
+        }
+        all.push(first);
         all
     }
 
@@ -134,6 +205,10 @@ impl Case {
         let name = format!("{} on {}", problem.shown.name, host.name);
         let mut own = problem.clone();
         own.description.failed_host = Some(host);
+        // The count is that of the whole schedule.
+        if let Symptom::Failed { count } = &mut own.description.symptom {
+            *count = 1;
+        }
         Self {
             job: job_mark(&name),
             name,
@@ -146,7 +221,7 @@ impl Case {
         let error = error_mark(problem);
         let is_described = move |case: &&Self| match &problem.description.symptom {
             _ if case.error.is_none() || problem.may_name_other_tenants => true,
-            Symptom::FailedJobs { job, .. } => case.name == *job,
+            Symptom::FailedJobs { .. } => case.is_latest,
             // The first message names no more than one kind, but it counts all the jobs.
             Symptom::RetryingJobs { .. } => true,
             Symptom::System(SystemSymptom::Managed(group)) => group.names.contains(&case.name),
@@ -156,6 +231,6 @@ impl Case {
     }
 
     pub(crate) fn marks(&self) -> impl Iterator<Item = u64> + use<> {
-        [self.job].into_iter().chain(self.error)
+        [self.job].into_iter().chain(self.error).chain(self.kind)
     }
 }

@@ -18,8 +18,10 @@ mod host_cases;
 mod jobs;
 mod pauses;
 mod provider_steps;
+mod recent_failures;
 
 pub use failed_jobs::{CountedJobs, Described, OnlyCounted};
+pub(crate) use recent_failures::has_recent_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
 

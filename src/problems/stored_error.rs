@@ -55,13 +55,28 @@ pub fn essence(line: &str) -> &str {
     }
 }
 
-/// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. A command's exit
-/// status and an HTTP status stay.
-pub(crate) fn pattern(line: &str) -> String {
-    let mut follows_status = false;
-    let words = line.split_whitespace().filter(|word| {
-        let is_status = std::mem::replace(&mut follows_status, matches!(*word, "status" | "Http:"));
-        is_status || !word.contains(|c: char| c.is_ascii_digit())
+/// The exit statuses, HTTP statuses and error codes in an error. Unlike other numbers, they tell causes apart.
+pub(crate) fn statuses(line: &str) -> String {
+    const INTRODUCTIONS: [&str; 4] = ["status", "http", "code", "errno"];
+    const LONGEST: usize = 3;
+    // The address in a URL is no status.
+    let words = line.split_whitespace().filter(|it| !it.contains("://"));
+    let words = words.flat_map(|word| word.split(|it: char| !it.is_alphanumeric()));
+    let mut is_introduced = false;
+    let statuses = words.filter(|it| !it.is_empty()).filter(|word| {
+        let introduces = INTRODUCTIONS.iter().any(|it| it.eq_ignore_ascii_case(word));
+        std::mem::replace(&mut is_introduced, introduces)
+            && word.len() <= LONGEST
+            && word.bytes().all(|it| it.is_ascii_digit())
     });
-    Vec::from_iter(words).join(" ")
+    Vec::from_iter(statuses).join(" ")
+}
+
+/// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. The [`statuses`]
+/// stay.
+pub(crate) fn pattern(line: &str) -> String {
+    let statuses = statuses(line);
+    let words = line.split_whitespace();
+    let words = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
+    Vec::from_iter(words.chain(statuses.split_whitespace())).join(" ")
 }

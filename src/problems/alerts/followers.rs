@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rules::REMIND_EVERY;
+use crate::finder::has_recent_failures;
 use crate::{CountedJobs, case};
 use punctual_base::fault::Fault;
 use punctual_base::feature::ALERT_NEWS;
@@ -84,6 +85,7 @@ pub struct Followers {
     /// The tenants with a channel that may need a message about any problem: it has a free alert, or its digest is due.
     need_all: BTreeSet<TenantNo>,
     has_news: bool,
+    now: Timestamp,
     /// Deletes what channels had heard before they were deleted or unsubscribed.
     pub(super) unwanted: Vec<HeardChange>,
 }
@@ -108,6 +110,7 @@ impl Followers {
             by_tenant: BTreeMap::new(),
             need_all: BTreeSet::new(),
             has_news,
+            now,
             unwanted: Vec::new(),
         };
         let mut muted = BTreeSet::new();
@@ -186,13 +189,14 @@ impl Followers {
                 case::marks_of(it.name, it.jobs).any(|mark| !heard.marks.contains(&mark))
             })
         };
+        let is_recent = has_recent_failures(it.name, it.jobs, self.now);
         let own = self.by_tenant.get(&it.tenant).into_iter().flatten();
         let mut following = own.filter(|channel| channel.settings.is_some());
         self.need_all.contains(&it.tenant)
             || following.any(|channel| {
                 channel.alerts.contains_key(it.id)
                     || channel.hung_since.is_some_and(|at| at <= it.jobs.since)
-                    || (self.has_news && is_unheard(channel))
+                    || (self.has_news && (is_recent || is_unheard(channel)))
             })
     }
 }

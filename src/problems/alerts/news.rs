@@ -1,7 +1,8 @@
 //! Tells a channel what its alerts leave out.
 //!
 //! A case is news if the channel has not heard of its problem, or has heard of neither its job nor its error in that
-//! problem. What a channel has heard is stored, so a new leader neither repeats nor loses news.
+//! problem. A schedule with a problem of its own is also news if its error changes. What a channel has heard is stored,
+//! so a new leader neither repeats nor loses news.
 //!
 //! Invariant: a case counts as heard only once a message describes it or counts it. Until then, every round finds it again.
 
@@ -18,18 +19,36 @@ use punctual_model::alert::{AlertAction, HeardProblem, NEWS};
 
 /// Minimum time between two messages with news.
 const NEWS_EVERY: Millis = Millis::minutes(5);
-/// A problem of one-off jobs keeps up to this many marks, including those of cases that it no longer has.
+/// A channel hears of this many errors of one failing schedule, because some errors differ in every run.
+const ERRORS_MAX: usize = 5;
+/// A problem of one-off jobs or of one schedule keeps up to this many marks, including those of cases that it no longer has.
 const FORMER_MARKS_MAX: usize = 256;
 
 /// The rows to store or delete, by problem id.
 pub(super) type HeardChanges = Vec<(String, Option<HeardProblem>)>;
 type Marks = BTreeSet<u64>;
 
-fn is_news(case: &Case, heard: Option<&Marks>) -> bool {
-    let is_unheard = |marks: &Marks| {
-        !marks.contains(&case.job) && case.error.is_some_and(|it| !marks.contains(&it))
+/// Whether the problem is about one schedule, and not about the hosts of its run.
+fn is_of_schedule(problem: &FoundProblem) -> bool {
+    matches!(problem.subject, Subject::Schedule(..))
+        && problem.counted.is_none()
+        && problem.description.failed_host.is_none()
+}
+
+fn unheard_cases<'a>(problem: &'a FoundProblem, heard: Option<&Marks>) -> Vec<&'a Case> {
+    let cases = problem.cases.iter().filter(|it| !it.is_held);
+    let Some(marks) = heard else {
+        return cases.collect();
     };
-    !case.is_held && heard.is_none_or(is_unheard)
+    // The first error of a hung or late run only ends the fault that its alert described.
+    let tells_errors = is_of_schedule(problem) && {
+        let jobs = BTreeSet::from_iter(problem.cases.iter().map(|it| it.job));
+        (1..ERRORS_MAX).contains(&marks.difference(&jobs).count())
+    };
+    Vec::from_iter(cases.filter(|case| {
+        (tells_errors || !marks.contains(&case.job))
+            && case.error.is_some_and(|it| !marks.contains(&it))
+    }))
 }
 
 fn all_marks(problem: &FoundProblem) -> Marks {
@@ -56,7 +75,7 @@ impl Review<'_> {
         let mut items = Vec::new();
         for problem in self.problems.values().filter(|it| self.is_reportable(it)) {
             let marks = heard.get(problem.shown.id.as_str());
-            let cases = problem.cases.iter().filter(|it| is_news(it, marks));
+            let cases = unheard_cases(problem, marks).into_iter();
             items.extend(cases.map(|case| Item { problem, case }));
         }
         let is_due = match latest {
@@ -145,8 +164,10 @@ impl Review<'_> {
             let is_known = has_alert || problem.shown.acknowledged_by.is_some();
             return is_known.then(|| all_marks(problem));
         };
-        // A job that has left a problem is news if it returns. But one-off jobs leave only because later ones replace them.
-        let keeps_former = matches!(problem.subject, Subject::FailedJobs(..))
+        // A job that has left a problem is news if it returns. But one-off jobs and a schedule's errors leave only because
+        // later ones replace them.
+        let keeps_former = (matches!(problem.subject, Subject::FailedJobs(..))
+            || is_of_schedule(problem))
             && stored.marks.len() <= FORMER_MARKS_MAX;
         Some(match keeps_former {
             true => stored.marks.clone(),

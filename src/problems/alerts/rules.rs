@@ -2,7 +2,8 @@
 
 use super::news::HeardChanges;
 use super::{Flapping, Review};
-use crate::{FoundProblem, NO_TENANT, NextStep, Subject};
+use crate::symptom::SystemSymptom;
+use crate::{FoundProblem, NO_TENANT, NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::feature::ALERT_NEWS;
 use punctual_base::ids::TenantNo;
@@ -112,7 +113,12 @@ impl Review<'_> {
         let awaits_outcome = self.settings.wants(NoticeEvent::Recommended)
             && matches!(problem.next_step, NextStep::WaitForRun(..))
             && self.now < alert.sent_at.plus(REMIND_EVERY).plus(REMINDER_GRACE);
+        // A token's notice turns into an outage.
+        let has_expired = problem.cause() == Some(ProblemCause::Token)
+            && matches!(&problem.description.symptom, Symptom::System(SystemSymptom::Deadline(it))
+                if it.has_passed && alert.sent_at.shown() < it.at);
         (is_worse && age >= UPDATE_EVERY)
+            || has_expired
             || has_hung
             || self.reopened.contains(&(problem.tenant, shown.id.as_str()))
             || (is_reminded && age >= REMIND_EVERY && !awaits_outcome)

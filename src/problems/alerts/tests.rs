@@ -6,6 +6,7 @@ use super::followers::Follower;
 use super::{Flapping, Review, Rows};
 use crate::case::Case;
 use crate::finder::concern;
+use crate::found::Counted;
 use crate::symptom::{Awaited, Lack, Workers};
 use crate::{FoundProblem, Subject, Symptom};
 use punctual_base::fault::Fault;
@@ -218,7 +219,7 @@ fn edited(mut problem: FoundProblem, edit: fn(&mut FoundProblem)) -> FoundProble
 fn group(parts: impl IntoIterator<Item = FoundProblem>) -> Vec<FoundProblem> {
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap();
-    all.shown.id = "group".to_owned();
+    (all.shown.id, all.counted) = ("group".to_owned(), Some(Counted::Schedules));
     parts.for_each(|it| all.absorb(it));
     vec![all]
 }
@@ -410,6 +411,16 @@ fn a_job_that_joins_a_group_is_news_only_with_another_error() {
             failed("b", 1, "Http: 403"),
             Some("b failed: Http: 403"),
         ),
+        (
+            a("got HTTP 500"),
+            failed("b", 1, "got HTTP 401"),
+            Some("b failed: got HTTP 401"),
+        ),
+        (
+            a("code 8f3a at http://10.0.0.1"),
+            failed("b", 1, "code 9e2b at http://11.0.0.1"),
+            None,
+        ),
         (waits("a", no_worker()), waits("b", no_worker()), None),
         (
             waits("a", Lack::Kind("old".to_owned())),
@@ -424,6 +435,30 @@ fn a_job_that_joins_a_group_is_news_only_with_another_error() {
         assert_eq!(channel.round(1, &all), sent);
         assert_eq!(channel.round(60, &all), NONE);
     }
+}
+
+#[test]
+fn a_failing_schedule_is_news_for_each_of_its_first_five_errors() {
+    for alerts_max in [0, 9] {
+        let mut channel = Channel::new(alerts_max, &[]);
+        channel.round(0, &[failed("s", 1, "no space at 10:01")]);
+        for (error, is_news) in [
+            ("no space at 10:02", false),
+            ("denied", true),
+            ("no space at 10:03", false),
+            ("exit status 1", true),
+            ("exit status 2", true),
+            ("denied", false),
+            ("fifth", true),
+            ("sixth", false),
+        ] {
+            let sent = Vec::from_iter(is_news.then(|| format!("news: s failed: {error}")));
+            assert_eq!(channel.round(5, &[failed("s", 1, error)]), sent);
+        }
+    }
+    let mut channel = Channel::new(9, &[]);
+    channel.round(0, &[with_cause(ProblemCause::Hung)]);
+    assert_eq!(channel.round(5, &[failed("s", 1, "attempt_timeout")]), NONE);
 }
 
 #[test]

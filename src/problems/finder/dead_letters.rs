@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::jobs::name_job;
 use super::{Finder, FoundProblem, concern};
-use crate::case::Case;
+use crate::case::{Case, FailedJob};
 use crate::diagnosis::{Finding, Wait};
 use crate::symptom::{Description, Title};
 use crate::{NextStep, Subject, Symptom};
@@ -33,12 +33,16 @@ impl Finder<'_> {
             true => self.kept_groups(tenant)?,
             false => None,
         };
+        let mut recent = self.recent_failures(tenant, &rows)?;
         for (name, row) in rows {
             let problem = match missing_channel_in(&name) {
                 Some(channel) => self.lost_messages(tenant, channel, &row)?,
                 None if name == name_of_expired(row.queue) => self.expired_jobs(tenant, row)?,
                 None if self.are_steps_made_good(tenant, &name, &row)? => None,
-                None => self.describe_tracked(tenant, &name, &row, kept_groups.as_ref())?,
+                None => {
+                    let recent = recent.take(&name, &row);
+                    self.describe_tracked(tenant, &name, &row, recent, kept_groups.as_ref())?
+                }
             };
             if let Some(mut problem) = problem {
                 problem.failed_jobs = Some(name);
@@ -60,6 +64,7 @@ impl Finder<'_> {
         tenant: TenantNo,
         name: &str,
         jobs: &FailedJobs,
+        recent: Vec<FailedJob>,
         kept_groups: Option<&BTreeSet<u64>>,
     ) -> Result<Option<FoundProblem>, Fault> {
         // A row from below feature level 7 has no time, so looking for its expired job would search the whole history.
@@ -81,7 +86,7 @@ impl Finder<'_> {
         }
         if let Some(problem) = &mut problem {
             if self.needs_cases(tenant) {
-                problem.cases = Case::of_failed_jobs(problem, name, jobs);
+                problem.cases = Case::of_failed_jobs(problem, (name, jobs), recent);
             }
             // The dead letters describe the problem, even if more jobs are about to fail in the same way.
             let retrying = self.found.remove(&(tenant, problem.shown.id.clone()));

@@ -48,7 +48,7 @@ impl Finder<'_> {
             .workers_of(job.tenant, job.queue, Some(&job.template.kind))
             .host;
         if matches!(problem.subject, Subject::FailedJobs(..)) && self.needs_cases(job.tenant) {
-            let case = Case::of(&problem).named(job.template.kind.as_str());
+            let case = Case::of_one_off(&problem, job.template.kind.as_str(), false);
             problem.cases.push(case);
         }
         self.add_late(problem);

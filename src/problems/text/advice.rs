@@ -273,7 +273,7 @@ impl Advice<'_> {
             N::FreeDisk => self.say("free some space on the node's disk"),
             N::FreeMemory(part) => self.say(remedy(*part)).say(", or raise memory_limit"),
             N::Renew(Expiring::Token(id)) => self
-                .command("run ", &format!("token rotate {id} --expires-in 90d"))
+                .command("as an admin, run ", &format!("token rotate {id} --expires-in 90d"))
                 .say(" and give its holder the new secret, or revoke the token"),
             N::Renew(Expiring::Calendar(id, _)) => self
                 .say("add the next dates, or remove the past ones if no more will follow; ")

@@ -1,18 +1,9 @@
 //! Renders the lines of the messages that cover several problems: news and the daily digest.
 
-use crate::stored_error::essence;
-
 /// Maximum length of a line's first job and error, in bytes.
 const DESCRIPTION_BYTES: usize = 200;
 /// Maximum length of the names of a line's other jobs, in bytes.
 const NAMES_BYTES: usize = 300;
-
-pub(crate) fn failed_kind(kind: &str, error: &str) -> String {
-    match essence(error) {
-        "" => format!("{kind} failed"),
-        error => format!("{kind} failed: {error}"),
-    }
-}
 
 pub(crate) fn managed_member(name: &str, condition: &str) -> String {
     format!("{name} ({})", condition.replace('_', " "))

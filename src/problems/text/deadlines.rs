@@ -18,7 +18,7 @@ pub fn deadline_detail(deadline: &Deadline) -> String {
             format!("Token {id} expired at {at} while in use, so its requests are rejected")
         }
         (Expiring::Calendar(id, last), _) => format!(
-            "Calendar {id} lists no dates after {last}, so its schedules do not observe later holidays"
+            "Calendar {id} lists no dates after {last}, so its schedules may run on later holidays"
         ),
         (Expiring::ZoneData(release), has_passed) => {
             let tense = if has_passed { "is" } else { "will soon be" };

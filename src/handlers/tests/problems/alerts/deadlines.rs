@@ -155,7 +155,8 @@ async fn a_token_is_sent_only_to_those_who_follow_the_cluster_with_the_recommend
         .await;
         site.used_token("shop", "a-1", "1h").await;
         let (opened, closed): (&[&str], &[&str]) = match is_sent {
-            true => (&["token: token shop"], &[CLOSED]),
+            // The second message says that the token has expired.
+            true => (&["token: token shop"; 2], &[CLOSED]),
             false => (&[], &[]),
         };
         assert_eq!(site.idle(3, 30).await, opened, "{own:?}");

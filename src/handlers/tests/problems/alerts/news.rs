@@ -11,9 +11,13 @@ use punctual_state::problems::ProblemRow;
 impl Site {
     /// Lets one job fail for each error.
     async fn fail_jobs(&self, queue: &str, kind: &str, errors: &[String]) {
+        self.fail_copies(queue, json!({"kind": kind}), errors).await;
+    }
+
+    async fn fail_copies(&self, queue: &str, mut job: Value, errors: &[String]) {
+        (job["queue"], job["retry"]) = (queue.into(), json!({"max_attempts": 1}));
         for some in errors.chunks(500) {
-            let job = json!({"kind": kind, "queue": queue, "retry": {"max_attempts": 1}});
-            let jobs = json!({"items": vec![job; some.len()]});
+            let jobs = json!({"items": vec![&job; some.len()]});
             self.send("POST executions:batch", jobs).await;
             let mut errors = some.iter();
             while errors.len() > 0 {
@@ -106,6 +110,47 @@ async fn another_kind_with_a_known_error_is_news_even_if_it_is_not_the_latest() 
         site.fail_jobs("q", "backup", &error).await;
         site.fail_jobs("q", "mail", &error).await;
         assert_eq!(site.titles().await, news);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_program_or_status_is_news_once_even_if_it_is_not_the_latest() {
+    let site = Site::followed(rarely()).await;
+    let fail = async |program: &str, status: u8| {
+        let job = json!({"kind": "command", "payload": {"argv": [program]}});
+        site.fail_copies("q", job, &[format!("exit status {status}")])
+            .await;
+    };
+    fail("send-mail", 1).await;
+    assert_eq!(site.titles().await, ["send-mail failed: exit status 1"]);
+    for (program, status, is_news) in [
+        ("backup-db", 1, true),
+        ("send-mail", 2, true),
+        ("backup-db", 1, false),
+    ] {
+        site.pass(2 * 60).await;
+        fail(program, status).await;
+        fail("send-mail", 1).await;
+        let news = is_news.then(|| format!("{program} failed: exit status {status}"));
+        assert_eq!(site.titles().await, Vec::from_iter(news));
+    }
+    // Retention removes the dead letters, and with them the programs' names.
+    assert_eq!(site.idle(3, 50 * 24 * 60).await, NONE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_latest_failure_is_news_even_if_its_queue_is_not_searched() {
+    let site = Site::followed(rarely()).await;
+    for status in [500, 401] {
+        for queue in 0..=10 {
+            let error = [format!("HTTP {status}")];
+            site.fail_jobs(&format!("q{queue}"), "api", &error).await;
+        }
+        let titles = site.titles().await;
+        match status {
+            500 => assert_eq!(titles.len(), 11),
+            _ => assert_eq!(titles, ["api failed: HTTP 401 (and 10 more)"]),
+        }
     }
 }
 

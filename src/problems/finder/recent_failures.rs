@@ -1,0 +1,112 @@
+//! Reads the latest dead letters, because one stored count can mix programs and status codes, and remembers only the latest.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Finder;
+use crate::case::FailedJob;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::execution::FinalExecution;
+use punctual_model::problem::FailedJobs;
+use punctual_state::http_target::http_target;
+use punctual_state::problems::error_line;
+use punctual_state::problems::failed_jobs::{counts_runs, target_in};
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::{ExecutionSearch, ListReader, PageLimits};
+use punctual_validate::convert::command_job::summary;
+
+/// Much longer than the wait for the next news.
+const RECENT: Millis = Millis::hours(1);
+/// Maximum number of queues that are searched in a tenant, and of dead letters that are read for each.
+const QUEUES_MAX: usize = 10;
+const READ_MAX: usize = 1_000;
+
+/// Whether the row `name` may hide a recent failure behind its latest one.
+pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp) -> bool {
+    jobs.count > 1
+        && jobs.error_group.is_some()
+        && !counts_runs(name)
+        && jobs.last_at.is_some_and(|at| now.since(at) <= RECENT)
+}
+
+/// One-off jobs by their queue, error group and web server.
+#[derive(Default)]
+pub(super) struct RecentFailures(BTreeMap<(QueueNo, Option<u64>, Option<String>), Vec<FailedJob>>);
+
+impl RecentFailures {
+    /// Removes the jobs that the row `name` counts.
+    pub(super) fn take(&mut self, name: &str, jobs: &FailedJobs) -> Vec<FailedJob> {
+        let target = target_in(name).map(str::to_owned);
+        let key = (jobs.queue, jobs.error_group, target);
+        let own = (!counts_runs(name)).then(|| self.0.remove(&key));
+        let mut all = own.flatten().unwrap_or_default();
+        // Earlier ones were acknowledged.
+        all.retain(|it| it.ended_at >= jobs.since);
+        all
+    }
+
+    fn add(&mut self, done: &FinalExecution, queue_name: &str) {
+        let job = &done.execution;
+        let command = summary(&job.template, &job.template.payload, queue_name);
+        let target = http_target(&job.template, &job.template.payload);
+        let own = self.0.entry((job.queue, done.error_group, target));
+        own.or_default().push(FailedJob {
+            kind: job.template.kind.to_string(),
+            host: command.as_ref().and_then(|it| it.host.clone()),
+            program: command.map(|it| it.program),
+            error: error_line(job, &done.result),
+            ended_at: done.finished_at,
+        });
+    }
+}
+
+impl Finder<'_> {
+    pub(super) fn recent_failures(
+        &self,
+        tenant: TenantNo,
+        rows: &[(String, FailedJobs)],
+    ) -> Result<RecentFailures, Fault> {
+        let mut found = RecentFailures::default();
+        if !self.needs_cases(tenant) {
+            return Ok(found);
+        }
+        let rows = rows.iter();
+        let mut rows =
+            Vec::from_iter(rows.filter(|it| has_recent_failures(&it.0, &it.1, self.now)));
+        rows.sort_by_key(|it| Reverse(it.1.last_at));
+        let mut queues = BTreeSet::new();
+        rows.retain(|it| queues.insert(it.1.queue));
+        let from = self.now.minus(RECENT);
+        for (_, row) in rows.into_iter().take(QUEUES_MAX) {
+            let name = self.replica.memory().queue_name(row.queue).cloned();
+            let name = name.as_ref().map_or("", |it| it.as_str());
+            // The group only selects the parts of the history that hold this queue's dead letters.
+            let search = ExecutionSearch {
+                group: row.error_group,
+                finished_from: Some(from),
+                ..ExecutionSearch::default()
+            };
+            let size = PageLimits {
+                examined: READ_MAX,
+                ..PageLimits::of(1)
+            };
+            let visit = |it: &StoredExecution| {
+                if let StoredExecution::Final(done) = it
+                    && done.execution.queue == row.queue
+                    && done.finished_at >= from
+                    && done.error_group.is_some()
+                    && done.replayed_as.is_none()
+                    && done.execution.occurrence.is_none()
+                    && done.execution.host().is_none()
+                {
+                    found.add(done, name);
+                }
+                false
+            };
+            ListReader::of(self.replica).search_final(tenant, &search, None, size, visit)?;
+        }
+        Ok(found)
+    }
+}
