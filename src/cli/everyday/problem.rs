@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use crate::args::span;
 use crate::exit::Code;
@@ -25,10 +25,10 @@ pub(crate) enum ProblemCommand {
         limit: u32,
     },
     /// Hide a problem until another run fails, its cause changes, or runs are still missed a day later.
-    #[command(alias = "ack")]
+    #[command(alias = "ack", group(ArgGroup::new("which").arg("problem").args(FILTERS).multiple(true).required(true)))]
     Acknowledge {
         /// Problem id, as shown by `status` or `problem list`. To acknowledge many problems, use the filters instead.
-        #[arg(required_unless_present_any = FILTERS, conflicts_with_all = FILTERS, conflicts_with_all = ["all_tenants", "dry_run"])]
+        #[arg(conflicts_with_all = FILTERS, conflicts_with_all = ["all_tenants", "dry_run"])]
         problem: Option<String>,
         #[command(flatten)]
         filter: ProblemFilter,

@@ -44,6 +44,8 @@ fn an_id_excludes_the_filters_and_one_of_them_is_required() {
         &["ID", "--dry-run"],
     ] {
         let words = [&["problem", "ack"], flags].concat();
-        assert_eq!(punctual("http://127.0.0.1:1", &words).0, 2, "{flags:?}");
+        let (code, _, err) = punctual("http://127.0.0.1:1", &words);
+        assert_eq!(code, 2, "{flags:?}");
+        assert!(err.contains("--older-than"), "{err}");
     }
 }
