@@ -181,6 +181,11 @@ fn cronjobs_can_be_imported_by_name_and_again_after_they_are_suspended() {
         assert_eq!(again[field], copied[field]);
     }
 
+    let exported = include_str!("fixtures/import/kubectl-get.yaml");
+    let done = node.import(by_name, "file", exported);
+    let left_out = done["files"][0]["left_out"].to_string();
+    assert!(left_out.starts_with('[') && !left_out.contains("no effect"));
+
     // A CronJob that was suspended from the start must not begin to run.
     let unused = suspended.replace("name: invoices", "name: unused");
     for _ in 0..2 {

@@ -70,6 +70,7 @@ fn cron_job(
     for member in node.members()? {
         match member.name.as_str() {
             "apiVersion" | "kind" | "metadata" | "spec" => {}
+            "status" if context.names_cronjobs => {}
             "status" => draft.leave_out(
                 member.lines(),
                 "status: past and running Jobs are not imported",
@@ -77,7 +78,7 @@ fn cron_job(
             _ => draft.errors.push(member.unknown()),
         }
     }
-    metadata(node.need("metadata")?, draft)?;
+    metadata(node.need("metadata")?, context, draft)?;
     let spec = node.need("spec")?;
     let expression = spec.need("schedule")?;
     let name = format!("{}/{}", draft.scope, draft.name)
@@ -119,7 +120,11 @@ fn cron_job(
     Ok(())
 }
 
-fn metadata(node: &YamlNode, draft: &mut ParsedObject) -> Result<(), LineError> {
+fn metadata(
+    node: &YamlNode,
+    context: &Context<'_>,
+    draft: &mut ParsedObject,
+) -> Result<(), LineError> {
     draft.name = node.need("name")?.text()?.to_owned();
     for member in node.members()? {
         match member.name.as_str() {
@@ -128,10 +133,13 @@ fn metadata(node: &YamlNode, draft: &mut ParsedObject) -> Result<(), LineError> 
             name @ ("labels" | "annotations" | "ownerReferences" | "finalizers" | "uid"
             | "resourceVersion" | "generation" | "creationTimestamp" | "managedFields"
             | "selfLink" | "generateName") => {
-                draft.leave_out(
-                    member.lines(),
-                    format!("{name}: has no effect on the Jobs, because it applies to the CronJob itself"),
-                );
+                // With names, the CronJob stays in use, and loses nothing.
+                if !context.names_cronjobs {
+                    draft.leave_out(
+                        member.lines(),
+                        format!("{name}: has no effect on the Jobs, because it applies to the CronJob itself"),
+                    );
+                }
             }
             _ => draft.errors.push(member.unknown()),
         }

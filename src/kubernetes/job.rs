@@ -1,6 +1,7 @@
 //! Derives a Job's name and manifest from an execution, and reads a Job's state. It does no I/O.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -70,7 +71,7 @@ impl Job {
         };
         if !is_name(cronjob) {
             return Err(format!(
-                "the payload's name {cronjob:.100} is not valid in Kubernetes; use lower-case letters, digits, '-' and '.'"
+                "the payload's name \"{cronjob:.100}\" is not valid in Kubernetes; use lower-case letters, digits, '-' and '.'"
             ));
         }
         let namespace = match (namespace, &settings.namespaces[..]) {
@@ -85,15 +86,14 @@ impl Job {
                 )
             })?,
         };
-        let progress: Value = lease.progress.parse().unwrap_or_default();
-        let saved = progress["job"].as_str().filter(|it| is_name(it));
+        let saved = saved_name(lease);
         let suffix = suffix(&lease.tenant, &lease.execution_id, lease.due_at);
         let derived = format!("{}-{suffix}", shorten(cronjob, PREFIX_MAX));
         Ok(Self {
             namespace: namespace.clone(),
-            name: saved.map_or(derived, str::to_owned),
-            cronjob: cronjob.to_owned(),
             was_created: saved.is_some(),
+            name: saved.unwrap_or(derived),
+            cronjob: cronjob.to_owned(),
             template: is_template.then_some(payload),
             tenant: lease.tenant.clone(),
             execution: lease.execution_id.clone(),
@@ -157,6 +157,22 @@ impl Job {
             "metadata": {"name": self.name, "labels": labels, "annotations": annotations},
         })
     }
+}
+
+/// The name of the Job that an earlier attempt has created.
+pub(crate) fn saved_name(lease: &Lease) -> Option<String> {
+    let progress: Value = lease.progress.parse().unwrap_or_default();
+    let name = progress["job"].as_str().filter(|it| is_name(it));
+    name.map(str::to_owned)
+}
+
+/// For how long `job` had been started when `lease` was granted.
+pub(crate) fn age_at_claim(job: &Value, lease: &Lease) -> Option<Duration> {
+    let started: Instant = serde_json::from_value(job["status"]["startTime"].clone()).ok()?;
+    let age = lease.lease_expires_at?.0.since(started.0);
+    age.0
+        .checked_sub(lease.expires_in_ms)
+        .map(Duration::from_millis)
 }
 
 pub(crate) fn jobs_path(namespace: &str) -> String {

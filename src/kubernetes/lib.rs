@@ -125,13 +125,17 @@ impl JobRunner {
     async fn run_attempt(&self, attempt: &dyn Attempt) -> Outcome {
         let job = match Job::of(attempt.lease(), &self.settings) {
             Ok(job) => job,
+            // A worker with other settings has started the Job, and may attach to it again.
+            Err(why) if job::saved_name(attempt.lease()).is_some() => {
+                return Outcome::fail("Payload", why);
+            }
             Err(why) => return Outcome::fail_for_good("Payload", why),
         };
         let log = Log::new(attempt);
         let mut logs = PodLogs::new(&self.api, &job.namespace, &log);
         let run = async {
             match self.start(&job, attempt, &log).await {
-                Ok(()) => self.watch(&job, &log, &mut logs).await,
+                Ok(()) => self.watch(&job, attempt.lease(), &log, &mut logs).await,
                 Err(outcome) => Ending::Finished(outcome),
             }
         };

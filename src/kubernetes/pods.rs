@@ -68,7 +68,11 @@ impl Pod {
             is_running: is_running(it),
         });
         let exit = all().filter(|it| !is_sidecar(it)).find_map(|it| {
+            // At the backoff limit, Kubernetes stops the container that it has just restarted. That exit is no cause.
+            let earlier = Some(&it["lastState"]["terminated"]);
+            let earlier = earlier.filter(|end| end.is_object() && is_being_deleted(pod));
             let end = last_end(it).filter(|end| end["exitCode"] != 0)?;
+            let end = earlier.unwrap_or(end);
             let (name, code) = (text(&it["name"]), &end["exitCode"]);
             Some(format!(
                 "the container {name} exited with {code} ({})",

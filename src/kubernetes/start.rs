@@ -26,7 +26,7 @@ pub(crate) enum Obstacle {
     Unavailable(String),
     /// The pods of an earlier execution are still being deleted.
     Stopping(String),
-    /// A Job that Kubernetes itself started is still running.
+    /// Another Job of the CronJob is still running.
     Running(String),
 }
 
@@ -105,19 +105,35 @@ impl JobRunner {
             None => {
                 let cronjob = self.cronjob(job, lease).await?;
                 let policy = cronjob["spec"]["concurrencyPolicy"].clone();
+                if policy == "Replace" {
+                    self.delete_native_jobs(job, &cronjob).await?;
+                }
                 (job.manifest_from_cronjob(&cronjob, lease), policy)
             }
         };
-        if policy != "Allow"
-            && let Some(name) = self.stop_predecessors(job).await?
-            && policy == "Forbid"
-        {
-            return Err(Obstacle::Stopping(format!(
-                "the pods of the earlier Job {name} have not stopped yet"
-            )));
+        if policy != "Allow" {
+            let mut unfinished = self.stop_predecessors(job).await?;
+            // A whole Job does not say its CronJob's policy, so it waits only for Jobs that are stopping.
+            unfinished.retain(|it| job.template.is_none() || matches!(it, Obstacle::Stopping(_)));
+            if let Some(obstacle) = unfinished.pop().filter(|_| policy == "Forbid") {
+                return Err(obstacle);
+            }
         }
         let path = job::jobs_path(&job.namespace);
         Ok(self.api.create(&path, &manifest).await?)
+    }
+
+    /// Deletes the running Jobs that Kubernetes started before the CronJob was suspended.
+    async fn delete_native_jobs(&self, job: &Job, cronjob: &Value) -> Result<(), ApiError> {
+        let jobs = job::jobs_path(&job.namespace);
+        let active = array(&cronjob["status"]["active"]).iter();
+        for name in active
+            .map(|it| text(&it["name"]))
+            .filter(|it| job::is_name(it))
+        {
+            self.api.delete(&format!("{jobs}/{name}")).await?;
+        }
+        Ok(())
     }
 
     /// Reads the live CronJob, and checks that this execution may run it now.
@@ -138,15 +154,21 @@ impl JobRunner {
         let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
         // Runs that waited for a worker may be several scheduled times behind.
         let has_run = lease.nominal_at.is_some() && last_time >= lease.nominal_at;
-        if matches!(lease.cause, Cause::Due | Cause::CatchUp)
-            && (has_run || spec["suspend"] != true)
-        {
-            return Err(Obstacle::Rejected(
-                "CronJobNotSuspended",
-                format!(
-                    "the CronJob {namespace}/{name} was not suspended, so Kubernetes runs it itself and Punctual did not; suspend the CronJob, or pause the schedule"
-                ),
-            ));
+        let is_scheduled = matches!(lease.cause, Cause::Due | Cause::CatchUp);
+        let fix = if is_scheduled && spec["suspend"] != true {
+            Some(
+                "is not suspended, so Punctual left this scheduled time to Kubernetes; suspend the CronJob or pause the schedule, and do not trigger it to catch up",
+            )
+        } else if has_run && (is_scheduled || lease.cause == Cause::Replay) {
+            Some(
+                "was not suspended yet at this scheduled time, so Punctual did not repeat Kubernetes' run; to run it anyway, trigger the schedule",
+            )
+        } else {
+            None
+        };
+        if let Some(fix) = fix {
+            let message = format!("the CronJob {namespace}/{name} {fix}");
+            return Err(Obstacle::Rejected("CronJobNotSuspended", message));
         }
         match array(&status["active"]).first() {
             Some(active) if spec["concurrencyPolicy"] == "Forbid" => {

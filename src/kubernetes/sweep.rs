@@ -115,17 +115,24 @@ impl JobRunner {
         errors
     }
 
-    /// Deletes the Jobs that ended executions of the same CronJob have left running. Returns the name of one whose pods
-    /// have not stopped yet.
-    pub(crate) async fn stop_predecessors(&self, job: &Job) -> Result<Option<String>, Obstacle> {
+    /// Deletes the Jobs that ended executions of the same CronJob have left running. Returns an obstacle for each Job
+    /// that is unfinished.
+    pub(crate) async fn stop_predecessors(&self, job: &Job) -> Result<Vec<Obstacle>, Obstacle> {
         let selector = format!("{OPEN}={}", job.cronjob);
-        let mut stopping = None;
+        let mut unfinished = Vec::new();
         for other in self.open_jobs(&job.namespace, &selector).await? {
-            if other.closing_patch.is_none() && self.clean_up(&job.namespace, &other).await? {
-                stopping = Some(other.name);
+            if other.closing_patch.is_some() {
+                continue;
             }
+            let name = &other.name;
+            unfinished.push(match self.clean_up(&job.namespace, &other).await? {
+                true => Obstacle::Stopping(format!(
+                    "the pods of the earlier Job {name} have not stopped yet"
+                )),
+                false => Obstacle::Running(format!("the earlier Job {name} is still running")),
+            });
         }
-        Ok(stopping)
+        Ok(unfinished)
     }
 
     async fn open_jobs(&self, namespace: &str, selector: &str) -> Result<Vec<OpenJob>, Obstacle> {

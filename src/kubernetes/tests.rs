@@ -101,6 +101,38 @@ async fn a_scheduled_time_never_runs_in_both_schedulers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_repeats_only_a_time_that_kubernetes_has_not_run() {
+    let cluster = Cluster::new();
+    let (runner, replay) = (cluster.runner(), json!({"cause": "replay"}));
+    cluster.merge(CRONJOB, &json!({"status": {"lastScheduleTime": DUE_AT}}));
+    let outcome = advance(runner.run_attempt(&TestAttempt::new(&replay)), 5).await;
+    assert!(failure(outcome).contains("trigger the schedule"));
+    let earlier = json!({"status": {"lastScheduleTime": "2029-12-31T23:59:00Z"}});
+    cluster.merge(CRONJOB, &earlier);
+    crash(&runner, &replay).await;
+    assert_eq!(cluster.0.lock().created, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_replace_deletes_the_job_that_kubernetes_started() {
+    for (policy, left) in [("Replace", 1), ("Allow", 2)] {
+        let cluster = Cluster::new();
+        cluster.merge(
+            &format!("{JOBS}/native"),
+            &json!({"spec": {"parallelism": 1}}),
+        );
+        let status = json!({"active": [{"name": "native"}]});
+        cluster.merge(
+            CRONJOB,
+            &json!({"spec": {"concurrencyPolicy": policy}, "status": status}),
+        );
+        crash(&cluster.runner(), &json!({})).await;
+        assert_eq!(cluster.0.lock().created, 1);
+        assert_eq!(cluster.jobs().len(), left);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn forbid_waits_for_the_job_that_kubernetes_started_and_then_takes_the_live_template() {
     let cluster = Cluster::new();
     let (runner, attempt) = (cluster.runner(), TestAttempt::new(&json!({})));
@@ -195,6 +227,67 @@ async fn the_next_run_first_stops_a_job_that_was_cancelled_without_a_worker() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn forbid_waits_for_a_job_whose_execution_is_unknown() {
+    let cluster = Cluster::new();
+    let runner = cluster.runner();
+    crash(&runner, &json!({})).await;
+    let next = TestAttempt::new(&json!({"execution_id": "e2"}));
+    let mut run = pin!(runner.run_attempt(&next));
+    assert_eq!(advance(&mut run, 900).await, None);
+    assert_eq!(cluster.jobs().len(), 1);
+    cluster.finish_job("Complete");
+    advance(&mut run, 5).await;
+    assert_eq!(cluster.jobs().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_for_another_namespace_does_not_end_a_run_that_has_a_job() {
+    let mut runner = Cluster::new().runner();
+    runner.settings.namespaces = vec!["other".into()];
+    let attempt = TestAttempt::new(&json!({"progress": {"job": "report-1"}}));
+    let outcome = runner.run_attempt(&attempt).await;
+    assert!(matches!(
+        outcome,
+        Outcome::Failure {
+            retryable: true,
+            ..
+        }
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_attempt_counts_the_time_for_which_no_pod_has_started() {
+    for (status, seconds) in [
+        (json!({}), 180),
+        (json!({"succeeded": 1}), 300),
+        (json!({"startTime": "2020-01-01T00:00:00Z"}), 30),
+    ] {
+        let cluster = Cluster::new();
+        let runner = cluster.runner();
+        crash(&runner, &json!({})).await;
+        cluster.set_job_status(&json!({"startTime": DUE_AT}));
+        cluster.set_job_status(&status);
+        let lease = json!({"lease_expires_at": "2030-01-01T00:02:30Z", "expires_in_ms": 30_000});
+        let attempt = TestAttempt::new(&lease);
+        let mut run = pin!(runner.run_attempt(&attempt));
+        assert_eq!(advance(&mut run, seconds - 1).await, None);
+        assert!(failure(advance(&mut run, 10).await).starts_with("PodNotStarted"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_job_waits_and_says_so() {
+    let cluster = Cluster::new();
+    let (runner, attempt) = (cluster.runner(), TestAttempt::new(&json!({})));
+    cluster.merge(
+        CRONJOB,
+        &json!({"spec": {"jobTemplate": {"spec": {"suspend": true}}}}),
+    );
+    assert_eq!(advance(runner.run_attempt(&attempt), 900).await, None);
+    assert_eq!(attempt.output().matches("the Job is suspended").count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_sweep_deletes_only_the_jobs_of_its_own_ended_executions() {
     let cluster = Cluster::new();
     let runner = cluster.runner();
@@ -267,6 +360,7 @@ async fn a_pod_that_cannot_start_fails_the_run_with_the_reason() {
         cluster.set_pod(pod);
         let mut run = pin!(runner.run_attempt(&attempt));
         assert_eq!(advance(&mut run, 295).await, None);
+        assert!(attempt.output().contains(reason));
         let found = failure(advance(&mut run, 15).await);
         assert!(
             found.starts_with("PodNotStarted") && found.contains(reason),
@@ -353,6 +447,19 @@ async fn output_arrives_once_across_broken_streams_restarts_and_a_deleted_pod() 
         "{}",
         output.replace('x', "")
     );
+}
+
+#[test]
+fn the_signal_that_stops_a_restarted_container_is_not_the_cause_of_the_failure() {
+    let end = |code: u8| json!({"terminated": {"exitCode": code, "reason": "Error"}});
+    let container = json!({"name": "main", "state": end(143), "lastState": end(3)});
+    for (deleted_at, cause) in [(json!(DUE_AT), "with 3 "), (Value::Null, "with 143 ")] {
+        let pod = json!({
+            "metadata": {"deletionTimestamp": deleted_at}, "status": {"containerStatuses": [container]},
+        });
+        let found = pods::last_failure(&[pods::Pod::of(&pod)]).unwrap();
+        assert!(found.contains(cause), "{found}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

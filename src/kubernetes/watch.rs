@@ -13,11 +13,14 @@ use crate::logs::{Log, PodLogs};
 use crate::pods::{self, Pod};
 use crate::{Ending, JobRunner};
 use punctual_client::worker::Outcome;
+use punctual_wire::v1::Lease;
 
 const POLL_MIN: Duration = Duration::from_millis(500);
 const POLL_MAX: Duration = Duration::from_secs(5);
 /// The longest time that Kubernetes waits before it replaces a failed pod.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
+/// How long a start may take before the worker looks for a reason. Each attempt waits at least this long.
+const USUAL_START: Duration = Duration::from_secs(30);
 /// How long an attempt waits for the pods of a deleted Job to stop.
 const DELETION_WAIT: Duration = Duration::from_secs(60);
 
@@ -44,10 +47,17 @@ impl<T: PartialEq + Default> Unchanged<T> {
 }
 
 impl JobRunner {
-    pub(crate) async fn watch(&self, job: &Job, log: &Log<'_>, logs: &mut PodLogs<'_>) -> Ending {
+    pub(crate) async fn watch(
+        &self,
+        job: &Job,
+        lease: &Lease,
+        log: &Log<'_>,
+        logs: &mut PodLogs<'_>,
+    ) -> Ending {
         let (mut quiet, mut stuck) = (Unchanged::new(), Unchanged::new());
         // Kubernetes deletes a failed Job's pod if its restart policy is `OnFailure`.
         let mut last_failure = None;
+        let mut has_explained = false;
         loop {
             let (object, pods) = match logs.during(self.read(job)).await {
                 Ok(Some(found)) => found,
@@ -76,8 +86,11 @@ impl JobRunner {
                 logs.follow(&pods);
             }
             // A queueing system such as Kueue suspends a Job until it is its turn.
-            let is_stuck =
-                are_pods_known && object["spec"]["suspend"] != true && !pods::any_runs(&pods);
+            let is_suspended = object["spec"]["suspend"] == true;
+            if is_suspended {
+                log.note("waiting: the Job is suspended");
+            }
+            let is_stuck = are_pods_known && !is_suspended && !pods::any_runs(&pods);
             let pending = pods::first_pending(&pods).filter(|_| is_stuck);
             if let Some(reason) = pending.and_then(|pod| pod.waits_for.as_ref()) {
                 log.note(&format!("the pod is waiting: {reason}"));
@@ -90,9 +103,26 @@ impl JobRunner {
                 true => BACKOFF_MAX,
                 false => Duration::ZERO,
             };
-            if is_stuck && waited.saturating_sub(backoff) >= self.settings.start_timeout {
+            let limit = self.settings.start_timeout;
+            // Restarts of the worker must not hide a Job that has never run anything.
+            let has_run =
+                failed.or(succeeded).is_some() || pods.iter().any(|pod| !pod.containers.is_empty());
+            let earlier = job::age_at_claim(&object, lease).filter(|_| !has_run);
+            let earlier = earlier
+                .unwrap_or_default()
+                .min(limit.saturating_sub(USUAL_START));
+            if is_stuck
+                && waited >= USUAL_START
+                && !std::mem::replace(&mut has_explained, true)
+                && let Some(reason) = self.why_not_started(job, &object, pending).await
+            {
+                log.note(&format!("no pod has started yet: {reason}"));
+            }
+            if is_stuck && (earlier + waited).saturating_sub(backoff) >= limit {
                 let reason = self.why_not_started(job, &object, pending).await;
-                let limit = self.settings.start_timeout;
+                let reason = reason.as_deref().unwrap_or(
+                    "Kubernetes gave no reason; if it needs more time, raise --pod-start-timeout",
+                );
                 let message = format!("the Job {job} started no pod within {limit:?}: {reason}");
                 return Ending::Aborted(Outcome::fail_for_good("PodNotStarted", message));
             }
@@ -153,7 +183,12 @@ impl JobRunner {
     }
 
     /// Kubernetes' reason. Only events have it for a missing volume, or for a pod that could not be created.
-    async fn why_not_started(&self, job: &Job, object: &Value, pod: Option<&Pod>) -> String {
+    async fn why_not_started(
+        &self,
+        job: &Job,
+        object: &Value,
+        pod: Option<&Pod>,
+    ) -> Option<String> {
         let waits_for = pod.and_then(|pod| pod.waits_for.clone());
         let uid = pod.map_or(text(&object["metadata"]["uid"]), |pod| pod.uid.as_str());
         let path = format!("/api/v1/namespaces/{}/events", job.namespace);
@@ -170,12 +205,7 @@ impl JobRunner {
             .await;
         let event = events.unwrap_or_default().into_iter().max();
         let reasons = Vec::from_iter(waits_for.into_iter().chain(event.map(|(_, it)| it)));
-        match reasons.is_empty() {
-            true => {
-                "Kubernetes gave no reason; if it needs more time, raise --pod-start-timeout".into()
-            }
-            false => reasons.join("; "),
-        }
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }
 
