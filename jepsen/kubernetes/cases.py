@@ -10,7 +10,8 @@ from cluster import until
 from team import Team, cronjob
 
 POLICIES = ["Allow", "Forbid", "Replace"]
-# The seconds by which a start may differ. The worker learns of a cancellation with its next renewal.
+# The seconds by which a start may differ. The worker learns of a cancellation with its next renewal, and of a Job's end
+# with its next poll.
 TOLERANCE = 10
 
 
@@ -41,8 +42,10 @@ def policies(team: Team) -> None:
         starts = [[round(run.started - first, 1) for run in runs] for runs in (theirs, ours)]
         print(f"{policy}: pods started after {starts[0]} s natively, and after {starts[1]} s through Punctual")
         assert len(theirs) == len(ours) == 3
-        for one, other in zip(theirs, ours, strict=True):
-            assert abs(one.started - other.started) < TOLERANCE and one.process.poll() == other.process.poll()
+        assert [run.process.poll() for run in theirs] == [run.process.poll() for run in ours]
+        # With Forbid, each run waits for the previous one, and inherits its delay.
+        times = [[b - a for a, b in pairwise([0, *it])] for it in starts] if policy == "Forbid" else starts
+        assert all(abs(one - other) < TOLERANCE for one, other in zip(*times, strict=True))
         if policy != "Allow":
             assert all(one.ended and one.ended <= next.started for one, next in pairwise(ours))
     for name, schedule in team.schedules.items():
@@ -104,13 +107,14 @@ def crashes(team: Team) -> None:
 
 def cancellation(team: Team) -> None:
     """Cancelling deletes the pod, also while no worker runs. The next run waits until it is gone."""
-    team.migrate(cronjob("slow", "trap 'sleep 3; echo stopped; exit 1' TERM; sleep 600 & wait"))
+    team.migrate(cronjob("slow", "trap 'sleep 3; echo stopped; exit 1' TERM; echo started; sleep 600 & wait"))
     team.start_worker()
     id = team.trigger("slow")
     run = team.started("slow")
+    until("the first output", lambda: "started\n" in team.log(id))
     team.punctual("execution", "cancel", id)
     team.wait_for(id, "cancelled")
-    assert run.ended and not team.jobs()
+    assert run.ended and not team.jobs() and "stopped\n" in team.log(id)
     for count, has_successor in ((2, False), (3, True)):
         id = team.trigger("slow")
         run = team.started("slow", count)
@@ -184,6 +188,31 @@ def templates(team: Team) -> None:
     assert (len(team.jobs()), len(team.runs("old"))) == (1, 2)
 
 
+def handover(team: Team) -> None:
+    """A time that Kubernetes ran is not repeated, and the policies apply to the Jobs that Kubernetes started."""
+    team.start_worker()
+    until("the first half of a minute", lambda: 1 < time.time() % 60 < 35)
+    spec = {"schedule": f"{(datetime.now(UTC).minute + 1) % 60} * * * *", "timeZone": "UTC"}
+    names = ["forbid", "replace"]
+    team.create(*(cronjob(it, team.blocking_script(), spec | {"concurrencyPolicy": it.title()}) for it in names))
+    team.kubectl("label", "cronjobs", "--all", "punctual/tenant=default")
+    team.import_all("--by-name")
+    until("Kubernetes' runs", lambda: all(team.runs(name) for name in names), 90)
+    for name in names:
+        id = team.punctual("execution", "list", f"--schedule={team.schedules[name]}")["items"][0]["execution_id"]
+        assert "CronJobNotSuspended" in team.error(id)
+        team.patch(name, {"spec": {"suspend": True}})
+        assert "CronJobNotSuspended" in team.error(team.punctual("execution", "replay", id)["execution_id"])
+    waiting, replacing = map(team.trigger, names)
+    team.started("replace", 2)
+    assert team.runs("replace")[0].process.wait(60) != 0
+    until("the run to wait", lambda: "is still running" in team.log(waiting))
+    assert len(team.runs("forbid")) == 1
+    team.unblock()
+    for id in (waiting, replacing):
+        team.wait_for(id, "succeeded")
+
+
 def going_back(team: Team) -> None:
     """A resumed CronJob repeats its latest time, unless `lastScheduleTime` is set first, as in the guide."""
     team.start_worker()
@@ -238,7 +267,7 @@ Case = Callable[[Team], None]
 GROUPS: list[list[Case]] = [
     [policies],
     [crashes, cancellation, templates],
-    [permissions, failures, cleanup],
-    [going_back, helm_upgrade],
+    [permissions, failures, cleanup, helm_upgrade],
+    [handover, going_back],
 ]
 LAST: Case = api_restart

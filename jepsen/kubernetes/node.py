@@ -44,10 +44,10 @@ class Run:
         self.process.wait()
         self.ended = time.time()
 
-    def stop(self) -> None:
+    def send_signal(self, number: int) -> None:
         if self.ended is None:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGTERM)
+                os.killpg(self.process.pid, number)
 
 
 class Node:
@@ -74,14 +74,16 @@ class Node:
     def stop(self) -> None:
         self.is_stopped = True
         for run in self.runs:
-            run.stop()
+            run.send_signal(signal.SIGKILL)
 
     def runs_of(self, namespace: str, app: str) -> list[Run]:
         return [run for run in self.runs if (run.namespace, run.app) == (namespace, app)]
 
     def watch_pods(self) -> None:
+        # Without a version, the watch waits for the cache to reach etcd's revision. With an old etcd, it may never do so.
+        path = "/api/v1/pods?watch=1&resourceVersion=0"
         while not self.is_stopped:
-            with contextlib.suppress(OSError, HTTPException), self.cluster.open("GET", "/api/v1/pods?watch=1") as events:
+            with contextlib.suppress(OSError, HTTPException), self.cluster.open("GET", path) as events:
                 for event in map(json.loads, events):
                     if event["type"] == "ERROR":
                         break
@@ -144,10 +146,12 @@ class Node:
         collector = threading.Thread(target=run.collect_output, daemon=True)
         collector.start()
         on_start()
-        while collector.is_alive():
+        while collector.is_alive() and not self.deletions[metadata["uid"]].is_set():
             collector.join(0.2)
-            if self.deletions[metadata["uid"]].is_set():
-                run.stop()
+        run.send_signal(signal.SIGTERM)
+        collector.join(pod["spec"]["terminationGracePeriodSeconds"])
+        run.send_signal(signal.SIGKILL)
+        collector.join()
         return process.returncode if process.returncode >= 0 else 128 - process.returncode
 
     def log_handler(self) -> type[BaseHTTPRequestHandler]:
