@@ -103,6 +103,8 @@ async fn a_group_of_failed_jobs_counts_the_kinds_that_it_cannot_remember() {
 #[tokio::test(start_paused = true)]
 async fn more_paused_schedules_than_are_examined_get_a_warning() {
     let site = Site::new().await;
+    let channel = json!({"type": "webhook", "url": "https://example.com/"});
+    site.send("PUT", "channels/ops", channel).await;
     let rules = json!({"channels": ["ops"], "on": ["problems", "recommended"]});
     site.send("PUT", "notify", rules).await;
     let schedule =
