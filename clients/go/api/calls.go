@@ -8,6 +8,39 @@ import (
 	"time"
 )
 
+// AcknowledgeProblems: A request to acknowledge the problems that match all of its filters.
+type AcknowledgeProblems struct {
+	// Must be true if the request has no `queue`, `cause` or `older_than`.
+	All *bool `json:"all,omitempty"`
+
+	// Only problems with this cause, such as `failed` or `missed_host`.
+	Cause *string `json:"cause,omitempty"`
+
+	// Only problems that began at least this long ago, such as `30d`. A problem without `since` does not match.
+	OlderThan *Span `json:"older_than,omitempty"`
+
+	// Only problems whose jobs are all in this queue.
+	Queue *string `json:"queue,omitempty"`
+
+	// A reason for the audit log, at most 1 KiB.
+	Reason *string `json:"reason,omitempty"`
+
+	// Only this tenant's problems. It must be combined with `all` or another filter.
+	Tenant *string `json:"tenant,omitempty"`
+}
+
+// AcknowledgedProblems: The result of acknowledging several problems.
+type AcknowledgedProblems struct {
+	// The number of problems that this request acknowledged. A replayed response has 0.
+	Acknowledged int64 `json:"acknowledged"`
+
+	// The number of further matching problems, beyond the limit of one request. Send a new request for them.
+	More int64 `json:"more"`
+
+	// The number of matching problems that are always listed, or that the token may not acknowledge.
+	Skipped int64 `json:"skipped"`
+}
+
 // Activity: Counts of executions in a period of one or more minutes.
 type Activity struct {
 	// Executions that were dead-lettered or expired.
@@ -188,7 +221,8 @@ type AuditRecord struct {
 	// When the change was made, by the cluster's clock.
 	At time.Time `json:"at"`
 
-	// The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads.
+	// The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
+	// if the token cannot read payloads.
 	Detail *string `json:"detail"`
 
 	// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
@@ -272,6 +306,9 @@ type BackupStatus struct {
 
 	// Why the latest attempt failed; `null` if it succeeded.
 	Error *string `json:"error"`
+
+	// Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem.
+	Expected *bool `json:"expected,omitempty"`
 
 	// The name of that backup.
 	Name *string `json:"name"`
@@ -512,6 +549,9 @@ type CalendarStatus struct {
 
 	// When this definition was written.
 	UpdatedAt time.Time `json:"updated_at"`
+
+	// A warning if the calendar's list of dates ends within two weeks, or has ended. Absent otherwise.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // Cancel: Request body of `:cancel`; optional.
@@ -1329,12 +1369,49 @@ type DeadLetterStats struct {
 	Max *int64 `json:"max"`
 }
 
+// Deadline: Something that stops working within two weeks, or has stopped.
+type Deadline struct {
+	// When it ends.
+	At time.Time `json:"at"`
+
+	// The notice, as a sentence.
+	Detail string `json:"detail"`
+
+	// What ends: `token`, `calendar` or `tzdata`. More may be added.
+	Kind string `json:"kind"`
+
+	// The name of the token, the calendar or the time zone release.
+	Name string `json:"name"`
+
+	// What to do about it.
+	NextStep string `json:"next_step"`
+
+	// Whether that time has passed.
+	Passed bool `json:"passed"`
+
+	// The tenant of a calendar; otherwise `null`.
+	Tenant *string `json:"tenant"`
+}
+
 // Dialect: How a cron expression is read.
 type Dialect string
 
 const DialectUnix Dialect = "unix"
 const DialectQuartz Dialect = "quartz"
 const DialectEventbridge Dialect = "eventbridge"
+
+// DifferingSettings: The settings in which a node differs from the leader, although they should be the same on
+// every node.
+type DifferingSettings struct {
+	// The names of the settings, such as `backup.schedule`.
+	Keys []string `json:"keys"`
+
+	// The leader's `node_id`.
+	Leader int64 `json:"leader"`
+
+	// The node's `node_id`.
+	Node int64 `json:"node"`
+}
 
 // Drift: A change to a managed resource that was not made through its manifest.
 type Drift struct {
@@ -1928,6 +2005,10 @@ type Host struct {
 	// worker's labels and queues.
 	Shared bool `json:"shared"`
 
+	// `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
+	// connected. More may be added.
+	State *string `json:"state,omitempty"`
+
 	// The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one.
 	Version *string `json:"version,omitempty"`
 }
@@ -2086,11 +2167,21 @@ type JoinSettings struct {
 	// With `node`: the certificate authority's certificate and private key, in PEM.
 	Authority *string `json:"authority"`
 
+	// With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
+	// uses its default one.
+	Backup *string `json:"backup,omitempty"`
+
 	// With `node`: the `cluster_name`.
 	ClusterName *string `json:"cluster_name"`
 
 	// With `node`: the keys of `[http_calls]`, in TOML.
 	HTTPCalls *string `json:"http_calls"`
+
+	// With `node`: the files that the settings refer to, which must be copied by hand.
+	LeftOutFiles []string `json:"left_out_files,omitempty"`
+
+	// With `node`: the leader's other configuration keys that do not have their default values.
+	LeftOutSettings []string `json:"left_out_settings,omitempty"`
 
 	// For a node, except in a check: its `node_id`.
 	Node *int64 `json:"node"`
@@ -2426,7 +2517,8 @@ type Manifest struct {
 	// Free text by which policies can select the resource, such as `prod`.
 	Class *string `json:"class,omitempty"`
 
-	// For a schedule: keep it, but paused, or disabled at its provider.
+	// For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem,
+	// unless it has the label `punctual.disabled-reason`.
 	Disabled *bool `json:"disabled,omitempty"`
 
 	// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
@@ -2442,11 +2534,11 @@ type Manifest struct {
 	// For an external job: fields of `spec` that may differ at the provider without counting as drift.
 	IgnoreFields []string `json:"ignore_fields,omitempty"`
 
-	// The kind of object. A request can also use `Channel`. In responses, a channel has no `kind`, and its `name` is
-	// `Channel/tenant/name`; requests can use that form too.
+	// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
+	// `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
 	Kind *ResourceKind `json:"kind"`
 
-	// The object's name. For a schedule, a calendar or a channel, write `tenant/name`.
+	// The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`.
 	Name string `json:"name"`
 
 	// When the resource is pruned, keep the object and stop managing it, instead of deleting it.
@@ -2686,8 +2778,8 @@ type Notify struct {
 	// default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
 	// default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
 	// message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
-	// token for all tenants), `daily_reminder` or `recommended` (the recommended rules, which include reminders) to
-	// extend it.
+	// token for all tenants), `daily_reminder`, `daily_digest` (one message a day in place of the reminders) or
+	// `recommended` (the recommended rules, which include reminders) to extend it.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2844,15 +2936,24 @@ type OpenProblems struct {
 	// The number of open problems that are acknowledged, whether or not they are listed.
 	Acknowledged *int64 `json:"acknowledged,omitempty"`
 
+	// The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none.
+	Deadlines []Deadline `json:"deadlines,omitempty"`
+
 	// The problems, most severe first.
 	Items []OpenProblem `json:"items"`
 
 	// The number of further problems that are not listed.
 	More int64 `json:"more"`
 
+	// The number of further deadlines. Absent if there are none.
+	MoreDeadlines *int64 `json:"more_deadlines,omitempty"`
+
 	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
 	// 6.
 	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
+
+	// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // Operation: A bulk operation, with its progress.
@@ -2898,6 +2999,10 @@ type Operation struct {
 
 	// Number of matched items that remain.
 	Left int64 `json:"left"`
+
+	// In a dry run, how many of the `matched` schedules would stay unchanged because manifests manage them. Absent if
+	// none.
+	Managed *int64 `json:"managed,omitempty"`
 
 	// Number of items that matched at the start.
 	Matched int64 `json:"matched"`
@@ -3089,6 +3194,13 @@ type Overview struct {
 	// The 20 most severe problems.
 	Concerns []Concern `json:"concerns"`
 
+	// The nearest deadlines that are not listed as problems, up to 20. Absent if there are none.
+	Deadlines []Deadline `json:"deadlines,omitempty"`
+
+	// The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
+	// limited to some tenants or queues.
+	DifferingSettings []DifferingSettings `json:"differing_settings,omitempty"`
+
 	// Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
 	// queues.
 	Hour *Activity `json:"hour"`
@@ -3099,9 +3211,15 @@ type Overview struct {
 	// Number of further problems that are not listed.
 	More int64 `json:"more"`
 
+	// The number of further deadlines. Absent if there are none.
+	MoreDeadlines *int64 `json:"more_deadlines,omitempty"`
+
 	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
 	// 6.
 	PausedSchedules *int64 `json:"paused_schedules,omitempty"`
+
+	// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // ParentResult: The outcome of an execution that another one ran after.
@@ -4477,6 +4595,9 @@ const RollPrevious Roll = "previous"
 
 // RotateToken: Request body of `:rotate`.
 type RotateToken struct {
+	// From 1s to 3650d.
+	ExpiresIn *Span `json:"expires_in,omitempty"`
+
 	// From 0s to 30d.
 	KeepOld *Span `json:"keep_old,omitempty"`
 }
@@ -5423,6 +5544,9 @@ type Token struct {
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
 
+	// The token or person who created this token, or its invitation. Absent if that is not known.
+	CreatedBy *string `json:"created_by,omitempty"`
+
 	// When the token expires. `null` if it does not.
 	ExpiresAt *time.Time `json:"expires_at"`
 
@@ -5664,6 +5788,9 @@ type Worker struct {
 	// The queues named in the worker's last claim. `*` means every queue.
 	Queues []string `json:"queues"`
 
+	// `active`, `draining`, or `silent` if the worker has stopped making requests. More may be added.
+	State *string `json:"state,omitempty"`
+
 	// The id that the worker sends in its claims.
 	WorkerID string `json:"worker_id"`
 }
@@ -5788,6 +5915,17 @@ type GetBackupStatusOptions struct {
 // attempt failed.
 func (c Calls) GetBackupStatus(ctx context.Context, options *GetBackupStatusOptions) (*BackupStatus, error) {
 	return fetch[BackupStatus](ctx, c, "GET", "/v1/cluster/backup/status", nil, options)
+}
+
+// ConfirmBackupsOffOptions has the optional parameters of [Calls.ConfirmBackupsOff].
+type ConfirmBackupsOffOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// ConfirmBackupsOff sends POST /v1/cluster/backup:confirm-off. Confirms that scheduled backups were switched off on
+// purpose. The next scheduled backup makes them expected again.
+func (c Calls) ConfirmBackupsOff(ctx context.Context, options *ConfirmBackupsOffOptions) (*BackupStatus, error) {
+	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:confirm-off", nil, options)
 }
 
 // GetConnectionOptions has the optional parameters of [Calls.GetConnection].
@@ -6113,6 +6251,8 @@ type PutKindBrakeOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
@@ -6552,6 +6692,21 @@ func (c Calls) AcknowledgeProblem(ctx context.Context, problemID string, options
 	return send(ctx, c, "POST", at("/v1/problems/%s:acknowledge", problemID), nil, options, nil)
 }
 
+// AcknowledgeProblemsOptions has the optional parameters of [Calls.AcknowledgeProblems].
+type AcknowledgeProblemsOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// AcknowledgeProblems sends POST /v1/problems:acknowledge. Acknowledges up to 1,000 problems by queue, cause or
+// age. Each is hidden until it happens again.
+func (c Calls) AcknowledgeProblems(ctx context.Context, body AcknowledgeProblems, options *AcknowledgeProblemsOptions) (*AcknowledgedProblems, error) {
+	return fetch[AcknowledgedProblems](ctx, c, "POST", "/v1/problems:acknowledge", body, options)
+}
+
 // ListProvidersOptions has the optional parameters of [Calls.ListProviders].
 type ListProvidersOptions struct {
 	Consistency string `query:"consistency"`
@@ -6671,6 +6826,8 @@ type PutQueueBrakeOptions struct {
 
 	Reason string `query:"reason"`
 
+	Force bool `query:"force"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
@@ -6684,6 +6841,8 @@ type PutDeadLetterLimitOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
@@ -6722,6 +6881,8 @@ type PutLogLimitOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
@@ -7762,6 +7923,8 @@ type PutIndexedLabelsOptions struct {
 
 	Reason string `query:"reason"`
 
+	Force bool `query:"force"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
@@ -7805,6 +7968,8 @@ type PutKeyOptions struct {
 
 	Reason string `query:"reason"`
 
+	Force bool `query:"force"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
@@ -7832,6 +7997,8 @@ type PutKeyBrakeOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
@@ -8393,8 +8560,8 @@ type RotateTokenOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RotateToken sends POST /v1/tokens/{token}:rotate. Replaces a token's secret. The old secret, and the tokens
-// derived with it, expire after `keep_old`.
+// RotateToken sends POST /v1/tokens/{token}:rotate. Replaces a token's secret, and optionally its expiry. The old
+// secret, and the tokens derived with it, expire after `keep_old`.
 func (c Calls) RotateToken(ctx context.Context, tokenID string, body *RotateToken, options *RotateTokenOptions) (*NewToken, error) {
 	return fetch[NewToken](ctx, c, "POST", at("/v1/tokens/%s:rotate", tokenID), body, options)
 }

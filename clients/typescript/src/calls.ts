@@ -13,6 +13,32 @@ export interface CallParts {
   headers?: Record<string, string | undefined>;
 }
 
+/** A request to acknowledge the problems that match all of its filters. */
+export interface AcknowledgeProblems {
+  /** Must be true if the request has no `queue`, `cause` or `older_than`. */
+  all?: boolean | null;
+  /** Only problems with this cause, such as `failed` or `missed_host`. */
+  cause?: string | null;
+  /** Only problems that began at least this long ago, such as `30d`. A problem without `since` does not match. */
+  older_than?: Span | null;
+  /** Only problems whose jobs are all in this queue. */
+  queue?: string | null;
+  /** A reason for the audit log, at most 1 KiB. */
+  reason?: string | null;
+  /** Only this tenant's problems. It must be combined with `all` or another filter. */
+  tenant?: string | null;
+}
+
+/** The result of acknowledging several problems. */
+export interface AcknowledgedProblems {
+  /** The number of problems that this request acknowledged. A replayed response has 0. */
+  acknowledged: number;
+  /** The number of further matching problems, beyond the limit of one request. Send a new request for them. */
+  more: number;
+  /** The number of matching problems that are always listed, or that the token may not acknowledge. */
+  skipped: number;
+}
+
 /** Counts of executions in a period of one or more minutes. */
 export interface Activity {
   /** Executions that were dead-lettered or expired. */
@@ -165,7 +191,10 @@ export interface AuditRecord {
   actor: string;
   /** When the change was made, by the cluster's clock. */
   at: Instant;
-  /** The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads. */
+  /**
+   * The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
+   * if the token cannot read payloads.
+   */
   detail: string | null;
   /** For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`. */
   filter: string | null;
@@ -234,6 +263,8 @@ export interface BackupStatus {
   age_ms: number | null;
   /** Why the latest attempt failed; `null` if it succeeded. */
   error: string | null;
+  /** Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem. */
+  expected?: boolean;
   /** The name of that backup. */
   name: string | null;
   /** The node that took that backup. */
@@ -415,6 +446,8 @@ export interface CalendarStatus {
   schedules: number;
   /** When this definition was written. */
   updated_at: Instant;
+  /** A warning if the calendar's list of dates ends within two weeks, or has ended. Absent otherwise. */
+  warnings?: Warning[];
 }
 
 /** Request body of `:cancel`; optional. */
@@ -1066,8 +1099,36 @@ export interface DeadLetterStats {
   max: number | null;
 }
 
+/** Something that stops working within two weeks, or has stopped. */
+export interface Deadline {
+  /** When it ends. */
+  at: Instant;
+  /** The notice, as a sentence. */
+  detail: string;
+  /** What ends: `token`, `calendar` or `tzdata`. More may be added. */
+  kind: string;
+  /** The name of the token, the calendar or the time zone release. */
+  name: string;
+  /** What to do about it. */
+  next_step: string;
+  /** Whether that time has passed. */
+  passed: boolean;
+  /** The tenant of a calendar; otherwise `null`. */
+  tenant: string | null;
+}
+
 /** How a cron expression is read. */
 export type Dialect = "unix" | "quartz" | "eventbridge";
+
+/** The settings in which a node differs from the leader, although they should be the same on every node. */
+export interface DifferingSettings {
+  /** The names of the settings, such as `backup.schedule`. */
+  keys: string[];
+  /** The leader's `node_id`. */
+  leader: number;
+  /** The node's `node_id`. */
+  node: number;
+}
 
 /** A change to a managed resource that was not made through its manifest. */
 export interface Drift {
@@ -1525,6 +1586,11 @@ export interface Host {
    * worker's labels and queues.
    */
   shared: boolean;
+  /**
+   * `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
+   * connected. More may be added.
+   */
+  state?: string | null;
   /** The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one. */
   version?: string | null;
 }
@@ -1665,10 +1731,19 @@ export interface JobRuns {
 export interface JoinSettings {
   /** With `node`: the certificate authority's certificate and private key, in PEM. */
   authority: string | null;
+  /**
+   * With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
+   * uses its default one.
+   */
+  backup?: string | null;
   /** With `node`: the `cluster_name`. */
   cluster_name: string | null;
   /** With `node`: the keys of `[http_calls]`, in TOML. */
   http_calls: string | null;
+  /** With `node`: the files that the settings refer to, which must be copied by hand. */
+  left_out_files?: string[];
+  /** With `node`: the leader's other configuration keys that do not have their default values. */
+  left_out_settings?: string[];
   /** For a node, except in a check: its `node_id`. */
   node: number | null;
   /** For a node: the peer addresses of the running members. */
@@ -1949,7 +2024,10 @@ export type LostReason =
 export interface Manifest {
   /** Free text by which policies can select the resource, such as `prod`. */
   class?: string | null;
-  /** For a schedule: keep it, but paused, or disabled at its provider. */
+  /**
+   * For a schedule: keep it, but paused, or disabled at its provider. A paused schedule is listed as a problem, unless
+   * it has the label `punctual.disabled-reason`.
+   */
   disabled?: boolean | null;
   /**
    * For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
@@ -1963,11 +2041,11 @@ export interface Manifest {
   /** For an external job: fields of `spec` that may differ at the provider without counting as drift. */
   ignore_fields?: string[] | null;
   /**
-   * The kind of object. A request can also use `Channel`. In responses, a channel has no `kind`, and its `name` is
-   * `Channel/tenant/name`; requests can use that form too.
+   * The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
+   * `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
    */
   kind: ResourceKind | null;
-  /** The object's name. For a schedule, a calendar or a channel, write `tenant/name`. */
+  /** The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`. */
   name: string;
   /** When the resource is pruned, keep the object and stop managing it, instead of deleting it. */
   orphan?: boolean | null;
@@ -2160,8 +2238,9 @@ export interface Notify {
    * breakers have `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a
    * circuit breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a
    * circuit breaker. A tenant also has `problems`, which sends one message when a problem of `/v1/problems` opens and
-   * one when it closes. Add `cluster_problems` (which needs a token for all tenants), `daily_reminder` or `recommended`
-   * (the recommended rules, which include reminders) to extend it.
+   * one when it closes. Add `cluster_problems` (which needs a token for all tenants), `daily_reminder`, `daily_digest`
+   * (one message a day in place of the reminders) or `recommended` (the recommended rules, which include reminders) to
+   * extend it.
    */
   on?: string[] | null;
   /** The queue for the notifications. */
@@ -2276,12 +2355,18 @@ export interface OpenProblem {
 export interface OpenProblems {
   /** The number of open problems that are acknowledged, whether or not they are listed. */
   acknowledged?: number;
+  /** The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none. */
+  deadlines?: Deadline[];
   /** The problems, most severe first. */
   items: OpenProblem[];
   /** The number of further problems that are not listed. */
   more: number;
+  /** The number of further deadlines. Absent if there are none. */
+  more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
+  /** Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels. */
+  warnings?: Warning[];
 }
 
 /** A bulk operation, with its progress. */
@@ -2314,6 +2399,11 @@ export interface Operation {
   jitter?: Span | null;
   /** Number of matched items that remain. */
   left: number;
+  /**
+   * In a dry run, how many of the `matched` schedules would stay unchanged because manifests manage them. Absent if
+   * none.
+   */
+  managed?: number | null;
   /** Number of items that matched at the start. */
   matched: number;
   /** The operation pauses itself when more than this percentage of its executions fail their first attempt. */
@@ -2461,6 +2551,13 @@ export interface OverlapPolicy {
 export interface Overview {
   /** The 20 most severe problems. */
   concerns: Concern[];
+  /** The nearest deadlines that are not listed as problems, up to 20. Absent if there are none. */
+  deadlines?: Deadline[];
+  /**
+   * The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
+   * limited to some tenants or queues.
+   */
+  differing_settings?: DifferingSettings[];
   /**
    * Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
    * queues.
@@ -2470,8 +2567,12 @@ export interface Overview {
   minutes: Activity[];
   /** Number of further problems that are not listed. */
   more: number;
+  /** The number of further deadlines. Absent if there are none. */
+  more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
+  /** Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels. */
+  warnings?: Warning[];
 }
 
 /** The outcome of an execution that another one ran after. */
@@ -3541,6 +3642,8 @@ export type Roll = "next" | "previous";
 
 /** Request body of `:rotate`. */
 export interface RotateToken {
+  /** From 1s to 3650d. */
+  expires_in?: Span | null;
   /** From 0s to 30d. */
   keep_old?: Span | null;
 }
@@ -4305,6 +4408,8 @@ export interface Token {
   collections?: string[] | null;
   /** When it was created. */
   created_at: Instant | null;
+  /** The token or person who created this token, or its invitation. Absent if that is not known. */
+  created_by?: string | null;
   /** When the token expires. `null` if it does not. */
   expires_at: Instant | null;
   /** For a person whose groups add up: the permissions of each group. The other fields then show only a part of them. */
@@ -4495,6 +4600,8 @@ export interface Worker {
   polling: number;
   /** The queues named in the worker's last claim. `*` means every queue. */
   queues: string[];
+  /** `active`, `draining`, or `silent` if the worker has stopped making requests. More may be added. */
+  state?: string | null;
   /** The id that the worker sends in its claims. */
   worker_id: string;
 }
@@ -4595,6 +4702,11 @@ export abstract class Calls {
     } = {},
   ): Promise<BackupStatus> {
     return this.call("GET", "/v1/cluster/backup/status", { query: options });
+  }
+
+  /** Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again. */
+  confirmBackupsOff(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
+    return this.call("POST", "/v1/cluster/backup:confirm-off", { query: options });
   }
 
   /** Shows the nodes' URLs and the certificate authority of a cluster that `punctual init` created. */
@@ -4823,6 +4935,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<Brake> {
@@ -5208,6 +5321,23 @@ export abstract class Calls {
     );
   }
 
+  /** Acknowledges up to 1,000 problems by queue, cause or age. Each is hidden until it happens again. */
+  acknowledgeProblems(
+    body: AcknowledgeProblems,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<AcknowledgedProblems> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      "/v1/problems:acknowledge",
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** Lists providers. */
   listProviders(
     options: {
@@ -5314,6 +5444,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<Brake> {
@@ -5332,6 +5463,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<DeadLetterLimit> {
@@ -5366,6 +5498,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<LogLimit> {
@@ -6348,6 +6481,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<IndexedLabels> {
@@ -6392,6 +6526,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<KeyLimits> {
@@ -6423,6 +6558,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<Brake> {
@@ -6988,7 +7124,10 @@ export abstract class Calls {
     return this.call("DELETE", `/v1/tokens/${part(token)}`, { query: options });
   }
 
-  /** Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`. */
+  /**
+   * Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire after
+   * `keep_old`.
+   */
   rotateToken(
     token: string,
     body?: RotateToken,

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from typing import Any, Literal, Optional
 
 from .calls import (
+    AcknowledgeProblems,
+    AcknowledgedProblems,
     AddMember,
     AdvanceClock,
     AppendLogs,
@@ -263,6 +265,12 @@ class AsyncCalls:
             "/v1/cluster/backup/status",
             query={"consistency": consistency, "min_index": min_index},
         )
+
+    async def confirm_backups_off(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected
+        again.
+        """
+        return await self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
 
     async def get_connection(
         self,
@@ -554,6 +562,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -561,7 +570,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/kinds/{_part(kind)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -985,6 +994,23 @@ class AsyncCalls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    async def acknowledge_problems(
+        self,
+        body: AcknowledgeProblems,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> AcknowledgedProblems:
+        """Acknowledges up to 1,000 problems by queue, cause or age. Each is hidden until it happens again."""
+        return await self.call(
+            "POST",
+            "/v1/problems:acknowledge",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def list_providers(
         self,
         *,
@@ -1105,6 +1131,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -1112,7 +1139,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/queues/{_part(queue)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -1123,6 +1150,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> DeadLetterLimit:
         """Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current
@@ -1132,7 +1160,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/queues/{_part(queue)}/dead-letter-limit",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -1161,6 +1189,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> LogLimit:
         """Sets how much of each attempt's log a queue keeps; `{}` restores the default."""
@@ -1168,7 +1197,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/queues/{_part(queue)}/log-limit",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -2281,6 +2310,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> IndexedLabels:
         """Sets the labels that are indexed for fast searches. Existing executions are indexed in the background."""
@@ -2288,7 +2318,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/indexed-labels",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -2331,6 +2361,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> KeyLimits:
         """Sets the limits of a concurrency key, over all queues of the tenant."""
@@ -2338,7 +2369,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -2365,6 +2396,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -2372,7 +2404,7 @@ class AsyncCalls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -3003,7 +3035,9 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`."""
+        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire
+        after `keep_old`.
+        """
         return await self.call(
             "POST",
             f"/v1/tokens/{_part(token)}:rotate",

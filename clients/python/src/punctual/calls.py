@@ -11,6 +11,34 @@ if TYPE_CHECKING:
     from typing_extensions import NotRequired
 
 
+class AcknowledgeProblems(TypedDict):
+    """A request to acknowledge the problems that match all of its filters."""
+
+    all: NotRequired[bool | None]
+    """Must be true if the request has no `queue`, `cause` or `older_than`."""
+    cause: NotRequired[str | None]
+    """Only problems with this cause, such as `failed` or `missed_host`."""
+    older_than: NotRequired[Span | None]
+    """Only problems that began at least this long ago, such as `30d`. A problem without `since` does not match."""
+    queue: NotRequired[str | None]
+    """Only problems whose jobs are all in this queue."""
+    reason: NotRequired[str | None]
+    """A reason for the audit log, at most 1 KiB."""
+    tenant: NotRequired[str | None]
+    """Only this tenant's problems. It must be combined with `all` or another filter."""
+
+
+class AcknowledgedProblems(TypedDict):
+    """The result of acknowledging several problems."""
+
+    acknowledged: int
+    """The number of problems that this request acknowledged. A replayed response has 0."""
+    more: int
+    """The number of further matching problems, beyond the limit of one request. Send a new request for them."""
+    skipped: int
+    """The number of matching problems that are always listed, or that the token may not acknowledge."""
+
+
 # Counts of executions in a period of one or more minutes.
 Activity = TypedDict("Activity", {
     "failed": "int",
@@ -165,7 +193,9 @@ class AuditRecord(TypedDict):
     at: Instant
     """When the change was made, by the cluster's clock."""
     detail: str | None
-    """The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads."""
+    """The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
+    if the token cannot read payloads.
+    """
     filter: str | None
     """For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`."""
     id: str
@@ -221,6 +251,8 @@ class BackupStatus(TypedDict):
     """The age of that backup in milliseconds."""
     error: str | None
     """Why the latest attempt failed; `null` if it succeeded."""
+    expected: NotRequired[bool]
+    """Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem."""
     name: str | None
     """The name of that backup."""
     node: int | None
@@ -402,6 +434,8 @@ class CalendarStatus(TypedDict):
     """Number of schedules that use the calendar."""
     updated_at: Instant
     """When this definition was written."""
+    warnings: NotRequired[list[Warning]]
+    """A warning if the calendar's list of dates ends within two weeks, or has ended. Absent otherwise."""
 
 
 class Cancel(TypedDict):
@@ -1040,8 +1074,38 @@ class DeadLetterStats(TypedDict):
     """Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit."""
 
 
+class Deadline(TypedDict):
+    """Something that stops working within two weeks, or has stopped."""
+
+    at: Instant
+    """When it ends."""
+    detail: str
+    """The notice, as a sentence."""
+    kind: str
+    """What ends: `token`, `calendar` or `tzdata`. More may be added."""
+    name: str
+    """The name of the token, the calendar or the time zone release."""
+    next_step: str
+    """What to do about it."""
+    passed: bool
+    """Whether that time has passed."""
+    tenant: str | None
+    """The tenant of a calendar; otherwise `null`."""
+
+
 # How a cron expression is read.
 Dialect = Literal["unix", "quartz", "eventbridge"]
+
+
+class DifferingSettings(TypedDict):
+    """The settings in which a node differs from the leader, although they should be the same on every node."""
+
+    keys: list[str]
+    """The names of the settings, such as `backup.schedule`."""
+    leader: int
+    """The leader's `node_id`."""
+    node: int
+    """The node's `node_id`."""
 
 
 # A change to a managed resource that was not made through its manifest.
@@ -1511,6 +1575,10 @@ class Host(TypedDict):
     """Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
     worker's labels and queues.
     """
+    state: NotRequired[str | None]
+    """`online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
+    connected. More may be added.
+    """
     version: NotRequired[str | None]
     """The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one."""
 
@@ -1646,10 +1714,18 @@ class JoinSettings(TypedDict):
 
     authority: str | None
     """With `node`: the certificate authority's certificate and private key, in PEM."""
+    backup: NotRequired[str | None]
+    """With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
+    uses its default one.
+    """
     cluster_name: str | None
     """With `node`: the `cluster_name`."""
     http_calls: str | None
     """With `node`: the keys of `[http_calls]`, in TOML."""
+    left_out_files: NotRequired[list[str]]
+    """With `node`: the files that the settings refer to, which must be copied by hand."""
+    left_out_settings: NotRequired[list[str]]
+    """With `node`: the leader's other configuration keys that do not have their default values."""
     node: int | None
     """For a node, except in a check: its `node_id`."""
     peers: list[str]
@@ -2145,8 +2221,8 @@ class Notify(TypedDict):
     default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
     default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
     message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
-    token for all tenants), `daily_reminder` or `recommended` (the recommended rules, which include reminders) to
-    extend it.
+    token for all tenants), `daily_reminder`, `daily_digest` (one message a day in place of the reminders) or
+    `recommended` (the recommended rules, which include reminders) to extend it.
     """
     queue: NotRequired[str | None]
     """The queue for the notifications."""
@@ -2263,12 +2339,18 @@ class OpenProblems(TypedDict):
 
     acknowledged: NotRequired[int]
     """The number of open problems that are acknowledged, whether or not they are listed."""
+    deadlines: NotRequired[list[Deadline]]
+    """The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none."""
     items: list[OpenProblem]
     """The problems, most severe first."""
     more: int
     """The number of further problems that are not listed."""
+    more_deadlines: NotRequired[int | None]
+    """The number of further deadlines. Absent if there are none."""
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
+    warnings: NotRequired[list[Warning]]
+    """Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels."""
 
 
 # A bulk operation, with its progress.
@@ -2287,6 +2369,7 @@ Operation = TypedDict("Operation", {
     "hold_until": "Instant | None",
     "jitter": "NotRequired[Span | None]",
     "left": "int",
+    "managed": "NotRequired[int | None]",
     "matched": "int",
     "max_failed": "int",
     "operation": "str | None",
@@ -2417,6 +2500,12 @@ class Overview(TypedDict):
 
     concerns: list[Concern]
     """The 20 most severe problems."""
+    deadlines: NotRequired[list[Deadline]]
+    """The nearest deadlines that are not listed as problems, up to 20. Absent if there are none."""
+    differing_settings: NotRequired[list[DifferingSettings]]
+    """The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
+    limited to some tenants or queues.
+    """
     hour: Activity | None
     """Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
     queues.
@@ -2425,8 +2514,12 @@ class Overview(TypedDict):
     """Activity by minute, oldest first. The last minute is incomplete."""
     more: int
     """Number of further problems that are not listed."""
+    more_deadlines: NotRequired[int | None]
+    """The number of further deadlines. Absent if there are none."""
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
+    warnings: NotRequired[list[Warning]]
+    """Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels."""
 
 
 class ParentResult(TypedDict):
@@ -3547,6 +3640,8 @@ Roll = Literal["next", "previous"]
 class RotateToken(TypedDict):
     """Request body of `:rotate`."""
 
+    expires_in: NotRequired[Span | None]
+    """From 1s to 3650d."""
     keep_old: NotRequired[Span | None]
     """From 0s to 30d."""
 
@@ -4326,6 +4421,8 @@ class Token(TypedDict):
     """
     created_at: Instant | None
     """When it was created."""
+    created_by: NotRequired[str | None]
+    """The token or person who created this token, or its invitation. Absent if that is not known."""
     expires_at: Instant | None
     """When the token expires. `null` if it does not."""
     grants: NotRequired[list[TokenGrant] | None]
@@ -4530,6 +4627,8 @@ class Worker(TypedDict):
     """Number of the worker's claims that are waiting for work."""
     queues: list[str]
     """The queues named in the worker's last claim. `*` means every queue."""
+    state: NotRequired[str | None]
+    """`active`, `draining`, or `silent` if the worker has stopped making requests. More may be added."""
     worker_id: str
     """The id that the worker sends in its claims."""
 
@@ -4869,6 +4968,12 @@ class Calls:
         """Shows the last good scheduled backup, and why the latest attempt failed."""
         return self.call("GET", "/v1/cluster/backup/status", query={"consistency": consistency, "min_index": min_index})
 
+    def confirm_backups_off(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected
+        again.
+        """
+        return self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
+
     def get_connection(
         self,
         *,
@@ -5151,6 +5256,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -5158,7 +5264,7 @@ class Calls:
             "PUT",
             f"/v1/kinds/{_part(kind)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -5547,6 +5653,23 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def acknowledge_problems(
+        self,
+        body: AcknowledgeProblems,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> AcknowledgedProblems:
+        """Acknowledges up to 1,000 problems by queue, cause or age. Each is hidden until it happens again."""
+        return self.call(
+            "POST",
+            "/v1/problems:acknowledge",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def list_providers(
         self,
         *,
@@ -5667,6 +5790,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -5674,7 +5798,7 @@ class Calls:
             "PUT",
             f"/v1/queues/{_part(queue)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -5685,6 +5809,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> DeadLetterLimit:
         """Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current
@@ -5694,7 +5819,7 @@ class Calls:
             "PUT",
             f"/v1/queues/{_part(queue)}/dead-letter-limit",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -5723,6 +5848,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> LogLimit:
         """Sets how much of each attempt's log a queue keeps; `{}` restores the default."""
@@ -5730,7 +5856,7 @@ class Calls:
             "PUT",
             f"/v1/queues/{_part(queue)}/log-limit",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -6843,6 +6969,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> IndexedLabels:
         """Sets the labels that are indexed for fast searches. Existing executions are indexed in the background."""
@@ -6850,7 +6977,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/indexed-labels",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -6893,6 +7020,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> KeyLimits:
         """Sets the limits of a concurrency key, over all queues of the tenant."""
@@ -6900,7 +7028,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -6927,6 +7055,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
         """Sets the circuit breaker; mode `off` removes it."""
@@ -6934,7 +7063,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -7559,7 +7688,9 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`."""
+        """Replaces a token's secret, and optionally its expiry. The old secret, and the tokens derived with it, expire
+        after `keep_old`.
+        """
         return self.call(
             "POST",
             f"/v1/tokens/{_part(token)}:rotate",
