@@ -125,6 +125,10 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
         spec.remove("kind").filter(|kind| kind == crontab::KIND)?;
         let payload = spec.remove("payload")?;
         spec.insert("command".to_owned(), payload);
+        // With the field `command`, the default would be to skip overlapping runs.
+        let overlap = spec.entry("overlap").or_insert_with(|| json!({}));
+        let policy = overlap.as_object_mut()?.entry("policy");
+        policy.or_insert_with(|| "allow".into());
         // The server derives these labels from the command.
         if let Some(Value::Object(labels)) = spec.get_mut("requires") {
             labels.retain(|name, _| ![USER_LABEL, OWN_USER_LABEL.0].contains(&name.as_str()));
@@ -315,7 +319,8 @@ mod tests {
     fn a_user_replaces_that_of_the_original() {
         let job = json!({"cron": "5 4 * * *", "user": "www", "command": "date", "sql": "select 1"});
         let of_database = of_pg_cron(&job, "UTC", "q", "db");
-        for spec in [of_crontab(&job, "UTC", "q").unwrap(), of_database] {
+        let of_line = of_crontab(&job, "UTC", "q").unwrap();
+        for (spec, overlap) in [(of_line, "allow"), (of_database, "buffer")] {
             let moved = Manifest {
                 spec: Json::from_stored(spec.to_string().as_bytes()),
                 ..Manifest::default()
@@ -323,6 +328,7 @@ mod tests {
             let new = with_command_field(&moved, Some("ada")).unwrap();
             let spec: Value = new.spec.parse().unwrap();
             assert_eq!(spec["command"]["user"], "ada");
+            assert_eq!(spec["overlap"]["policy"], overlap);
             assert!(
                 spec["payload"].is_null() && spec["requires"].is_null(),
                 "{spec}"
