@@ -144,7 +144,7 @@ async fn every_setting_reaches_an_empty_cluster_or_has_a_reason() {
     }
     let said = run(
         &source,
-        "punctual export plain 2>&1; punctual export all --all-settings",
+        "punctual export plain 2>&1; punctual export all --all-settings 2>&1",
     );
     for text in [
         "`brake` of Queue/q, ConcurrencyKey/t/.db/../main é, JobKind/Mail:send/v2;",
@@ -152,6 +152,8 @@ async fn every_setting_reaches_an_empty_cluster_or_has_a_reason() {
         "`log_limit` of Queue/q;",
         "`indexed_labels` of Tenant/t;",
         "`max_leased` of ConcurrencyKey/t/",
+        "the circuit breaker of Queue/q has `mode: manual`",
+        "Queue/q (and 2 more) contains the URL or headers of `notify.http`",
     ] {
         assert!(said.contains(text), "{text}\nis not in\n{said}");
     }
@@ -202,6 +204,11 @@ async fn declared_schedules_and_credentials_are_named_or_left_out() {
            punctual plan clean -c c --adopt --format md --hide-credentials > comment 2>&1 # exit code 2
            test $(grep -c 'LIVESECRET\|shows a credential' comment) = 0
            grep -F '"(hidden)" -> "${chat_url}"' comment
-           grep 'warning: Channel/default/chat: .*chat_url' comment"#,
+           grep 'warning: Channel/default/chat: .*chat_url' comment
+           echo '{kind: Queue, name: q, spec: {brake: {notify: {http: {url: "https://example.com/LIVESECRET"}}}}}' > q.yaml
+           punctual plan q.yaml -c q --format md > comment 2> notes # exit code 2
+           grep 'warning: the plan shows a credential of Queue/q' notes
+           punctual plan q.yaml -c q --format md --hide-credentials > comment # exit code 2
+           grep -F 'spec.brake.notify.http.url: "(hidden)"' comment"#,
     );
 }

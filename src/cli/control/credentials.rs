@@ -1,4 +1,5 @@
-//! Finds the credentials in channels' definitions, because exported files and plans end up in git and in pull requests.
+//! Finds the credentials of channels and of other notifications, because exported files and plans end up in git and in
+//! pull requests.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,9 @@ use punctual_wire::{ChangeAction, Json, Manifest, PlanChange};
 const PLAIN_HEADERS: [&str; 3] = ["accept", "content-type", "user-agent"];
 /// A field of a webhook's template holds a credential if its name contains one of these.
 const SECRET_WORDS: [&str; 5] = ["token", "key", "secret", "password", "authorization"];
+
+/// Where a `spec` can have the request of a notification without a channel.
+const WEBHOOKS: [&str; 3] = ["notify.http", "brake.notify.http", "breaker.notify.http"];
 
 fn is_literal(value: &Value) -> bool {
     value.as_str().is_some_and(|text| !text.contains("${"))
@@ -50,6 +54,35 @@ fn is_credential(path: &str, value: &Value) -> bool {
         _ if path == "body" => value.as_str().is_some_and(text_has_credential),
         _ => matches!(path, "key" | "password") && is_literal(value),
     }
+}
+
+/// Whether the field of any `spec` at `path` holds a credential of a notification without a channel.
+fn is_webhook_credential(path: &str, value: &Value) -> bool {
+    let inner = |prefix: &&str| path.strip_prefix(*prefix)?.strip_prefix('.');
+    let found = WEBHOOKS.iter().find_map(inner);
+    found.is_some_and(|path| is_credential(path, value))
+}
+
+/// Warns about the exported notifications without a channel. Their URLs cannot be replaced by secrets as a whole.
+pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
+    let has_credential = |manifest: &&Manifest| {
+        manifest.spec.text().contains("\"http\"") && {
+            let mut spec: Value = manifest.spec.parse().unwrap_or_default();
+            let all = fields(String::new(), &mut spec);
+            all.iter().any(|(path, it)| is_webhook_credential(path, it))
+        }
+    };
+    let mut found = manifests.iter().filter(has_credential);
+    let (kind, name) = found.next()?.resource()?;
+    let more = match found.count() {
+        0 => String::new(),
+        count => format!(" (and {count} more)"),
+    };
+    Some(format!(
+        "warning: the file of {}/{name}{more} contains the URL or headers of `notify.http`; if they are secret, notify a \
+         channel instead, or write '${{NAME}}' in place of the secret part",
+        kind.as_str()
+    ))
 }
 
 /// Warns about the credentials in exported channels. With `replaces`, refers to secrets instead.
@@ -120,17 +153,20 @@ fn secret_name(channel: &str, path: &str, taken: &mut BTreeSet<(String, String)>
     name
 }
 
-/// The old and new values of a change that are credentials of a channel.
+/// The old and new values of a change that are credentials.
 fn credentials_in(change: &mut PlanChange) -> Vec<&mut Json> {
-    let is_channel = change.resource.starts_with("Channel/");
+    let is_secret: fn(&str, &Value) -> bool = match change.resource.starts_with("Channel/") {
+        true => is_credential,
+        false => is_webhook_credential,
+    };
     let mut found = Vec::new();
-    for field in change.fields.iter_mut().filter(|_| is_channel) {
+    for field in &mut change.fields {
         let path = field.path.strip_prefix("spec.").unwrap_or_default();
         for value in [&mut field.before, &mut field.after] {
             // A plan shows a template as one value.
             let mut parsed: Value = value.parse().unwrap_or_default();
             let parts = fields(path.to_owned(), &mut parsed);
-            if parts.iter().any(|(path, it)| is_credential(path, it)) {
+            if parts.iter().any(|(path, it)| is_secret(path, it)) {
                 found.push(value);
             }
         }
@@ -138,14 +174,14 @@ fn credentials_in(change: &mut PlanChange) -> Vec<&mut Json> {
     found
 }
 
-/// Masks the credentials of channels in a plan that is about to be printed.
+/// Masks the credentials in a plan that is about to be printed.
 pub(super) fn mask(plan: &mut Plan) {
     for value in plan.changes.iter_mut().flat_map(credentials_in) {
         *value = Json::from_stored(b"\"(hidden)\"");
     }
 }
 
-/// Names each channel whose credentials the printed plan shows.
+/// Names each resource whose credentials the printed plan shows.
 pub(super) fn warn(plan: &mut Plan, output: &Output) {
     for change in &mut plan.changes {
         let shows_fields = !matches!(change.action, ChangeAction::Delete | ChangeAction::Release);

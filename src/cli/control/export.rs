@@ -198,7 +198,9 @@ impl ExportArgs {
         for note in of_owners
             .chain(settings::warnings(&left_out))
             .chain(feed)
+            .chain(manifests.iter().filter_map(settings::engaged_warning))
             .chain(of_channels)
+            .chain(credentials::webhook_warning(&manifests))
         {
             output.note(&note);
         }

@@ -139,7 +139,7 @@ pub(super) struct PlanArgs {
     /// Output format for the plan.
     #[arg(long, value_enum, default_value_t)]
     format: PlanFormat,
-    /// Mask the credentials of channels in the printed plan: URLs, keys, passwords and headers.
+    /// Mask the credentials of channels and other notifications in the printed plan: URLs, keys, passwords and headers.
     #[arg(long)]
     hide_credentials: bool,
 }

@@ -210,6 +210,19 @@ fn may_have_webhook(brake: &Value) -> bool {
     brake["notify"].is_object() && brake["notify"]["kind"].is_null()
 }
 
+/// Warns if a manifest has a circuit breaker that was engaged by hand, which is rarely meant to last.
+pub(super) fn engaged_warning(manifest: &Manifest) -> Option<String> {
+    let (kind, name) = manifest.resource()?;
+    let has_brake = Setting::of(kind).contains(&Setting::Brake);
+    let spec: Value = has_brake.then(|| manifest.spec.parse().ok())??;
+    (spec["brake"]["mode"] == "manual").then(|| {
+        format!(
+            "warning: the circuit breaker of {} has `mode: manual`, so its file holds the jobs back wherever you apply it",
+            ResourceName::new(kind, name)
+        )
+    })
+}
+
 /// One warning for each field, with the resources that have it.
 pub(super) fn warnings(left_out: &[LeftOut]) -> Vec<String> {
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
