@@ -19,13 +19,13 @@ fn retiring_a_host_names_the_schedules_that_still_target_it() {
         (vec![rejected], "more schedules may target db1"),
         (vec![NONE], ""),
     ] {
-        let server = serve(&[&[RETIRED], pages.as_slice()].concat());
+        let server = serve(&[&[RETIRED, NONE], pages.as_slice()].concat());
         let (code, out, err) = punctual(&server.url, &["host", "retire", "db1"]);
         assert_eq!((code, out.as_str()), (0, "retired host db1\n"));
         assert!(err.contains(note), "{err}");
         assert_eq!(err.is_empty(), note.is_empty(), "{err}");
-        assert_eq!(server.seen.lock().len(), 1 + pages.len());
-        assert!(server.request(1).0.contains("host=db1"));
+        assert_eq!(server.seen.lock().len(), 2 + pages.len());
+        assert!(server.request(2).0.contains("host=db1"));
     }
 }
 

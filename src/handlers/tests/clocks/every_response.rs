@@ -58,6 +58,8 @@ const UNSEEN: &[&str] = &[
     "listUnmanagedJobs",
     // Its times are not converted: see `Run::record`.
     "listAuditChain",
+    // It has times only on a node with a backup schedule, and then the same as the backup status.
+    "confirmBackupsOff",
 ];
 
 /// The times in one response, each with its JSON pointer.
