@@ -16,9 +16,9 @@ use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_model::label_index::LabelState;
 use punctual_model::log::PutLogLimit;
 use punctual_model::policy::RateLimit;
+use punctual_state::control::settings_revision;
 use punctual_state::desired_state::document::strip;
 pub use punctual_state::desired_state::settings::Setting;
-use punctual_state::desired_state::settings::revision;
 use punctual_state::memory::MemoryState;
 use punctual_validate::convert::queue::key_limits;
 use punctual_validate::convert::{circuit_breaker, label_name, policy};
@@ -227,5 +227,5 @@ pub fn observe(state: &MemoryState, name: &ResourceName) -> Option<(Revision, Va
         .concurrency_key()
         .and_then(|(tenant, key)| state.keys.get(&(*state.tenant_numbers.get(&tenant)?, key)));
     let spec = row.map_or_else(|| json!({}), |it| key_out(it.max_leased, it.rate.as_ref()));
-    Some((revision(state, name)?, spec))
+    Some((settings_revision(state, name)?, spec))
 }

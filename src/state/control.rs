@@ -21,7 +21,7 @@ mod resources;
 mod tests;
 
 pub(crate) use quota::check_schedule_quota;
-pub use registry::ResourceRegistry;
+pub use registry::{ResourceRegistry, settings_revision};
 
 use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;

@@ -2,10 +2,9 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::desired_state::settings;
 use crate::memory::{MemoryState, read};
 use punctual_base::fault::Fault;
-use punctual_base::ids::TenantId;
+use punctual_base::ids::{Revision, TenantId};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{
@@ -227,9 +226,23 @@ impl ResourceRegistry<'_> {
             ResourceKind::Channel => name
                 .channel()
                 .and_then(|(tenant, id)| Some(state.channel(&tenant, &id)?.revision)),
-            ResourceKind::ConcurrencyKey | ResourceKind::JobKind => settings::revision(state, name),
+            ResourceKind::ConcurrencyKey | ResourceKind::JobKind => settings_revision(state, name),
             ResourceKind::Policy | ResourceKind::Provider => None,
         };
         Ok(revision.map_or(ChangeBase::Absent, ChangeBase::Unmanaged))
     }
+}
+
+/// The revision of a concurrency key or job kind; `None` unless it has limits or a circuit breaker. Only the breaker
+/// stores a revision.
+#[must_use]
+pub fn settings_revision(state: &MemoryState, name: &ResourceName) -> Option<Revision> {
+    let limits = name.concurrency_key().and_then(|(tenant, key)| {
+        let row = state
+            .keys
+            .get(&(*state.tenant_numbers.get(&tenant)?, key))?;
+        (row.max_leased.is_some() || row.rate.is_some()).then(Revision::default)
+    });
+    let breaker = state.breakers.get(&name.brake_scope()?);
+    breaker.map(|row| row.revision).or(limits)
 }

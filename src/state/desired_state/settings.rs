@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::de::IgnoredAny;
 
-use crate::memory::MemoryState;
-use punctual_base::ids::Revision;
-use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_model::control::ResourceKind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Setting {
@@ -51,18 +49,4 @@ impl Setting {
         }
         settings
     }
-}
-
-/// The revision of a concurrency key or job kind; `None` unless it has limits or a circuit breaker. Only the breaker
-/// stores a revision.
-#[must_use]
-pub fn revision(state: &MemoryState, name: &ResourceName) -> Option<Revision> {
-    let limits = name.concurrency_key().and_then(|(tenant, key)| {
-        let row = state
-            .keys
-            .get(&(*state.tenant_numbers.get(&tenant)?, key))?;
-        (row.max_leased.is_some() || row.rate.is_some()).then(Revision::default)
-    });
-    let breaker = state.breakers.get(&name.brake_scope()?);
-    breaker.map(|row| row.revision).or(limits)
 }
