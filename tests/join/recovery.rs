@@ -22,8 +22,10 @@ impl Machine {
         format!("--recovery-key-file {}", on.path(name))
     }
 
-    fn back_up(&self) -> String {
-        let backup = self.json(&format!("backup create {}", self.path("manual")));
+    fn back_up(&self, to: &Self) -> String {
+        // Unlike `backup create`, this waits for a node that is starting.
+        self.run("queue list");
+        let backup = self.json(&format!("backup create {}", to.path("manual")));
         backup["path"].as_str().expect("a path").to_owned()
     }
 
@@ -114,7 +116,7 @@ async fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
     let [machine, safe] = [(); 2].map(|()| Machine::new());
     machine.fails("init --backups", "not a node");
     let node = machine.start(INIT);
-    let plain = machine.back_up();
+    let plain = machine.back_up(&safe);
     assert!(!fs::exists(format!("{plain}/state/recovery.age")).expect("a backup"));
     drop(node);
 
@@ -138,7 +140,7 @@ async fn an_existing_cluster_gets_a_key_and_a_new_authority_replaces_it() {
             all.flatten().any(|it| opens(&it.path()))
         };
         until(is_backed_up).await;
-        let backup = machine.back_up();
+        let backup = machine.back_up(&safe);
         machine.run(&format!("backup verify {backup} {key}"));
         machine.fails(&format!("backup verify {} {key}", earlier.0), earlier.1);
         earlier = (backup, "does not open this backup");
@@ -194,8 +196,7 @@ fn a_backup_of_the_settings_directory_is_restored_file_by_file() {
     old.write("backup-defaults.toml", &defaults);
     old.write("rclone.conf", "secret");
     let _node = old.start(INIT);
-    let backup = old.json(&format!("backup create {}", safe.path("manual")));
-    let backup = backup["path"].as_str().expect("a path");
+    let backup = old.back_up(&safe);
     new.run(&format!("{INIT} {} --restore {backup} {key}", new.ports));
     assert_eq!(new.read("rclone.conf"), "secret");
     assert!(new.read("backup-defaults.toml").ends_with(&files(&new)));
