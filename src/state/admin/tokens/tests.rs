@@ -146,19 +146,22 @@ fn uses_and_denials_are_noted() {
 
 #[test]
 fn a_token_that_expired_in_use_is_kept_while_it_is_reported() {
-    let mut world = StateFixture::new();
-    let end = world.now.plus(Millis::days(30));
-    put(&mut world, "used", until(spec(1), end));
-    put(&mut world, "unused", until(spec(2), end));
-    world.admin(AdminCommand::NoteAccess(NoteAccess {
-        used: vec![id("used")],
-        denied: Vec::new(),
-        drained: Vec::new(),
-    }));
-    for (days, name, secret, is_kept) in [(43, "a", 3, true), (1, "b", 4, false)] {
-        world.advance(Millis::days(days));
-        put(&mut world, name, spec(secret));
-        assert_eq!(world.state.tokens.contains_key("used"), is_kept);
-        assert!(!world.state.tokens.contains_key("unused"));
+    for level in [6, 7] {
+        let mut world = StateFixture::new();
+        world.raise_level(level);
+        let end = world.now.plus(Millis::days(30));
+        put(&mut world, "used", until(spec(1), end));
+        put(&mut world, "unused", until(spec(2), end));
+        world.admin(AdminCommand::NoteAccess(NoteAccess {
+            used: vec![id("used")],
+            denied: Vec::new(),
+            drained: Vec::new(),
+        }));
+        for (days, name, secret, is_kept) in [(43, "a", 3, level == 7), (1, "b", 4, false)] {
+            world.advance(Millis::days(days));
+            put(&mut world, name, spec(secret));
+            assert_eq!(world.state.tokens.contains_key("used"), is_kept);
+            assert!(!world.state.tokens.contains_key("unused"));
+        }
     }
 }
