@@ -253,7 +253,7 @@ async fn saving_what_cannot_be_delivered_warns_and_a_missing_worker_is_not_ready
         .body;
     let details = [0, 1].map(|i| submitted["warnings"][i]["detail"].clone());
     assert_eq!(details, ["http.url: no", "notify.http.url: no"]);
-    body["rule"] = json!({"every": "30d"});
+    body["rule"] = json!({"every": "1d"});
     let saved = node
         .ask("PUT", PING, &body.to_string())
         .await

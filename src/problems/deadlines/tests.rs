@@ -35,7 +35,9 @@ fn a_token_in_use_has_a_deadline_until_shortly_after_its_expiry() {
         ("ada@example.com", None, 0, Some(80), 80, QUIET),
     ] {
         let token = Token {
-            id: TokenId::new(name).unwrap(),
+            id: TokenId::new(name)
+                .or_else(|_| TokenId::of_identity(name))
+                .unwrap(),
             spec: TokenSpec {
                 parent: parent.map(|it| TokenId::new(it).unwrap()),
                 expires_at: Some(day(90)),

@@ -86,7 +86,7 @@ impl Site {
             "expires in turn" => {
                 self.send(
                     "POST executions",
-                    json!({"kind": "first", "queue": "q", "priority": 1}),
+                    json!({"kind": "first", "queue": "q", "priority": 9}),
                 )
                 .await;
                 let first = self.claim().await;
@@ -94,8 +94,10 @@ impl Site {
                 self.report(&first, "complete").await;
             }
             "is given back" => {
-                self.give_back(9 * 24 * 60).await;
-                self.pass(25 * 60).await;
+                for minutes in [12 * 60, 12 * 60, 90] {
+                    self.give_back(12 * 60).await;
+                    self.pass(minutes).await;
+                }
             }
             other => panic!("{other}"),
         }
@@ -188,7 +190,11 @@ async fn jobs_that_are_given_back_for_a_day_are_one_problem_under_the_recommende
 #[tokio::test(start_paused = true)]
 async fn a_history_without_old_dead_letters_is_searched_only_once() {
     let site = Site::with(rarely()).await;
-    site.node.cluster.pass(10_000).await;
+    // The leader declares the dead letters grouped only once there is a history.
+    site.submit(1).await;
+    site.work_off().await;
+    site.pass(1).await;
+    site.node.cluster.pass(20_000).await;
     let watch = crate::watch_problems(std::sync::Arc::clone(&site.node.api));
     let _two_rounds = tokio::time::timeout(std::time::Duration::from_secs(12), watch).await;
     let seen = site.node.api.problems.observations.lock().clone();

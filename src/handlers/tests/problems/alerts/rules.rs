@@ -364,10 +364,7 @@ async fn a_host_that_joins_a_failing_run_with_another_error_is_news() {
     for (error, lines) in [
         (None, &["all on a failed: no tape"][..]),
         (Some("no tape"), &[]),
-        (
-            Some("no space"),
-            &["all on b failed 3 times in a row: no space"],
-        ),
+        (Some("no space"), &["all on b failed: no space"]),
     ] {
         site.post("schedules/all:trigger").await;
         site.node.cluster.pass(2_000).await;
