@@ -20,6 +20,9 @@ const OUTSIDE: [(&str, &str); 3] = [
     ("/v1/tzdata", "data that follows the time zone database"),
 ];
 
+/// The fields that only report a state, although their schemas do not say so: an index's progress and a key's pause.
+const REPORTED: [&str; 2] = ["building", "paused"];
+
 /// The schemas that a manifest holds as they are, so that a new field needs no further work.
 const HELD_WHOLE: [&str; 6] = [
     "Tenant", "Queue", "Calendar", "Channel", "Schedule", "Notify",
@@ -126,6 +129,7 @@ fn check_coverage(document: &Value) {
         let missing: BTreeSet<_> = (fields.expect("fields").iter())
             .filter(|(field, schema)| schema["readOnly"] != true && body[field.as_str()].is_null())
             .map(|(field, _)| field)
+            .filter(|field| !REPORTED.contains(&field.as_str()))
             .collect();
         assert!(
             missing.is_empty() || HELD_WHOLE.contains(&name),
