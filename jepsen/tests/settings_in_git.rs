@@ -181,7 +181,8 @@ async fn every_setting_reaches_an_empty_cluster_or_has_a_reason() {
            punctual export later -c c --all-settings
            cp -r rest/. later
            diff -r all later
-           punctual adopt later -c c -o json > plan
+           punctual adopt later -c c -o json > plan 2> notes
+           test $(grep -c warning: notes) = 0
            test $(grep -c '"path"' plan) = 0"#,
     );
 }
