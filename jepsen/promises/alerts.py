@@ -38,9 +38,11 @@ class Inbox:
     def _note(self, problem: str, event: Json) -> None:
         if event["event"] == "recovered":
             self.open.pop(problem, None)
-        else:
+            return
+        self.received.append(event["error"])
+        # News names a job or an error within a problem, and no recovery follows it.
+        if problem != "news":
             self.open[problem] = event["error"]
-            self.received.append(event["error"])
 
     def differences(self, problems: list[Json]) -> list[str]:
         """A pending problem needs no alert yet, but it may have one already."""
