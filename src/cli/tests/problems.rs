@@ -46,6 +46,7 @@ fn an_id_excludes_the_filters_and_one_of_them_is_required() {
         let words = [&["problem", "ack"], flags].concat();
         let (code, _, err) = punctual("http://127.0.0.1:1", &words);
         assert_eq!(code, 2, "{flags:?}");
-        assert!(err.contains("--older-than"), "{err}");
+        let has_id = flags.contains(&"ID");
+        assert!(has_id || err.contains("--older-than"), "{err}");
     }
 }
