@@ -16,7 +16,9 @@ from nodes import Node, wait_for
 # The parts of the memory budget that hold lasting things, as opposed to caches and requests in progress.
 LASTING_PARTS = ("definitions", "queues", "leases")
 CACHES = ("store", "raft")
-STATUS_REPEATS = 7
+REPEATS = 7
+# A test build's allocators keep each thread's freed memory, which would hide a leak or look like one.
+PROMPT_FREES = {"MIMALLOC_PURGE_DELAY": "0", "MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": "65536"}
 
 
 @dataclass
@@ -70,14 +72,10 @@ def cpu_ns(node: Node) -> dict[str, int]:
 
 
 def status_ms(node: Node) -> float:
-    """The server's CPU time for `punctual status`. Background work only adds to it, so this takes the least."""
-
-    def once() -> float:
-        before = cpu_ns(node)
-        node.cli("status")
-        return sum(time - before.get(thread, 0) for thread, time in cpu_ns(node).items()) / 1e6
-
-    return min(once() for _ in range(STATUS_REPEATS))
+    """The server's CPU time for `punctual status`."""
+    before = cpu_ns(node)
+    node.cli("status")
+    return sum(time - before.get(thread, 0) for thread, time in cpu_ns(node).items()) / 1e6
 
 
 def rows(node: Node) -> dict[str, float]:
@@ -89,25 +87,33 @@ def rows(node: Node) -> dict[str, float]:
         return {"checked rows": sum(checked.values()), "stored rows": stored_rows(backup)}
 
 
+def used_bytes(series: dict[str, float], parts: tuple[str, ...]) -> float:
+    return sum(series[f'punctual_memory_used_bytes{{part="{part}"}}'] for part in parts)
+
+
+def process_mib(node: Node) -> float:
+    """The process's memory without its caches."""
+    caches = used_bytes(metrics(node), CACHES)
+    anonymous = int(Path(f"/proc/{node.process.pid}/status").read_text().split("\nRssAnon:")[1].split()[0]) * 1024
+    return (anonymous - caches) / 2**20
+
+
 def measure(company: Company) -> Sample:
     node = company.node
     node.wait_for_erasure(company.now)
     wait_for("pruned history", lambda: metrics(node)["punctual_history_pruning_backlog_seconds"] == 0)
     series = metrics(node)
-
-    def used(parts: tuple[str, ...]) -> float:
-        return sum(series[f'punctual_memory_used_bytes{{part="{part}"}}'] for part in parts)
-
-    anonymous = int(Path(f"/proc/{node.process.pid}/status").read_text().split("\nRssAnon:")[1].split()[0]) * 1024
     values = {
         **rows(node),
-        "counted KiB": used(LASTING_PARTS) / 2**10,
-        "process MiB": (anonymous - used(CACHES)) / 2**20,
+        "counted KiB": used_bytes(series, LASTING_PARTS) / 2**10,
         "series": len(series),
     }
+    # Background work only adds to these two, so take the least of each.
+    times, sizes = zip(*((status_ms(node), process_mib(node)) for _ in range(REPEATS)), strict=True)
+    values["process MiB"] = min(sizes)
     problems = node.request("GET", "/v1/problems?limit=1")
     kept = company.made + Counter(problem=len(problems["items"]) + problems["more"])
-    return Sample(company.day, kept, values, status_ms(node))
+    return Sample(company.day, kept, values, min(times))
 
 
 def excess(earlier: Sample, later: Sample) -> Iterator[str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from breakages import WAYS, Channel, Way, minutes_until_named
 from company import CYCLE_DAYS, Company
-from growth import Sample, excess, measure, slowdown
+from growth import PROMPT_FREES, Sample, excess, measure, slowdown
 from nodes import Node
 
 # A message may come this much later than it did on the first day.
@@ -80,7 +80,7 @@ class Run:
             elif company.day % 7 == 1:
                 way = WAYS[company.week % len(WAYS)]
                 self.break_a_job(way, self.first_day_minutes[way] + GRACE_MINUTES)
-            elif company.day % CYCLE_DAYS == 0:
+            elif company.day == CYCLE_DAYS or (company.day >= SETTLED_DAY and company.day % CYCLE_DAYS == 0):
                 self.check_resources()
             company.sleep()
 
@@ -97,6 +97,7 @@ def main() -> None:
         node = Node(Path(folder, "node"))
         # A node counts its memory only if it has a limit.
         node.settings += ["dev = true", 'clock = "manual"', 'memory_limit = "256MiB"']
+        node.environment |= PROMPT_FREES
         node.start()
         try:
             node.wait_until_ready()
