@@ -84,6 +84,17 @@ def command_fails_on_a_host(company: Company, number: int) -> Breakage:
     return Breakage(["backup", error])
 
 
+def one_off_command_fails_quietly(company: Company, number: int) -> Breakage:
+    """All such failures have the same kind, queue and error."""
+    program = f"export-{word(number)}"
+    job = {"command": {"argv": [program], "host": "db"}}
+    company.node.request("POST", JOBS, job)
+    company.work()
+    company.node.request("POST", JOBS, job)
+    company.work(lambda lease: failure("exit status 1") if program in json.dumps(lease) else as_planned(lease))
+    return Breakage([program])
+
+
 def schedule_keeps_retrying(company: Company, number: int) -> Breakage:
     name, error = schedule_name(number), new_error(number)
     company.node.request("POST", f"{TENANT}/schedules/{name}:trigger")
@@ -114,6 +125,7 @@ WAYS: list[Way] = [
     schedule_fails,
     one_off_job_fails,
     command_fails_on_a_host,
+    one_off_command_fails_quietly,
     schedule_keeps_retrying,
     schedule_loses_its_workers,
 ]
