@@ -24,6 +24,8 @@ def init(binary: str, home: Path, *words: str | Path) -> bytes:
 def serving(binary: str, home: Path) -> Iterator[None]:
     with subprocess.Popen([binary, "serve", "--config", home / "punctual.toml"], stderr=subprocess.DEVNULL) as node:
         try:
+            # Unlike `backup create`, this waits for a node that is starting.
+            run(binary, home, "queue", "list")
             yield
         finally:
             node.kill()
@@ -50,6 +52,8 @@ def main(old: str, new: str, folder: Path) -> None:
         init(old, folder / name, "--restore", source)
         with serving(old, folder / name):
             run(old, folder / name, "schedule", "get", "precious")
+            (folder / "again.tar").write_bytes(run(old, folder / name, "backup", "create", "-"))
+        run(old, folder / name, "backup", "restore", folder / "again.tar", "--dev", "--data-dir", folder / f"{name}-again")
     with serving(old, home):
         run(old, home, "schedule", "get", "precious")
     print("the release restores the data of a complete backup, and still runs the node that took it")
