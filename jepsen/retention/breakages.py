@@ -43,11 +43,12 @@ class Channel(ThreadingHTTPServer):
 
     def has_heard(self, words: list[str]) -> bool:
         with self.lock:
-            return any(all(it in text for it in words) and is_problem(text) for text in self.messages)
+            return any(all(it in text for it in words) and is_prompt(text) for text in self.messages)
 
 
-def is_problem(message: str) -> bool:
-    return bool(json.loads(message)["event"] == "problem")
+def is_prompt(message: str) -> bool:
+    """The daily digest is due at the same time of day as the breakage, but is not caused by it."""
+    return json.loads(message)["event"] == "problem" and '"digest"' not in message
 
 
 @dataclass

@@ -91,26 +91,23 @@ def used_bytes(series: dict[str, float], parts: tuple[str, ...]) -> float:
     return sum(series[f'punctual_memory_used_bytes{{part="{part}"}}'] for part in parts)
 
 
-def process_mib(node: Node) -> float:
-    """The process's memory without its caches."""
-    caches = used_bytes(metrics(node), CACHES)
+def memory(node: Node) -> dict[str, float]:
+    series = metrics(node)
     anonymous = int(Path(f"/proc/{node.process.pid}/status").read_text().split("\nRssAnon:")[1].split()[0]) * 1024
-    return (anonymous - caches) / 2**20
+    return {
+        "counted KiB": used_bytes(series, LASTING_PARTS) / 2**10,
+        "process MiB": (anonymous - used_bytes(series, CACHES)) / 2**20,
+    }
 
 
 def measure(company: Company) -> Sample:
     node = company.node
     node.wait_for_erasure(company.now)
     wait_for("pruned history", lambda: metrics(node)["punctual_history_pruning_backlog_seconds"] == 0)
-    series = metrics(node)
-    values = {
-        **rows(node),
-        "counted KiB": used_bytes(series, LASTING_PARTS) / 2**10,
-        "series": len(series),
-    }
-    # Background work only adds to these two, so take the least of each.
-    times, sizes = zip(*((status_ms(node), process_mib(node)) for _ in range(REPEATS)), strict=True)
-    values["process MiB"] = min(sizes)
+    values = {"series": float(len(metrics(node))), **rows(node)}
+    # Background work only adds to time and memory, so take the least of each.
+    times, sizes = zip(*((status_ms(node), memory(node)) for _ in range(REPEATS)), strict=True)
+    values |= {name: min(it[name] for it in sizes) for name in sizes[0]}
     problems = node.request("GET", "/v1/problems?limit=1")
     kept = company.made + Counter(problem=len(problems["items"]) + problems["more"])
     return Sample(company.day, kept, values, min(times))
