@@ -1,4 +1,4 @@
-"""A release restores the data of this build's complete backup, and `age` decrypts the rest. Usage: complete_backup.py OLD NEW"""
+"""A release restores the data of a complete backup, and `age` decrypts the rest. Usage: complete_backup.py OLD NEW"""
 
 import json
 import shutil
@@ -17,7 +17,9 @@ def run(binary: str, home: Path, *words: str | Path) -> bytes:
 
 
 def init(binary: str, home: Path, *words: str | Path) -> bytes:
-    return run(binary, home, "init", "--address", "127.0.0.1", "--port", str(free_port()), "--peer-port", str(free_port()), *words)
+    return run(
+        binary, home, "init", "--address", "127.0.0.1", "--port", str(free_port()), "--peer-port", str(free_port()), *words
+    )
 
 
 @contextmanager

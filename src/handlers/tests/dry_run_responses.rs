@@ -19,7 +19,11 @@ const MUTE: &str = r#"{"duration":"2h"}"#;
 /// depends on. [`UNCOMPARED`] lists the other writes.
 pub(super) const WRITES: &[(&str, &str, &str)] = &[
     ("POST", "/v1/problems/{problem}:acknowledge", ""),
-    ("POST", "/v1/problems:acknowledge", r#"{"cause":"missed_host"}"#),
+    (
+        "POST",
+        "/v1/problems:acknowledge",
+        r#"{"cause":"missed_host"}"#,
+    ),
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
     ("POST", "/v1/tenants/acme:pause", r#"{"reason":"audit"}"#),
