@@ -193,7 +193,8 @@ impl Case {
         let mut all = Vec::from_iter(earlier);
         let recent = recent.into_iter();
         all.extend(recent.map(|job| Self::of_failed_job(problem, job, is_mixed)));
-        if all.is_empty() {
+        // All programs share the kind of a command, so their count is not that of the latest one.
+        if all.is_empty() && jobs.job != command_job::KIND {
             first.line = text::first_line(problem, "");
         }
         all.push(first);

@@ -138,6 +138,9 @@ async fn another_program_or_status_is_news_once_even_if_it_is_not_the_latest() {
         let news = is_news.then(|| format!("{program} failed: exit status {status}"));
         assert_eq!(site.titles().await, Vec::from_iter(news));
     }
+    site.pass(2 * 60).await;
+    fail("payroll", 1).await;
+    assert_eq!(site.titles().await, ["payroll failed: exit status 1"]);
     // Retention removes the dead letters, and with them the programs' names.
     assert_eq!(site.idle(3, 50 * 24 * 60).await, NONE);
 }
