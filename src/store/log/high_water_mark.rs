@@ -3,10 +3,17 @@
 //! The mark reveals that a disk has silently lost synced data. One flipped bit in a write-ahead log makes RocksDB drop
 //! everything after it, and the node would then forget votes and entries that other nodes rely on.
 //!
+//! The mark changes every second, and replacing a file writes about 65 KB to the disk. So the file is overwritten in
+//! place. A power cut could tear that write, so `witness-spare` gets the same record first.
+//!
 //! Invariants:
 //! 1. The mark never exceeds the log: it is raised only after a sync, and is lowered and synced before a truncation.
 //! 2. The mark can stop a node, but never changes its log.
+//! 3. Only one of the two files has an unsynced write at any time.
+//! 4. The spare is read only if `witness` is damaged. Older releases do not update the spare, so it can be too high.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -17,6 +24,8 @@ use super::{LogStatus, LogVote};
 use punctual_base::fault::Fault;
 use punctual_base::framing::fields::{Reader, Writer};
 
+const FILE: &str = "witness";
+const SPARE: &str = "witness-spare";
 const FORMAT: u8 = 0xA9;
 const VERSION: u8 = 1;
 
@@ -130,6 +139,33 @@ fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
     Ok(record)
 }
 
+/// Reads the mark, and repairs `witness` from the spare if it is damaged.
+fn load(directory: &Path) -> Result<Witnessed, Fault> {
+    let path = directory.join(FILE);
+    let Some(bytes) = atomic_file::read(&path)? else {
+        return Ok(Witnessed::default());
+    };
+    let damage = match decode(&bytes) {
+        Err(damage @ Fault::Corrupt(_)) => damage,
+        decoded => return decoded,
+    };
+    let spare = atomic_file::read(&directory.join(SPARE))?.ok_or(damage)?;
+    let record = decode(&spare)?;
+    atomic_file::replace(&path, &spare)?;
+    Ok(record)
+}
+
+/// Overwrites the start of a file and syncs it. The file system needs no journal commit if the length stays the same.
+fn overwrite(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)
+        .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_data()))
+        .map_err(|e| Fault::storage(format!("write {}", path.display()), e))
+}
+
 #[derive(Default)]
 struct HighWaterPositions {
     /// The position that is durable in the log.
@@ -140,30 +176,27 @@ struct HighWaterPositions {
 
 /// A file with the vote and last index that this node's log is known to have reached.
 pub struct LogHighWaterMark {
-    path: PathBuf,
+    directory: PathBuf,
     values: Mutex<HighWaterPositions>,
-    /// Locked while the file is written, so that a concurrent `raise` cannot undo a `lower`.
-    file: Mutex<()>,
+    /// The length of the record that this process wrote last. Locked while the files are written, so that a concurrent
+    /// `raise` cannot undo a `lower`.
+    length: Mutex<Option<usize>>,
 }
 
 impl LogHighWaterMark {
     /// Opens the file in `directory`. The directory must exist.
     ///
     /// # Errors
-    /// [`Fault::Corrupt`] if the file is damaged. Treat that as data loss.
+    /// [`Fault::Corrupt`] if the file and its spare are both damaged. Treat that as data loss.
     pub fn open(directory: &Path) -> Result<Self, Fault> {
-        let path = directory.join("witness");
-        let written = match atomic_file::read(&path)? {
-            Some(bytes) => decode(&bytes)?,
-            None => Witnessed::default(),
-        };
+        let written = load(directory)?;
         Ok(Self {
-            path,
+            directory: directory.to_owned(),
             values: Mutex::new(HighWaterPositions {
                 durable: written,
                 written,
             }),
-            file: Mutex::new(()),
+            length: Mutex::new(None),
         })
     }
 
@@ -176,7 +209,9 @@ impl LogHighWaterMark {
             vote: status.vote,
             last: status.last.map(|p| p.index),
         };
-        atomic_file::replace(&directory.join("witness"), &encode(&record))
+        let bytes = encode(&record);
+        atomic_file::replace(&directory.join(SPARE), &bytes)?;
+        atomic_file::replace(&directory.join(FILE), &bytes)
     }
 
     /// Checks that the log has reached the position in the file.
@@ -209,7 +244,7 @@ impl LogHighWaterMark {
     /// # Errors
     /// [`Fault::Storage`].
     pub fn raise(&self) -> Result<(), Fault> {
-        let _one_at_a_time = self.file.lock();
+        let mut length = self.length.lock();
         let record = {
             let values = self.values.lock();
             if values.durable == values.written {
@@ -217,7 +252,7 @@ impl LogHighWaterMark {
             }
             values.durable
         };
-        self.write(record)
+        self.write(record, &mut length)
     }
 
     /// Durably lowers the stored index to at most `after`, before the log is truncated. Blocks on disk I/O.
@@ -225,7 +260,7 @@ impl LogHighWaterMark {
     /// # Errors
     /// [`Fault::Storage`]. The log must then not be truncated.
     pub fn lower(&self, after: Option<u64>) -> Result<(), Fault> {
-        let _one_at_a_time = self.file.lock();
+        let mut length = self.length.lock();
         let record = {
             let mut values = self.values.lock();
             values.durable.last = values.durable.last.min(after);
@@ -236,11 +271,21 @@ impl LogHighWaterMark {
             record.last = after;
             record
         };
-        self.write(record)
+        self.write(record, &mut length)
     }
 
-    fn write(&self, record: Witnessed) -> Result<(), Fault> {
-        atomic_file::replace(&self.path, &encode(&record))?;
+    fn write(&self, record: Witnessed, length: &mut Option<usize>) -> Result<(), Fault> {
+        let bytes = encode(&record);
+        // The first write makes new files, because a backup of the stopped node may have hard links to the old ones.
+        let is_in_place = length.take() == Some(bytes.len());
+        for name in [SPARE, FILE] {
+            let path = self.directory.join(name);
+            match is_in_place {
+                true => overwrite(&path, &bytes)?,
+                false => atomic_file::replace(&path, &bytes)?,
+            }
+        }
+        *length = Some(bytes.len());
         self.values.lock().written = record;
         Ok(())
     }
@@ -252,6 +297,8 @@ fn format_optional(number: Option<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::log::Position;
 
@@ -323,20 +370,94 @@ mod tests {
         Ok(())
     }
 
+    fn raise_to(witness: &LogHighWaterMark, last: u64) {
+        witness.observe(status(3, last).vote, Some(last));
+        witness.raise().unwrap();
+    }
+
+    fn stored_index(directory: &Path) -> Option<u64> {
+        LogHighWaterMark::open(directory).unwrap().written().last
+    }
+
     #[test]
-    fn damaged_record_is_found() -> Result<(), Fault> {
-        let dir = tempfile::tempdir().map_err(fault)?;
-        let witness = LogHighWaterMark::open(dir.path())?;
-        witness.observe(status(3, 10).vote, Some(10));
-        witness.raise()?;
-        let path = dir.path().join("witness");
-        let good = std::fs::read(&path).map_err(fault)?;
+    fn damage_to_both_files_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        raise_to(&LogHighWaterMark::open(dir.path()).unwrap(), 10);
+        let [path, spare] = [FILE, SPARE].map(|name| dir.path().join(name));
+        let good = fs::read(&path).unwrap();
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 4;
-            std::fs::write(&path, &bad).map_err(fault)?;
+            fs::write(&path, &bad).unwrap();
+            fs::write(&spare, &bad).unwrap();
+            assert!(LogHighWaterMark::open(dir.path()).is_err(), "byte {at}");
+            fs::remove_file(&spare).unwrap();
             assert!(LogHighWaterMark::open(dir.path()).is_err(), "byte {at}");
         }
-        Ok(())
+    }
+
+    #[test]
+    fn a_torn_write_of_either_file_loses_no_stored_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, spare] = [FILE, SPARE].map(|name| dir.path().join(name));
+        let witness = LogHighWaterMark::open(dir.path()).unwrap();
+        raise_to(&witness, 10);
+        let old = fs::read(&path).unwrap();
+        raise_to(&witness, 300);
+        let new = fs::read(&spare).unwrap();
+        let halves = (0..new.len()).map(|at| [&new[..at], &old[at..]].concat());
+        let tears = halves.chain([vec![0; new.len()], Vec::new()]);
+        for torn in tears.filter(|torn| *torn != old && *torn != new) {
+            fs::write(&spare, &torn).unwrap();
+            fs::write(&path, &old).unwrap();
+            assert_eq!(stored_index(dir.path()), Some(10));
+
+            fs::write(&spare, &new).unwrap();
+            fs::write(&path, &torn).unwrap();
+            assert_eq!(stored_index(dir.path()), Some(300));
+            assert_eq!(fs::read(&path).unwrap(), new, "repaired");
+        }
+    }
+
+    #[test]
+    fn only_the_first_write_and_a_new_length_replace_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, link] = [FILE, "link"].map(|name| dir.path().join(name));
+        let is_replaced_by = |change: &dyn Fn()| {
+            fs::hard_link(&path, &link).unwrap();
+            change();
+            let is_replaced = fs::read(&link).unwrap() != fs::read(&path).unwrap();
+            fs::remove_file(&link).unwrap();
+            is_replaced
+        };
+        raise_to(&LogHighWaterMark::open(dir.path()).unwrap(), 10);
+        let witness = LogHighWaterMark::open(dir.path()).unwrap();
+        assert!(is_replaced_by(&|| raise_to(&witness, 11)));
+        assert!(!is_replaced_by(&|| raise_to(&witness, 12)));
+        assert_eq!(stored_index(dir.path()), Some(12));
+        assert!(!is_replaced_by(&|| witness.lower(Some(5)).unwrap()));
+        assert_eq!(stored_index(dir.path()), Some(5));
+        assert!(is_replaced_by(&|| witness.lower(None).unwrap()));
+        assert_eq!(stored_index(dir.path()), None);
+    }
+
+    #[test]
+    fn older_releases_can_read_and_lower_the_mark() {
+        // Entry 2 in term 1, from a release that has no spare.
+        let released =
+            b"\xa9\x01\x01\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x01\x02\0\0\0\0\0\0\0\
+            \xd1\x68\x3e\xaa\xab\x8f\x15\x35";
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE);
+        let witness = LogHighWaterMark::open(dir.path()).unwrap();
+        for last in [1, 2] {
+            witness.observe(status(1, last).vote, Some(last));
+            witness.raise().unwrap();
+        }
+        assert_eq!(fs::read(&path).unwrap(), released);
+
+        raise_to(&witness, 10);
+        fs::write(&path, released).unwrap();
+        assert_eq!(stored_index(dir.path()), Some(2));
     }
 }
