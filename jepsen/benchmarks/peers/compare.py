@@ -8,6 +8,7 @@ count of unfinished jobs. The systems take turns in each round, and the table sh
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
 import statistics
@@ -16,6 +17,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, NamedTuple
 
@@ -23,6 +25,7 @@ from processes import (
     ENVIRONMENT,
     PATIENCE_SECONDS,
     SAMPLE_SECONDS,
+    cpu_seconds,
     exit_on_sigterm,
     free_ports,
     redis_command,
@@ -104,17 +107,16 @@ def watch(backlog: Callable[[], int], total: int, worker: subprocess.Popen[bytes
     raise RuntimeError("the worker ended, or finished no job")
 
 
-def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
-    submit_rate, jobs, took = one_pass(system, installed, seconds, seconds)
-    # A fast worker can run out of jobs early.
-    while took < seconds:
-        _, more_jobs, longer = one_pass(system, installed, seconds / 2, seconds - took)
-        jobs, took = jobs + more_jobs, took + longer
-    return {"submit": submit_rate, "run": jobs / took}
+class Server(NamedTuple):
+    pid: int
+    port: int
+    #: The command and the environment of the system's driver.
+    driver: list[str]
+    environment: dict[str, str]
 
 
-def one_pass(system: System, installed: Path, seconds: float, run_seconds: float) -> tuple[float, int, float]:
-    """Submits for `seconds`, then works for up to `run_seconds`. Returns the submission rate and the result of `watch`."""
+@contextlib.contextmanager
+def serving(system: System, installed: Path, directory: str) -> Iterator[Server]:
     [port] = free_ports(1)
     if system.backlog:
         command = redis_command(installed, port)
@@ -122,17 +124,46 @@ def one_pass(system: System, installed: Path, seconds: float, run_seconds: float
         command = [os.environ["PUNCTUAL_BIN"], "serve", "--dev", "--listen", f"127.0.0.1:{port}", "--data-dir", "data"]
     interpreter = installed / "celery/bin/python" if system.name == "celery" else sys.executable
     node, python = ["node", str(installed / "drivers.mjs")], [str(interpreter), str(Path(__file__).with_name("drivers.py"))]
-    driver = [*(node if system.is_node else python), system.name]
     for_driver = {**ENVIRONMENT, "PUNCTUAL_SERVER": f"http://127.0.0.1:{port}", "REDIS_PORT": str(port)}
-    # Not in /tmp, which is often in memory, where a sync costs nothing.
-    with tempfile.TemporaryDirectory(dir=installed) as directory, started(command, ENVIRONMENT, directory) as server:
+    with started(command, ENVIRONMENT, directory) as server:
         wait_for_port(port, server)
-        limit = 2 * seconds + PATIENCE_SECONDS
-        submit_rate = float(subprocess.check_output([*driver, "submit", str(seconds)], env=for_driver, timeout=limit))
-        backlog = backlog_reader(system, port)
-        total = backlog()
-        with started([*driver, "work"], for_driver, directory) as worker:
-            return submit_rate, *watch(backlog, total, worker, run_seconds)
+        yield Server(server.pid, port, [*(node if system.is_node else python), system.name], for_driver)
+
+
+class Pass(NamedTuple):
+    submit_rate: float
+    submit_cpu_per_job: float
+    finished: int
+    run_seconds: float
+    run_cpu: float
+
+
+def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
+    """The jobs per second, and the server's CPU time per job."""
+    passes = [one_pass(system, installed, seconds, seconds)]
+    # A fast worker can run out of jobs early.
+    while (took := sum(one.run_seconds for one in passes)) < seconds:
+        passes.append(one_pass(system, installed, seconds / 2, seconds - took))
+    jobs = sum(one.finished for one in passes)
+    return {
+        "submit": passes[0].submit_rate,
+        "run": jobs / took,
+        "submit_cpu_us": 1e6 * passes[0].submit_cpu_per_job,
+        "run_cpu_us": 1e6 * sum(one.run_cpu for one in passes) / jobs,
+    }
+
+
+def one_pass(system: System, installed: Path, seconds: float, run_seconds: float) -> Pass:
+    """Submits for `seconds`, then works for up to `run_seconds`."""
+    # Not in /tmp, which is often in memory, where a sync costs nothing.
+    with tempfile.TemporaryDirectory(dir=installed) as directory, serving(system, installed, directory) as server:
+        at_start, submit = cpu_seconds([server.pid]), [*server.driver, "submit", str(seconds)]
+        submit_rate = float(subprocess.check_output(submit, env=server.environment, timeout=2 * seconds + PATIENCE_SECONDS))
+        backlog = backlog_reader(system, server.port)
+        total, submitted = backlog(), cpu_seconds([server.pid])
+        with started([*server.driver, "work"], server.environment, directory) as worker:
+            finished, took = watch(backlog, total, worker, run_seconds)
+            return Pass(submit_rate, (submitted - at_start) / total, finished, took, cpu_seconds([server.pid]) - submitted)
 
 
 def table(rates: dict[tuple[str, str], list[float]]) -> str:

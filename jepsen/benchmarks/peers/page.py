@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import compare
+import low_rates
 import page_text
 import server_cost
 from kept_data import measure_copy, workload
@@ -85,6 +86,10 @@ def steps(binary: str, options: argparse.Namespace) -> dict[str, Callable[[], ob
             found[f"clients.{system.name}.{number}"] = partial(compare.measure, system, installed, 0.5 if smoke else SECONDS)
         for name in server_cost.WORKLOADS[::order]:
             found[f"cost.{name}.{number}"] = partial(server_cost.measure, name, installed, 0 if smoke else SECONDS)
+        for system in low_rates.SYSTEMS[::order]:
+            found[f"delay.{system.name}.{number}"] = partial(low_rates.delay, system, installed, 2 if smoke else 5)
+    for number, rates in enumerate(low_rates.RATE_GROUPS):
+        found[f"low-rates.{number}"] = partial(low_rates.costs, rates, installed, 2 if smoke else 60)
     quick = " --quick" if smoke else ""
     found["steady"] = partial(bench, f"--only every-second{quick}", binary)
     found["failover"] = partial(bench, f"--only failover --rounds {1 if smoke else 15}", binary)
@@ -125,8 +130,8 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--commit", required=True, help="the commit from which the server was built")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, and write to copies in the directory")
     options = parser.parse_args(arguments)
-    # The faults need root, so they run only on request.
-    usual = [name for name in page_text.TABLES if name != "faults"]
+    # These two need root, so they run only on request.
+    usual = [name for name in page_text.TABLES if name not in ("faults", "low-rates")]
     options.only = options.only or usual + (["baseline"] if options.baseline else [])
     if "baseline" in options.only and not options.baseline:
         parser.error("the table baseline needs --baseline NAME BINARY")
@@ -151,7 +156,7 @@ def describe_build(directory: Path, given: str | None) -> str:
 
 def main() -> None:
     options = parse(sys.argv[1:])
-    if not options.installed and {"clients", "cost"} & set(options.only):
+    if not options.installed and {"clients", "client-cpu", "cost", "delay", "low-rates"} & set(options.only):
         # That script installs the peers, and then starts this program again with --installed.
         installer = str(Path(__file__).with_name("run"))
         os.execv(installer, [installer, "--page", *sys.argv[1:]])

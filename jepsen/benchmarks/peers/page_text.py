@@ -61,15 +61,39 @@ def rates(results: Results, system: str, phase: str) -> list[float]:
     return [result[phase] for result in results[f"clients.{system.lower()}"]]
 
 
-def libraries(results: Results) -> str:
+def libraries(results: Results, title: str = "Jobs per second", suffix: str = "") -> str:
     rows = []
     for language, system, peer in LIBRARIES:
         for phase in ("submit", "run"):
-            ours, theirs = rates(results, system, phase), rates(results, peer, phase)
+            ours, theirs = rates(results, system, phase + suffix), rates(results, peer, phase + suffix)
             rows.append(
                 [f"{language}, {phase}", f"{median(ours):,.0f}", f"{peer} {median(theirs):,.0f}", ratio(ours, theirs)]
             )
-    return table(["Jobs per second", "Punctual", "Peer", "Ratio (range)"], rows)
+    return table([title, "Punctual", "Peer", "Ratio (range)"], rows)
+
+
+def libraries_cpu(results: Results) -> str:
+    return libraries(results, "Server CPU per job (µs)", "_cpu_us")
+
+
+def delay(results: Results) -> str:
+    rows = []
+    for at in ("p50", "p95"):
+        ours, theirs = ([result[at] for result in results[f"delay.{system}"]] for system in ("punctual-app", "bullmq"))
+        rows.append([at, f"{median(ours):.1f} ms", f"{median(theirs):.1f} ms", ratio(ours, theirs)])
+    return table(["From submission to the handler's start", "Punctual", "BullMQ", "Ratio (range)"], rows)
+
+
+def low_rates(results: Results) -> str:
+    cases = {(result["rate"], result["system"]): result for result in results["low-rates"]}
+    rows = []
+    for rate in sorted({rate for rate, _ in cases}):
+        sides = [cases[rate, system] for system in ("punctual-app", "bullmq")]
+        cpu, disk = [f"{side['cpu_percent']:.2f}" for side in sides], [f"{side['mib_per_hour']:,.0f}" for side in sides]
+        rows.append([str(rate), *cpu, *disk])
+    return table(
+        ["Jobs per second", "CPU (% of a core)", "Redis's CPU", "Disk writes (MiB per hour)", "Redis's writes"], rows
+    )
 
 
 def lateness(burst: Result) -> list[str]:
@@ -194,7 +218,10 @@ TABLES = {
     "failover": Table("Leader election", ["failover"], failover),
     "faults": Table("Failover as clients measure it", ["faults"], faults),
     "clients": Table("Client libraries", ["clients"], libraries),
+    "client-cpu": Table("CPU time through the libraries", ["clients"], libraries_cpu),
     "cost": Table("CPU time per job", ["cost"], cost),
+    "delay": Table("The delay of a lone job", ["delay"], delay),
+    "low-rates": Table("Low rates", ["low-rates"], low_rates),
 }
 
 
@@ -213,7 +240,7 @@ def describe_setup(builds: dict[str, Result]) -> str:
     ]:
         headings: dict[str, list[str]] = {}
         for name, one in TABLES.items():
-            if field in builds[name]:
+            if field in builds.get(name, {}):
                 headings.setdefault(template.format(**builds[name]), []).append(f'"{one.heading}"')
         usual, *others = headings
         sentences += [usual, *(f"For {', '.join(headings[other])}: {other}" for other in others)]

@@ -42,13 +42,12 @@ def digest(binary: str) -> str:
 
 @contextlib.contextmanager
 def started(
-    command: list[str], environment: dict[str, str], directory: str, user: str | None = None, stdout: int | None = None
+    command: list[str], environment: dict[str, str], directory: str, **options: Any
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a program in its own process group, and shows its output if the measurement fails."""
     with tempfile.TemporaryFile() as log:
-        process = subprocess.Popen(
-            command, env=environment, cwd=directory, stdout=stdout or log, stderr=log, start_new_session=True, user=user
-        )
+        options = {"stdout": log, "stderr": log, **options}
+        process = subprocess.Popen(command, env=environment, cwd=directory, start_new_session=True, **options)
         try:
             yield process
         except Exception:
@@ -79,8 +78,13 @@ def bench(arguments: str, binary: str, keep: Path | None = None) -> list[Result]
 
 
 def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as probes:
-        return [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+    """A closed connection keeps each port from other callers for a minute (TIME_WAIT), but a server can bind it."""
+    ports = []
+    for _ in range(count):
+        with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+            probe.accept()[0].close()
+            ports.append(probe.getsockname()[1])
+    return ports
 
 
 def redis_command(installed: Path, port: int) -> list[str]:
@@ -95,6 +99,11 @@ def wait_for_port(port: int, server: subprocess.Popen[bytes]) -> None:
             return
         time.sleep(SAMPLE_SECONDS)
     raise RuntimeError("the server did not start")
+
+
+def cpu_clock(pid: int) -> float:
+    """The exact CPU time of one process in seconds. Its clock's id is the one that clock_getcpuclockid(3) returns."""
+    return time.clock_gettime(-8 * pid - 6)
 
 
 def cpu_seconds(pids: list[int]) -> float:

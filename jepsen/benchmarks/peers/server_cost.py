@@ -79,7 +79,7 @@ def postgresql(installed: Path, directory: str) -> Iterator[Server]:
     initdb = f"{programs}/initdb --auth trust --username postgres --encoding UTF8 --no-locale ."
     subprocess.run(initdb.split(), cwd=directory, env=ENVIRONMENT, user=user, stdout=subprocess.DEVNULL, check=True)
     command = f"{programs}/postgres -D . -p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories="
-    with started(command.split(), ENVIRONMENT, directory, user) as server:
+    with started(command.split(), ENVIRONMENT, directory, user=user) as server:
         try:
             wait_for_port(port, server)
             deadline = time.monotonic() + PATIENCE_SECONDS

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 import statistics
 
 from processes import Result
@@ -19,6 +20,14 @@ def ratio(ours: list[float], theirs: list[float]) -> str:
     if len(ratios) == 1:
         return f"{ratios[0]:.2f} (one round)"
     return f"{statistics.median(ratios):.2f} ({min(ratios):.2f}\N{EN DASH}{max(ratios):.2f})"
+
+
+def ratio_with_interval(ours: list[float], theirs: list[float]) -> str:
+    """The ratio of the means, with a 95% interval from resampled turns. Unlike medians, means count flushes."""
+    pairs, draw = list(zip(ours, theirs, strict=True)), random.Random(0)
+    samples = (draw.choices(pairs, k=len(pairs)) for _ in range(2_000))
+    cuts = statistics.quantiles((sum(one for one, _ in it) / sum(other for _, other in it) for it in samples), n=40)
+    return f"{sum(ours) / sum(theirs):.2f} (95%: {cuts[0]:.2f}\N{EN DASH}{cuts[-1]:.2f})"
 
 
 def duration(ms: float) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import tempfile
 import unittest
@@ -10,6 +11,7 @@ from pathlib import Path
 from unittest import mock
 
 import baseline
+import instructions
 import page
 import page_text
 import server_cost
@@ -131,6 +133,26 @@ class PageTest(unittest.TestCase):
             with mock.patch("baseline.measure_copy") as measure:
                 baseline.mission("burst", "punctual", options)
             self.assertRegex(measure.call_args.args[0], f"--resting {schedules} .* --burst {1_000 if smoke else burst} ")
+
+    def test_an_interval_is_as_wide_as_the_turns_disagree(self) -> None:
+        theirs = [100.0, 200.0] * 10
+        self.assertEqual(tables.ratio_with_interval([50, 100] * 10, theirs), "0.50 (95%: 0.50\N{EN DASH}0.50)")
+        ratio, low, high = map(float, re.findall(r"\d\.\d+", tables.ratio_with_interval([100, 50] * 10, theirs)))
+        self.assertTrue(0.3 < low < 0.45 < ratio == 0.5 < 0.6 < high < 0.75, (ratio, low, high))
+
+    def test_a_count_fails_only_above_its_noise_and_in_the_setup_of_its_baseline(self) -> None:
+        setup, other = {"rustc": "1"}, {"rustc": "2"}
+        recorded = {"setup": setup, "counts": {"job": {"instructions": 1_000, "syncs": 3}}}
+        for used, count, syncs, status, words in [
+            (setup, 1_008, 3, 0, "No count rose"),
+            (setup, 900, 3, 0, "lower the baseline"),
+            (setup, 1_012, 3, 1, "must say why"),
+            (other, 1_025, 3, instructions.SKIPPED, "the baseline is for"),
+            (other, 1_000, 4, 1, "job: syncs"),
+        ]:
+            found = instructions.verdict(recorded, used, {"job": {"instructions": count, "syncs": syncs}})
+            self.assertEqual(found[0], status, found)
+            self.assertIn(words, found[1])
 
     def test_an_axis_covers_its_largest_value(self) -> None:
         self.assertEqual(tables.axis(250_000), list(range(0, 250_001, 50_000)))

@@ -9,6 +9,7 @@ use parking_lot::MutexGuard;
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{ENTRIES, META, PURGED, SharedLog, VOTE, family, fault, key};
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_store::log::record::{PurgeWatermark, encode_entry, encode_vote, encode_watermark};
 use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, SyncCallback};
@@ -156,6 +157,12 @@ fn write_and_sync(
         .write_opt(batch, &options)
         .map_err(|e| fault("write", e))?;
     shared.db.flush_wal(true).map_err(|e| fault("sync", e))?;
+    if planted("needless_log_work")
+        && let Some(last) = disk.last
+    {
+        shared.db.flush_wal(true).map_err(|e| fault("sync", e))?;
+        shared.scan(last, last.saturating_add(1), u64::MAX)?;
+    }
     shared.high_water_mark.observe(disk.vote, disk.last);
     Ok(disk)
 }
