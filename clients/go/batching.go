@@ -1,12 +1,14 @@
 package punctual
 
 import (
+	"bytes"
 	"container/list"
 	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,6 +31,7 @@ var (
 //
 // There is no timer. A submission is sent at once unless inFlightMax requests are in flight, and those that had to wait
 // travel together. Each has its own idempotency key, so it can be retried alone or in a batch without running twice.
+// The writes of [Task.Schedule] are combined in the same way.
 type batcher struct {
 	client *Client
 
@@ -36,6 +39,21 @@ type batcher struct {
 	queues map[string]*submitQueue // by path and query, while a request is in flight
 	// Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
 	singlyUntil time.Time
+}
+
+// oneOfBatch is the body of a batch request with one item, which is safe to repeat. Concurrent ones share a request.
+type oneOfBatch struct {
+	envelope string // the body's JSON up to its item
+	item     []byte
+}
+
+func (o oneOfBatch) MarshalJSON() ([]byte, error) {
+	return []byte(o.envelope + string(o.item) + "]}"), nil
+}
+
+func (r *request) envelope() string {
+	body, _ := r.Body.(oneOfBatch)
+	return body.envelope
 }
 
 type submitQueue struct {
@@ -72,6 +90,9 @@ func (r *request) isMinimal() bool { return r.Header.Get("Prefer") == "return=mi
 
 // accepts reports whether a batch can express the request.
 func (b *batcher) accepts(r *request) bool {
+	if b != nil && r.envelope() != "" {
+		return true
+	}
 	if b == nil || r.Method != http.MethodPost || r.content == nil || !isSubmitPath(r.Path) {
 		return false
 	}
@@ -95,7 +116,7 @@ func (b *batcher) submit(ctx context.Context, r *request) ([]byte, error) {
 		b.mu.Unlock()
 		return b.client.send(ctx, r)
 	}
-	key := r.Path + "?" + r.Query.Encode()
+	key := r.Path + "?" + r.Query.Encode() + r.envelope()
 	queue := b.queues[key]
 	if queue == nil {
 		queue = &submitQueue{key: key}
@@ -167,10 +188,7 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 		if batch = filter(batch, func(one *submission) bool { return one.ctx.Err() == nil }); batch == nil {
 			return
 		}
-		results, err := b.tryBatch(batch, &retries.write.hold, true)
-		if rejectsField(err, "/tracestates") { // a server before 0.4
-			results, err = b.tryBatch(batch, &retries.write.hold, false)
-		}
+		outcomes, err := b.try(batch, &retries.write.hold)
 		if err == errCallerGone {
 			continue
 		}
@@ -185,14 +203,58 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 		b.noticeOldServer(err)
 		for i, one := range batch {
 			// One malformed item rejects the whole batch. Sent alone, each gets its own response.
-			if err != nil || len(results) != len(batch) {
+			if err != nil || len(outcomes) != len(batch) {
 				one.done <- outcome{}
 			} else {
-				one.done <- results[i].outcome(one.request)
+				one.done <- outcomes[i]
 			}
 		}
 		return
 	}
+}
+
+func (b *batcher) try(batch []*submission, hold *time.Duration) (outcomes []outcome, err error) {
+	if batch[0].request.envelope() != "" {
+		return b.tryEnveloped(batch, hold)
+	}
+	results, err := b.tryBatch(batch, hold, true)
+	if rejectsField(err, "/tracestates") { // a server before 0.4
+		results, err = b.tryBatch(batch, hold, false)
+	}
+	for i := 0; len(results) == len(batch) && i < len(batch); i++ {
+		outcomes = append(outcomes, results[i].outcome(batch[i].request))
+	}
+	return outcomes, err
+}
+
+// tryEnveloped gives each item the response that it would have got alone.
+func (b *batcher) tryEnveloped(batch []*submission, hold *time.Duration) (outcomes []outcome, err error) {
+	items, callers := make([][]byte, len(batch)), make([]<-chan struct{}, len(batch))
+	for i, one := range batch {
+		items[i], callers[i] = one.request.Body.(oneOfBatch).item, one.ctx.Done()
+	}
+	r := &request{Request: batch[0].request.Request, write: write{callers, *hold}}
+	r.content, _ = oneOfBatch{r.envelope(), bytes.Join(items, []byte(","))}.MarshalJSON() // it cannot fail
+	// The write epoch keeps a late copy out. A key would cost the server a stored row for each item.
+	r.Header = http.Header{}
+	content, err := b.client.try(context.Background(), r, least(b.client.tryTime(batch[0].request), b.client.timeout))
+	*hold = r.write.hold
+	var response struct {
+		Items    []json.RawMessage
+		Warnings []api.Warning
+	}
+	if err = decodeResponse(content, err, &response); err != nil {
+		return nil, err
+	}
+	for _, result := range response.Items {
+		own := filter(response.Warnings, func(one api.Warning) bool {
+			id, _, _ := strings.Cut(one.Detail, ": ")
+			return bytes.Contains(result, []byte(id))
+		})
+		content, err := encode(map[string]any{"items": []json.RawMessage{result}, "warnings": own})
+		outcomes = append(outcomes, outcome{content: content, err: err})
+	}
+	return outcomes, nil
 }
 
 func (b *batcher) tryBatch(batch []*submission, hold *time.Duration, withStates bool) ([]batchResult, error) {

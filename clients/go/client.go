@@ -16,6 +16,7 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -85,6 +86,8 @@ type Client struct {
 	tokens              *tokens
 	login               *jwtLogin
 	keyLimits           keyLimits
+	turns               turns
+	warned              sync.Map // the tasks and codes of the warnings about schedules that were logged
 	onEnqueued          []func(context.Context, Enqueued)
 	hasReached          atomic.Bool // Punctual has responded, so the address and the token were right
 }

@@ -14,6 +14,7 @@ const fakeRunsMax = 10_000
 
 // Fake stands in for a server in tests. It records what its Client enqueues, rejects what a server rejects, and runs the jobs
 // on request. It knows unique keys, dependencies and batches, but does not simulate time, priorities, limits or retries.
+// It stores the schedules of [Task.Schedule], which create a job only when you call [Task.Trigger].
 // Other endpoints return an error.
 type Fake struct {
 	// Client is for the code under test.
@@ -23,6 +24,8 @@ type Fake struct {
 	jobs    []*fakeJob
 	batches []*fakeBatch
 	replies map[string]fakeReply // by path and idempotency key
+
+	schedules map[string]*api.Schedule // by tenant and id
 }
 
 type fakeJob struct {
@@ -34,7 +37,7 @@ type fakeJob struct {
 
 // NewFake returns an empty fake. It ignores the environment, so a test never reaches a real server.
 func NewFake() *Fake {
-	f := &Fake{replies: map[string]fakeReply{}}
+	f := &Fake{replies: map[string]fakeReply{}, schedules: map[string]*api.Schedule{}}
 	c := &Client{
 		tenant: "default", outboxTable: defaultOutboxTable, timeout: time.Minute, transport: fakeTransport{f}, tokens: &tokens{},
 	}

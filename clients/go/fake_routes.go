@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	fakeRoute        = regexp.MustCompile(`^/v1/tenants/([^/]+)/(executions|batches|keys)(/[^/:]+)?(:\w+)?$`)
+	fakeRoute        = regexp.MustCompile(`^/v1/tenants/([^/]+)/(executions|batches|keys|schedules)(/[^/:]+)?(:\w+)?$`)
 	isIdempotencyKey = regexp.MustCompile(`^[!-~]{0,256}$`).MatchString
 )
 
@@ -81,6 +81,12 @@ func (f *Fake) respond(r *http.Request, content []byte) (any, error) {
 		return f.createBatch(tenant, content)
 	case "GET batches/ID", "POST batches/ID:seal", "POST batches/ID:cancel":
 		return f.steerBatch(tenant, id, parts[4])
+	case "POST schedules:batch":
+		return f.writeSchedules(tenant, content)
+	case "GET schedules":
+		return f.listSchedules(tenant, r.URL.Query().Get("schedule_group"))
+	case "GET schedules/ID", "POST schedules/ID:pause", "POST schedules/ID:resume":
+		return f.steerSchedule(tenant, id, parts[4])
 	case "GET keys/ID", "PUT keys/ID":
 		return api.KeyLimits{}, nil
 	}

@@ -112,11 +112,15 @@ func (p Periodic) check(o Options) error {
 	if count > 1 || count == 0 && p.Rule == nil {
 		return errors.New("set exactly one of Cron, Every and After")
 	}
-	if o.Delay != 0 || !o.RunAt.IsZero() || len(o.After) > 0 || o.Batch != nil || or(o.UniqueKey, o.IdempotencyKey, o.ExecutionID) != "" {
+	if o.isOnlyForEnqueue() {
 		return errors.New("the options Delay, RunAt, After, Batch, UniqueKey, IdempotencyKey and ExecutionID apply only to Enqueue; " +
 			"remove them, and use Periodic.Overlap to keep runs apart")
 	}
 	return nil
+}
+
+func (o Options) isOnlyForEnqueue() bool {
+	return o.Delay != 0 || !o.RunAt.IsZero() || len(o.After) > 0 || o.Batch != nil || or(o.UniqueKey, o.IdempotencyKey, o.ExecutionID) != ""
 }
 
 func (w *Worker) declares(tenant, id string) bool {

@@ -4811,6 +4811,12 @@ type Schedule struct {
 	// omitted.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
+	// The schedule group.
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
+
+	// The key within the group.
+	ScheduleKey *string `json:"schedule_key,omitempty"`
+
 	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
 
@@ -8126,6 +8132,8 @@ type ListSchedulesOptions struct {
 	Label string `query:"label"`
 
 	LastOutcome string `query:"last_outcome"`
+
+	ScheduleGroup string `query:"schedule_group"`
 }
 
 // ListSchedules sends GET /v1/tenants/{tenant}/schedules. Lists schedules by name.

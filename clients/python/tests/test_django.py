@@ -15,7 +15,8 @@ from django.test import override_settings
 from django_site import Site, finished, with_options
 
 import punctual
-from punctual.django import options, periodic
+import punctual.testing
+from punctual.django import options, periodic, schedules
 
 pytestmark = pytest.mark.django
 
@@ -336,3 +337,19 @@ def test_wrong_declarations_are_reported(site, shop, api):
 def test_the_migration_does_nothing_on_another_database(site):
     code, output = site.manage("migrate")
     assert code == 0 and "punctual.0001_outbox... OK" in output, output
+
+
+def test_a_task_has_a_schedule_for_each_key(site, shop):
+    own = schedules(shop.echo.using(queue_name="mail"))
+    written = own.schedule("user:7", at=datetime.now(timezone.utc), args=[(1, b"2")], kwargs={"a": 3})
+    [run] = until(lambda: site.executions(schedule=written.schedule_id))
+    assert finished(shop.echo.get_result(run["execution_id"])).return_value == [[[1, "2"]], {"a": 3}]
+    assert (run["queue"], run["retry"]["max_attempts"]) == ("mail", 1)
+    with override_settings(TIME_ZONE="Asia/Tokyo"):
+        for key, cron in [("local", "0 8 * * *"), ("own", "TZ=UTC 0 8 * * *")]:
+            schedules(shop.echo).schedule(key, cron=cron)
+    assert [own.get_schedule(key).next_run.hour for key in ("local", "own")] == [23, 8]
+    assert all([own.unschedule("local"), own.unschedule("own")])
+    with punctual.testing.capture(shop.echo.get_backend().app) as queue:
+        own.schedule("user:8", every="1d", args=[8])
+        assert queue.trigger(own, "user:8").payload == {"args": [8], "kwargs": {}}

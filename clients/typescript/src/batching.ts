@@ -3,6 +3,7 @@
  *
  * No timer is involved: submissions leave at the end of the current tick, or when an earlier request completes. Each has its
  * own idempotency key, which the single and the batch endpoint share, so a retry may regroup them freely.
+ * The writes of `task.schedule` are combined in the same way.
  */
 import { AsyncResource } from "node:async_hooks";
 import { randomBytes } from "node:crypto";
@@ -10,7 +11,7 @@ import { randomBytes } from "node:crypto";
 import type { Problem, SubmitResult } from "./calls.js";
 import { noteRepeat, type Connection } from "./connection.js";
 import { Backoff, errorOf, notPunctual, Refused, rejectsField, Unavailable } from "./errors.js";
-import { copierOf, isObject } from "./json.js";
+import { copierOf, decode, isObject } from "./json.js";
 
 const BATCH_ITEMS_MAX = 1_000;
 /** At up to three bytes a character, a batch stays well below the server's 8 MiB. */
@@ -58,6 +59,26 @@ interface Pending {
 
 type ItemResult = Partial<SubmitResult> | undefined;
 
+/** The body of a batch request with one item, which is safe to repeat. Concurrent ones share a request. */
+export class OneOfBatch {
+  /** The body's JSON up to its item. */
+  readonly envelope: string;
+  readonly item: unknown;
+  readonly onEncoded: ((characters: number) => void) | undefined;
+
+  constructor(envelope: string, item: unknown, onEncoded?: (characters: number) => void) {
+    this.envelope = envelope;
+    this.item = item;
+    this.onEncoded = onEncoded;
+  }
+
+  toJSON(): unknown {
+    const body = decode(`${this.envelope}]}`) as Record<string, unknown[]>;
+    Object.values(body).at(-1)!.push(this.item);
+    return body;
+  }
+}
+
 /** Submissions that can share a request, because they have the same path and want the same kind of result. */
 class Lane {
   queue: Pending[] = [];
@@ -66,8 +87,11 @@ class Lane {
   readonly path: string;
   readonly batchPath: string;
   readonly isMinimal: boolean;
+  /** Empty unless the items are those of `OneOfBatch`. */
+  readonly envelope: string;
 
-  constructor(path: string, isMinimal: boolean) {
+  constructor(path: string, isMinimal: boolean, envelope: string) {
+    this.envelope = envelope;
     this.path = path;
     this.batchPath = path.replace(/(?=\?)|$/, ":batch");
     this.isMinimal = isMinimal;
@@ -78,7 +102,7 @@ export class Batcher {
   readonly #connection: Connection;
   readonly #timeout: number;
   readonly #pendingBytesMax: number;
-  /** By path. */
+  /** By path and envelope. */
   readonly #fullLanes = new Map<string, Lane>();
   readonly #minimalLanes = new Map<string, Lane>();
   /** Lanes that have queued submissions, in the order of their turn. */
@@ -105,12 +129,13 @@ export class Batcher {
     key: string | undefined,
     isMinimal: boolean,
     trace: Trace | undefined,
+    envelope = "",
   ): Promise<unknown> {
     if (this.#pendingBytes > 0 && this.#pendingBytes + body.length + OVERHEAD_BYTES > this.#pendingBytesMax) {
       const message = `not submitted: earlier submissions that still wait for the server use all of maxPendingBytes (${this.#pendingBytesMax})`;
       return Promise.reject(new Unavailable(`${message}; await them first, or raise the limit`));
     }
-    const lane = this.#lanes(isMinimal).get(path) ?? this.#newLane(path, isMinimal);
+    const lane = this.#lanes(isMinimal).get(path + envelope) ?? this.#newLane(path, isMinimal, envelope);
     const { queue } = lane;
     const context = queue.length === 0 ? this.#open(lane) : undefined;
     const tick = this.#tick ?? this.#schedule();
@@ -124,9 +149,9 @@ export class Batcher {
     return isMinimal ? this.#minimalLanes : this.#fullLanes;
   }
 
-  #newLane(path: string, isMinimal: boolean): Lane {
-    const lane = new Lane(path, isMinimal);
-    this.#lanes(isMinimal).set(path, lane);
+  #newLane(path: string, isMinimal: boolean, envelope: string): Lane {
+    const lane = new Lane(path, isMinimal, envelope);
+    this.#lanes(isMinimal).set(path + envelope, lane);
     return lane;
   }
 
@@ -167,7 +192,7 @@ export class Batcher {
 
   #retire(lane: Lane): void {
     this.#waiting.delete(lane);
-    if (lane.requests === 0) this.#lanes(lane.isMinimal).delete(lane.path);
+    if (lane.requests === 0) this.#lanes(lane.isMinimal).delete(lane.path + lane.envelope);
   }
 
   #dropExpired(lane: Lane, now: number): void {
@@ -185,7 +210,8 @@ export class Batcher {
     const deadline = items.reduce((earliest, item) => Math.min(earliest, item.tick.deadline), Infinity);
     let again: Pending[] = [];
     try {
-      if (items.length === 1) this.#resolve(items[0]!, await this.#sendOne(lane, items[0]!));
+      if (lane.envelope) await this.#sendEnveloped(lane, items, deadline);
+      else if (items.length === 1) this.#resolve(items[0]!, await this.#sendOne(lane, items[0]!));
       else again = await this.#sendBatch(lane, items, deadline);
     } catch (error) {
       again = this.#afterFailure(items, error, deadline);
@@ -210,6 +236,18 @@ export class Batcher {
       200,
       `the response to a submission has no execution_id; is ${this.#connection.servers.join(", ")} a Punctual server?`,
     );
+  }
+
+  /** Each item gets the response that it would have got alone. */
+  async #sendEnveloped(lane: Lane, items: Pending[], deadline: number): Promise<void> {
+    // The write epoch keeps a late copy out. In a batch, a key would cost the server a stored row for each item.
+    const headers: Record<string, string> = items.length === 1 ? { "idempotency-key": this.#keyOf(items[0]!) } : {};
+    const body = `${lane.envelope}${items.map((item) => item.body).join(",")}]}`;
+    const response = await this.#connection.send({ method: "POST", target: lane.path, headers, body }, { deadline });
+    const { items: results, warnings } = isObject(response) ? response : ({} as Record<string, unknown>);
+    if (!Array.isArray(results) || results.length !== items.length)
+      throw notPunctual(200, `the response lacks results; is ${this.#connection.servers.join(", ")} a Punctual server?`);
+    items.forEach((item, i) => this.#resolve(item, { items: [results[i]], warnings }));
   }
 
   /** Settles the items that got a final result, and returns those to send again. */
@@ -344,7 +382,7 @@ function alone(items: Pending[]): Pending[] {
 }
 
 /** Removes the item's position in the batch from a problem, because the caller sent one submission. */
-function relativeToItem(problem: Problem): Problem {
+export function relativeToItem(problem: Problem): Problem {
   const strip = (text: string): string => String(text).replace(/(^|\s)\/items\/\d+/g, "$1");
   const errors = (problem.errors ?? []).map((field) => ({ ...field, pointer: strip(field.pointer) }));
   return { ...problem, detail: strip(problem.detail), errors };

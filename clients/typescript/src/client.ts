@@ -1,7 +1,7 @@
 /** The client: turns the generated calls into HTTP requests, and hands submissions to the batcher. */
 import { randomBytes } from "node:crypto";
 
-import { Batcher } from "./batching.js";
+import { Batcher, OneOfBatch } from "./batching.js";
 import { Calls, type CallParts, type Execution, type SubmitExecution } from "./calls.js";
 import { DEFAULT_TIMEOUT_MS, type Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
@@ -22,6 +22,13 @@ export const MINIMAL: Readonly<Record<string, string>> = Object.freeze({ prefer:
 
 /** Gives a worker the connection of its client, which is not public. */
 export const connections = new WeakMap<Client, Connection>();
+
+const timeouts = new WeakMap<Client, number>();
+
+/** How long the client tries a request, in milliseconds. */
+export function timeoutOf(client: Client): number {
+  return timeouts.get(client) ?? DEFAULT_TIMEOUT_MS;
+}
 
 /** The bodies of requests that do not retry while the server is below its disk reserve. */
 export const failingOnLowDisk = new WeakSet<object>();
@@ -56,6 +63,7 @@ export class Client extends Calls {
     connections.set(this, this.#connection);
     this.servers = this.#connection.servers;
     this.#timeout = options.timeout ?? DEFAULT_TIMEOUT_MS;
+    timeouts.set(this, this.#timeout);
     this.#batcher = new Batcher(
       this.#connection,
       this.#timeout,
@@ -68,6 +76,12 @@ export class Client extends Calls {
   call<T>(method: string, path: string, parts: RequestParts = {}, onceWithin?: number): Promise<T> {
     // Not an async function, which would add two promises to every submission.
     try {
+      const { body } = parts;
+      if (body instanceof OneOfBatch && !this.#isCallerBound) {
+        const item = this.#connection.encode(body.item);
+        body.onEncoded?.(item.length);
+        return this.#batcher.submit(path, item, undefined, false, undefined, body.envelope) as Promise<T>;
+      }
       const isSubmission = method === "POST" && onceWithin === undefined && isSubmissionPath(path);
       return ((isSubmission && this.#submit(path, parts)) ||
         this.#request(method, path, parts, onceWithin)) as Promise<T>;

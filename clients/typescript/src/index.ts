@@ -12,6 +12,8 @@ export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
 export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
 export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions, WithErrorClasses } from "./options.js";
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
+export { scheduleId, SchedulesRejected } from "./schedules.js";
+export type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";
 export type { ClientOptions } from "./settings.js";
 export { registerType, type TypeCodec } from "./shapes.js";

@@ -122,6 +122,10 @@ export const OUTBOX_OPTIONS = optionNames(PREPARE_OPTIONS, "traceparent tracesta
 export const ENQUEUE_OPTIONS = optionNames(OUTBOX_OPTIONS, "idempotencyKey batch");
 export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values retryInvalidArguments retryOn");
 export const DEFAULT_OPTIONS = optionNames(JOB_OPTIONS, "keyLimit values retryInvalidArguments retryOn");
+export const SCHEDULE_OPTIONS = optionNames(
+  [...JOB_OPTIONS].filter((name) => name !== "uniqueByArgs" && name !== "onConflict").join(" "),
+  "cron every at rrule timeZone skipPast rule schedule",
+);
 export const PERIODIC_OPTIONS = optionNames(
   JOB_OPTIONS,
   "keyLimit values retryOn cron every after runIf parentsWithin includeUpstream each maxParallel maxFailures timeZone rule schedule",

@@ -3,19 +3,21 @@ import type { BatchHandle } from "./batch.js";
 import type { Execution, ParentResult, SubmitExecution } from "./calls.js";
 import { MINIMAL, submissionPath, type Client } from "./client.js";
 import { repeats } from "./connection.js";
-import { refusal } from "./errors.js";
+import { refusal, Refused } from "./errors.js";
 import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
 import { Hooks, hooksOf } from "./hooks.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { inOlderFormat, sendWithTypes, type Readers } from "./older-formats.js";
-import { errorClassesOf, ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
+import { errorClassesOf, ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, SCHEDULE_OPTIONS, submissionOf, withDefaults } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
+import { KeyedSchedules } from "./schedules.js";
+import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
 import { validate, type StandardSchema } from "./schema.js";
 import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
 import { asJson, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
-import { reportUnknown } from "./warnings.js";
+import { only, reportUnknown } from "./warnings.js";
 
 /** The stored results of the parents whose `result` has been restored. */
 export const storedResults = new WeakMap<ParentResult, unknown>();
@@ -68,6 +70,7 @@ export class Task<Args = void, Result = unknown> {
   readonly #hooks: Hooks;
   readonly #defaults: TaskOptions;
   readonly #schema: StandardSchema | undefined;
+  readonly #schedules: KeyedSchedules;
   readonly #toHandle = (response: { execution_id: string }): JobHandle<Result> => this.handle(response.execution_id);
   /** The submission for the default options, without unset fields. */
   #template: SubmitExecution | undefined;
@@ -79,6 +82,7 @@ export class Task<Args = void, Result = unknown> {
     this.#hooks = hooksOf.get(host) ?? new Hooks();
     this.#defaults = defaults;
     this.#schema = schema;
+    this.#schedules = new KeyedSchedules(host, name);
   }
 
   /** This task's result, for a job that ran after one of its jobs. Throws `ResultUnavailable` if the job did not get one. */
@@ -156,6 +160,66 @@ export class Task<Args = void, Result = unknown> {
   /** The handle of a job that was enqueued earlier, possibly by another process. */
   handle(id: string): JobHandle<Result> {
     return new JobHandle(this.#host.client, this.#host.tenant, id);
+  }
+
+  /**
+   * Creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. Its jobs get the task's
+   * options and `args`. Repeating the call writes nothing, and an edit keeps a pause. Concurrent calls share requests, and
+   * those for one key keep their order.
+   */
+  async schedule(key: string, options: ScheduleOptions, args: Args): Promise<Scheduled> {
+    return this.#schedule(key, isObject(options) ? options : {}, args);
+  }
+
+  /**
+   * Calls `schedule` for each row, and returns how many rows had each outcome. It reads a few thousand rows ahead. Invalid
+   * rows do not stop it: it throws `SchedulesRejected` at the end.
+   */
+  scheduleMany(rows: Iterable<ScheduleRow<Args>> | AsyncIterable<ScheduleRow<Args>>): Promise<Record<ScheduleOutcome, number>> {
+    return this.#schedules.putMany(rows, ({ key, args, ...options }, onEncoded) =>
+      this.#schedule(key, options, args, onEncoded),
+    );
+  }
+
+  /** Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run. */
+  unschedule(key: string): Promise<boolean> {
+    return this.#schedules.delete(key);
+  }
+
+  /** The schedule for this key, if there is one. */
+  getSchedule(key: string): Promise<TaskSchedule | undefined> {
+    return this.#schedules.call(key, "").catch((error: unknown) => {
+      if (error instanceof Refused && error.code === "schedule_not_found") return undefined;
+      throw error;
+    });
+  }
+
+  /** Pauses the schedule for this key. Throws `Refused` if there is none. */
+  pauseSchedule(key: string): Promise<TaskSchedule> {
+    return this.#schedules.call(key, ":pause");
+  }
+
+  /** Resumes the schedule for this key, without the runs that it missed. Throws `Refused` if there is none. */
+  resumeSchedule(key: string): Promise<TaskSchedule> {
+    return this.#schedules.call(key, ":resume");
+  }
+
+  /** Iterates over the task's schedules, in no meaningful order. It reads them page by page. */
+  listSchedules(): AsyncGenerator<TaskSchedule> {
+    return this.#schedules.list();
+  }
+
+  #schedule(key: string, options: ScheduleOptions, args: unknown, onEncoded?: (characters: number) => void): Promise<Scheduled> {
+    // Unlike another unknown option, this one would store a schedule whose every job fails.
+    if ("args" in options) throw new TypeError(`pass the arguments last, as in ${this.name}.schedule(key, options, args)`);
+    reportUnknown("schedule", options, SCHEDULE_OPTIONS);
+    const finish = ({ submission, parts, readers }: Call): SubmitExecution => withArguments(submission, parts, readers);
+    const jobOf = (): SubmitExecution | Promise<SubmitExecution> => {
+      const hasOwn = Object.keys(options).some((name) => PREPARE_OPTIONS.has(name));
+      const call = this.#callOf(args ?? {}, hasOwn ? only(options, SCHEDULE_OPTIONS) : undefined);
+      return call instanceof Promise ? call.then(finish) : finish(call);
+    };
+    return this.#schedules.put(key, options, jobOf, onEncoded);
   }
 
   #split(payload: unknown): Split {

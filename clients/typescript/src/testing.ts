@@ -16,11 +16,13 @@ import { Client, type RequestParts } from "./client.js";
 import { repeats } from "./connection.js";
 import { PunctualError, refusal } from "./errors.js";
 import { FakeBatch } from "./fake-batch.js";
+import { FakeSchedules, SCHEDULE_ROUTE } from "./fake-schedules.js";
 import { hooksOf, type Ending } from "./hooks.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
 import { checkSubmission } from "./limits.js";
 import { lineOf } from "./output.js";
+import { scheduleId } from "./schedules.js";
 import type { PeriodicTask, Task, TaskJob } from "./task.js";
 import { argumentsOf, packResult, shownResult, unpackResult } from "./values.js";
 import { optionNames, reportUnknown, warnOnce } from "./warnings.js";
@@ -101,7 +103,8 @@ export interface FakeOptions {
 
 /**
  * A client that stores submissions and batches in memory. It also gets and cancels them, and honours dependencies,
- * unique keys and idempotency keys. It rejects a submission that every server would reject. Any other request throws.
+ * unique keys and idempotency keys. It rejects a submission that every server would reject.
+ * It stores the schedules of `task.schedule`, which create a job only when you call `trigger`. Any other request throws.
  */
 export class FakeClient extends Client {
   /** In the order of submission. */
@@ -109,6 +112,7 @@ export class FakeClient extends Client {
   readonly #app: App | undefined;
   readonly #runs = new WeakMap<RecordedJob, Promise<void>>();
   readonly #batches = new Map<string, FakeBatch>();
+  readonly #schedules = new FakeSchedules();
   readonly #isInline: boolean;
   #count = 0;
 
@@ -126,19 +130,30 @@ export class FakeClient extends Client {
     return this.jobs.filter((job) => job.task === name) as RecordedJob<Args>[];
   }
 
+  /** Enqueues the job of the task's schedule for this key, as if it were due. */
+  async trigger<Args>(task: Task<Args, unknown>, key: string): Promise<RecordedJob<Args>> {
+    const tenant = this.#app?.tenant ?? "default";
+    const job = this.#record(tenant, { body: this.#schedules.jobOf(tenant, scheduleId(task.name, key)) });
+    if (this.#isInline) await this.runAll();
+    return job as RecordedJob<Args>;
+  }
+
   /** Runs each waiting job once, in order and without its delay, including jobs that they enqueue. Throws the first error. */
   async runAll(): Promise<void> {
     for (const job of this.#runnable(this.jobs)) await this.#runOrThrow(job);
   }
 
-  /** Forgets all recorded jobs and batches. */
+  /** Forgets all recorded jobs, batches and schedules. */
   clear(): void {
+    this.#schedules.stored.clear();
     this.#batches.clear();
     this.jobs.length = 0;
   }
 
   override async call<T>(method: string, target: string, parts: RequestParts = {}): Promise<T> {
     const [path = "", search] = target.split("?");
+    const scheduleRoute = SCHEDULE_ROUTE.exec(path);
+    if (scheduleRoute) return this.#schedules.respond(method, scheduleRoute, parts) as T;
     const batchRoute = BATCH_ROUTE.exec(path);
     if (batchRoute && (batchRoute[2] || method === "POST")) return (await this.#callBatch(batchRoute, parts)) as T;
     const [, tenant, id, cancel] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));

@@ -54,3 +54,10 @@ app.periodic("periodic_classes", { cron: "@daily", retry }, () => {});
 app.bulkTask("bulk_classes", { retry }, () => {});
 // @ts-expect-error only a task's definition takes classes
 await typed.enqueue({ to: "ann" }, { retry });
+
+await typed.schedule("user:7", { cron: "0 8 * * MON", priority: 7 }, { to: "ann" });
+await app.task("without_arguments").schedule("user:7", { at: new Date() });
+// @ts-expect-error a schedule takes the task's arguments
+await typed.schedule("user:7", { every: "1d" }, { to: 7 });
+// @ts-expect-error and so does a row
+await typed.scheduleMany([{ key: "user:7", every: "1d" }]);

@@ -2,6 +2,7 @@
 
 from . import calls
 from ._bulk import current_jobs
+from ._schedule_writes import schedule_id
 from ._values import register_type
 from .app import App, BatchError
 from .async_client import AsyncClient, async_pages
@@ -11,6 +12,7 @@ from .errors import Error, Refused, Unavailable
 from .handle import AsyncHandle, Handle, ResultUnavailable, TaskFailed
 from .job import GiveBack, Job, NotRetryable, RetryIn, Stopped, current_job
 from .logs import JobLogHandler
+from .schedules import Scheduled, SchedulesRejected, TaskSchedule
 from .submission import Submission
 from .task import AsyncTask, BulkTask, Enqueuer, Task
 from .worker import Worker
@@ -18,6 +20,6 @@ from .worker import Worker
 __all__ = [
     "App", "AsyncBatchHandle", "AsyncClient", "AsyncHandle", "AsyncTask", "BatchError", "BatchHandle", "BulkTask", "Client",
     "Enqueuer", "Error", "GiveBack", "Handle", "Job", "JobLogHandler", "NotRetryable", "Refused", "ResultUnavailable",
-    "RetryIn", "Stopped", "Submission", "Task", "TaskFailed", "Unavailable", "Worker", "async_pages", "calls",
-    "current_job", "current_jobs", "pages", "register_type",
+    "RetryIn", "Scheduled", "SchedulesRejected", "Stopped", "Submission", "Task", "TaskFailed", "TaskSchedule",
+    "Unavailable", "Worker", "async_pages", "calls", "current_job", "current_jobs", "pages", "register_type", "schedule_id",
 ]  # fmt: skip

@@ -2,6 +2,7 @@
 
 There is no timer. A submission is sent at once unless `IN_FLIGHT_MAX` requests are in flight, and those that had to wait
 travel together. Each has its own idempotency key, so it can be retried alone or in another batch without running twice.
+The writes of `Task.schedule` are combined in the same way.
 This module decides what to send and what a response means; `client` and `async_client` do the waiting.
 """
 
@@ -38,10 +39,20 @@ class Next(Enum):
     SEND_BATCH = 3
 
 
+class OneOfBatch(dict[str, Any]):
+    """The body of a batch request with one item, which is safe to repeat. Concurrent ones share a request."""
+
+    def __init__(self, shared: Mapping[str, Any], field: str, item: Any) -> None:
+        super().__init__({**shared, field: [item]})
+        self.item = item
+        #: The body's JSON up to its item.
+        self.envelope = json_text({**shared, field: []}).decode().removesuffix("]}")
+
+
 class Item(Caller):
     """One submission. Its outcome is a response body, an `Error` or a `Next`."""
 
-    __slots__ = ("content", "is_minimal", "key", "outcome", "traceparent", "tracestate", "until", "waiter")
+    __slots__ = ("content", "envelope", "is_minimal", "key", "outcome", "traceparent", "tracestate", "until", "waiter")
 
     def __init__(
         self,
@@ -53,6 +64,9 @@ class Item(Caller):
         tracestate: str | None = None,
     ) -> None:
         super().__init__()
+        self.envelope = ""
+        if isinstance(body, OneOfBatch):
+            self.envelope, body = body.envelope, body.item
         self.content = json_text(body)
         self.key = key
         self.is_minimal = is_minimal
@@ -66,7 +80,7 @@ def item_for(
     client: Settings, path: str, body: Any, query: Mapping[str, Any] | None, headers: Mapping[str, str | None] | None
 ) -> Item | None:
     """The item for a POST, or None if a batch cannot express that request."""
-    if not (client._batching and isinstance(body, dict) and _is_submit_path(path)):
+    if not (client._batching and isinstance(body, dict) and (_is_submit_path(path) or isinstance(body, OneOfBatch))):
         return None
     if query and any(value is not None for value in query.values()):
         return None
@@ -110,7 +124,7 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
         headers["traceparent"] = item.traceparent
     if item.tracestate:
         headers["tracestate"] = item.tracestate
-    request = Request(client, "POST", path, item.content, headers)
+    request = Request(client, "POST", path, _enveloped([item]) if item.envelope else item.content, headers)
     request.until = item.until
     return request
 
@@ -120,7 +134,8 @@ class BatchRequest(Request):
 
     def __init__(self, client: Settings, path: str, batch: Sequence[Item]) -> None:
         route, mark, query = path.partition("?")
-        self._client, self._target, self._batch = client, f"{route}:batch{mark}{query}", batch
+        self._client, self._batch = client, batch
+        self._target = path if batch[0].envelope else f"{route}:batch{mark}{query}"
         self._sent = batch
         super().__init__(client, "POST", self._target, *_content_and_headers(client, batch))
         self.until = min(item.until for item in batch)
@@ -149,7 +164,14 @@ class BatchRequest(Request):
         return [by_item[item] if item in by_item else abandoned() for item in self._batch]
 
 
+def _enveloped(batch: Sequence[Item]) -> bytes:
+    return b"%b%b]}" % (batch[0].envelope.encode(), b",".join([item.content for item in batch]))
+
+
 def _content_and_headers(client: Settings, batch: Sequence[Item]) -> tuple[bytes, dict[str, str]]:
+    if batch[0].envelope:
+        # The write epoch keeps a late copy out. A key would cost the server a stored row for each item.
+        return _enveloped(batch), {}
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = os.urandom(16).hex()
     for number, item in enumerate(batch):
@@ -167,6 +189,8 @@ def _outcomes(batch: Sequence[Item], response: Any) -> list[Any]:
     results = response["items"]
     if not isinstance(results, list) or len(results) != len(batch):
         return [Next.SEND_ALONE] * len(batch)
+    if batch[0].envelope:
+        return [{**response, "items": [result]} for result in results]
     return [_outcome(item, result) for item, result in zip(batch, results)]
 
 

@@ -310,6 +310,8 @@ class Settings:
     def _reset(self) -> None:
         """Creates the connection state."""
         self._failover = Failover(self.servers, self._ssl, self._epochs)
+        # The lock of each schedule that has a call under way, by event loop, tenant and id.
+        self._turns: weakref.WeakValueDictionary[tuple[object, str, str], Any] = weakref.WeakValueDictionary()
         _clients[id(self)] = self
 
     def _for_server(self, body: Any) -> Any:

@@ -148,7 +148,8 @@ class AsyncClient(Settings, AsyncCalls):
         return request.result(server, response)
 
     async def _submit(self, state: _LoopState, path: str, item: Item) -> Any:
-        queue = state.queues.get(path) or state.queues.setdefault(path, _Queue())
+        name = path + item.envelope
+        queue = state.queues.get(name) or state.queues.setdefault(name, _Queue())
         loop = asyncio.get_running_loop()
         outcome: Any = Next.QUEUE_AGAIN
         while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):

@@ -182,7 +182,8 @@ class Client(Settings, Calls):
         return request.result(server, response)
 
     def _submit(self, path: str, item: Item) -> Any:
-        queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
+        name = path + item.envelope
+        queue = self._queues.get(name) or self._queues.setdefault(name, _Queue())
         if "?" not in path:
             self._latest_queue = queue  # keeps it alive for the next submission
         try:
@@ -194,7 +195,7 @@ class Client(Settings, Calls):
             # Signal handlers run only in the main thread.
             if threading.current_thread() is threading.main_thread():
                 queue.is_interrupted = True
-                self._queues.pop(path, None)
+                self._queues.pop(name, None)
             raise
 
     def _submit_through(self, queue: _Queue, path: str, item: Item) -> Any:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import functools
-import inspect
-import sys
-import types
 from collections.abc import Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from . import _key_limits
 from ._bulk import Group
 from ._definition import Definition
+from ._eager import returns_coroutine
 from ._epoch import awaiting_thread
 from ._payloads import requirements
 from ._values import to_json
@@ -20,6 +17,7 @@ from .calls import ParentResult, SubmitExecution
 from .errors import Refused
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
 from .job import Job, current_job
+from .schedules import TaskSchedules
 from .submission import EnqueueOptions, Submission, _check_names, _fields, _merged
 
 if TYPE_CHECKING:
@@ -34,34 +32,9 @@ else:
 
     P = getattr(typing, "ParamSpec", TypeVar)("P")
 R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., Any])
 
 
-class _EagerMethod(functools.partial):  # type: ignore[type-arg]
-    """Calls `__wrapped__`. Before Python 3.12, `inspect` can only be convinced by the `func` of a partial."""
-
-    __wrapped__: Callable[..., Any]
-
-    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self.__wrapped__(*args, **kwargs)
-
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self.__wrapped__ if instance is None else types.MethodType(self, instance)
-
-
-def _returns_coroutine(function: F) -> F:
-    """Frameworks such as Starlette await only what looks like a coroutine function."""
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(function)
-
-    async def call(*args: Any, **kwargs: Any) -> Any:
-        return await function(*args, **kwargs)
-
-    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return cast(F, functools.update_wrapper(_EagerMethod(call), function))
-
-
-class Enqueuer(Generic[P, R]):
+class Enqueuer(TaskSchedules, Generic[P, R]):
     """A task with options, as `Task.options` returns it."""
 
     def __init__(self, app: App, definition: Definition, options: Mapping[str, Any]) -> None:
@@ -87,7 +60,7 @@ class Enqueuer(Generic[P, R]):
         response = client.call("POST", one._path(), one.body, None, one._headers())
         return Handle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
 
-    @_returns_coroutine
+    @returns_coroutine
     def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, AsyncHandle[R]]:
         """`enqueue` for asyncio. The arguments are copied now, and sent when the result is awaited."""
         try:

@@ -9,7 +9,7 @@ Arguments and results pass through JSON and the app's middleware, as in a worker
 not simulated: jobs run once, in the order in which they were enqueued, and only if their `run_if` is met.
 A batch enqueues its follow-ups when it ends. A bulk
 task gets the waiting jobs of its kind together. Startup and shutdown hooks do not run. Submissions that the server would
-reject raise `Refused`.
+reject raise `Refused`. The schedules of `Task.schedule` are stored, but create a job only when you call `trigger`.
 """
 
 from __future__ import annotations
@@ -27,10 +27,11 @@ from time import monotonic
 from typing import Any, Callable, Optional, cast
 from urllib.parse import parse_qsl, unquote
 
-from . import _hooks, _reports, _results
+from . import _fake_schedules, _hooks, _reports, _results
 from ._bulk import Group, members_of
 from ._fake_batches import FakeBatch
 from ._protocol import Existing, json_text
+from ._schedule_writes import schedule_id
 from ._validation import check_idempotency_key, check_submission
 from ._values import to_json
 from .app import App
@@ -40,6 +41,7 @@ from .calls import Lease, ParentResult, Problem
 from .client import Client
 from .errors import Refused
 from .job import Job, _current
+from .schedules import TaskSchedules
 from .submission import Submission
 from .task import Enqueuer
 
@@ -127,7 +129,7 @@ class Enqueued(Submission):
 
 
 class FakeClient(Client):
-    """A client that records submissions and batches. Requests about anything else raise `NotImplementedError`."""
+    """A client that records submissions, batches and tasks' schedules. Other requests raise `NotImplementedError`."""
 
     def __init__(self, app: App | None = None, *, inline: bool = False) -> None:
         super().__init__("http://punctual.invalid", token="unused", batching=False)
@@ -137,11 +139,19 @@ class FakeClient(Client):
         self._batches: dict[str, FakeBatch] = {}
         self._keys: dict[str, Any] = {}
         self._dependents: list[Enqueued] = []
+        self._schedules = _fake_schedules.FakeSchedules()
 
     def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
         """The payloads that were enqueued for a task or kind: for a task, its arguments by name."""
         kind = task if isinstance(task, str) else task.name
         return [one.payload for one in self.enqueued if one.kind == kind]
+
+    def trigger(self, task: TaskSchedules, key: str) -> Enqueued:
+        """Enqueues the job of the task's schedule for this key, as if it were due."""
+        one = self._record(task._tenant(), self._schedules.job_of(task._tenant(), schedule_id(task.name, key)), {})
+        if self._inline:
+            self.run_all()
+        return one
 
     def run_all(self) -> None:
         """Runs the waiting jobs, and those that they enqueue. A job's exception propagates."""
@@ -177,6 +187,9 @@ class FakeClient(Client):
         if _KEY_ROUTE.fullmatch(path) and method in ("GET", "PUT"):
             self._keys.update({path: body} if method == "PUT" else {})
             return (), lambda: self._keys.get(path, {})
+        if route := _fake_schedules.ROUTE.fullmatch(path):
+            response = self._schedules.respond(method, route, body, query)
+            return (), lambda: response
         route = _BATCH_ROUTE.fullmatch(path)
         if route and (route[2] or method == "POST"):
             batch = self._batch(route[2]) if route[2] else self._create_batch(unquote(route[1]), body or {})

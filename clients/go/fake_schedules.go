@@ -1,0 +1,111 @@
+package punctual
+
+import (
+	"encoding/json"
+	"time"
+
+	"punctual/api"
+)
+
+// Trigger enqueues the job of the task's schedule for this key in the fake, as if it were due.
+func (t Task[Args, Result]) Trigger(fake *Fake, key string) error {
+	id, err := ScheduleID(t.name, key)
+	if err != nil {
+		return err
+	}
+	fake.mu.Lock()
+	defer fake.mu.Unlock()
+	defer fake.settle()
+	schedule, err := fake.findSchedule(t.tenant(fake.Client), id)
+	if err == nil {
+		_, err = fake.submit(t.tenant(fake.Client), *jobOf(schedule), nil)
+	}
+	return err
+}
+
+func jobOf(s *api.Schedule) *api.SubmitExecution {
+	return &api.SubmitExecution{
+		Kind: s.Kind, Payload: s.Payload, Queue: s.Queue, Priority: s.Priority, Retry: s.Retry, Timeouts: s.Timeouts,
+		ConcurrencyKey: s.ConcurrencyKey, KeySlots: s.KeySlots, Labels: s.Labels, Requires: s.Requires,
+	}
+}
+
+func (f *Fake) findSchedule(tenant, id string) (*api.Schedule, error) {
+	if schedule := f.schedules[tenant+"/"+id]; schedule != nil {
+		return schedule, nil
+	}
+	return nil, refusal(404, "schedule_not_found", "there is no schedule %s", id)
+}
+
+func (f *Fake) writeSchedules(tenant string, content []byte) (any, error) {
+	var body struct {
+		Items    []*api.Schedule
+		Delete   []string
+		SkipPast api.Span `json:"skip_past"`
+	}
+	if err := decodeStrictly(content, &body); err != nil {
+		return nil, err
+	}
+	response := api.ScheduleBatchResult{Items: []api.ScheduleResult{}}
+	add := func(outcome string) {
+		response.Items = append(response.Items, api.ScheduleResult{Outcome: &outcome, Result: api.ItemStatus{Status: 200}})
+	}
+	for _, schedule := range body.Items {
+		if err := validate(tenant, jobOf(schedule)); err != nil {
+			return nil, err
+		}
+		add(f.putSchedule(tenant, schedule, body.SkipPast))
+	}
+	for _, id := range body.Delete {
+		if f.schedules[tenant+"/"+id] == nil {
+			add("absent")
+		} else {
+			delete(f.schedules, tenant+"/"+id)
+			add("deleted")
+		}
+	}
+	return response, nil
+}
+
+func (f *Fake) putSchedule(tenant string, schedule *api.Schedule, skipPast api.Span) string {
+	name := tenant + "/" + deref(schedule.ScheduleID)
+	before := f.schedules[name]
+	at, err := time.Parse(time.RFC3339, deref(schedule.Rule.At))
+	if limit, skips := parseSpan(skipPast); before == nil && skips && err == nil && time.Since(at) > limit {
+		return "skipped"
+	}
+	schedule.Tenant, schedule.Status = &tenant, or(deref(before).Status, &api.ScheduleStatus{State: api.ScheduleStateActive})
+	if f.schedules[name] = schedule; before == nil {
+		return "created"
+	}
+	// Both were decoded from JSON.
+	old, _ := json.Marshal(before)
+	if current, _ := json.Marshal(schedule); string(old) == string(current) {
+		return "unchanged"
+	}
+	return "updated"
+}
+
+func (f *Fake) listSchedules(tenant, group string) (any, error) {
+	items := []*api.Schedule{}
+	for _, name := range sortedKeys(f.schedules) {
+		if one := f.schedules[name]; *one.Tenant == tenant && (group == "" || deref(one.ScheduleGroup) == group) {
+			items = append(items, one)
+		}
+	}
+	return map[string]any{"items": items, "next_cursor": nil}, nil
+}
+
+func (f *Fake) steerSchedule(tenant, id, action string) (any, error) {
+	schedule, err := f.findSchedule(tenant, id)
+	switch {
+	case err != nil:
+		return nil, err
+	case action == ":pause":
+		schedule.Status.State = api.ScheduleStatePaused
+	case action == ":resume":
+		schedule.Status.State = api.ScheduleStateActive
+		return api.ResumeResult{Schedule: *schedule}, nil
+	}
+	return schedule, nil
+}

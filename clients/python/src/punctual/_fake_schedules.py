@@ -1,0 +1,78 @@
+"""The schedules of `punctual.testing.FakeClient`. It stores their rules, but does not evaluate them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any, cast
+from urllib.parse import unquote
+from zoneinfo import ZoneInfo
+
+from ._protocol import json_text
+from ._validation import check_submission, millis
+from .calls import Problem, SubmitExecution
+from .errors import Refused
+
+ROUTE = re.compile(r"/v1/tenants/([^/]+)/schedules(?:/([^/:]+))?(?::(batch|pause|resume))?")
+
+
+class FakeSchedules:
+    def __init__(self) -> None:
+        self._stored: dict[tuple[str, str], dict[str, Any]] = {}
+        self._paused: set[tuple[str, str]] = set()
+
+    def respond(self, method: str, route: re.Match[str], body: Any, query: Mapping[str, Any]) -> Any:
+        tenant, name, action = unquote(route[1]), route[2], route[3]
+        if (method, name, action) == ("POST", None, "batch"):
+            body = json.loads(json_text(body))
+            outcomes = [self._put(tenant, one, body.get("skip_past")) for one in body["items"]]
+            outcomes += [self._delete((tenant, one)) for one in body.get("delete", ())]
+            return {"items": [{"outcome": one, "result": {"status": 200, "problem": None}} for one in outcomes]}
+        if (method, name, action) == ("GET", None, None):
+            group = query.get("schedule_group")
+            found = [
+                at for at, one in self._stored.items() if at[0] == tenant and group in (None, one.get("schedule_group"))
+            ]
+            return {"items": [self._view(at) for at in sorted(found)], "next_cursor": None}
+        if name is None or (method, action) not in (("GET", None), ("POST", "pause"), ("POST", "resume")):
+            raise NotImplementedError(f"the fake client does not support {method} {route[0]}")
+        self._view(at := (tenant, name))
+        if action:
+            (self._paused.add if action == "pause" else self._paused.discard)(at)
+        return {"schedule": self._view(at)} if action == "resume" else self._view(at)
+
+    def job_of(self, tenant: str, name: str) -> dict[str, Any]:
+        return _job(self._view((tenant, name)))
+
+    def _put(self, tenant: str, schedule: dict[str, Any], skip_past: str | None) -> str:
+        check_submission(_job(schedule))
+        before = self._stored.get(at := (tenant, schedule["schedule_id"]))
+        if before is None and skip_past and _is_past(schedule["rule"], skip_past):
+            return "skipped"
+        self._stored[at] = schedule
+        return "created" if before is None else "unchanged" if before == schedule else "updated"
+
+    def _delete(self, at: tuple[str, str]) -> str:
+        self._paused.discard(at)
+        return "deleted" if self._stored.pop(at, None) else "absent"
+
+    def _view(self, at: tuple[str, str]) -> dict[str, Any]:
+        if at not in self._stored:
+            problem = {"code": "schedule_not_found", "status": 404, "detail": f"there is no schedule {at[1]}", "errors": []}
+            raise Refused(404, cast(Problem, problem))
+        status = {"state": "paused" if at in self._paused else "active", "next": None}
+        return {**json.loads(json_text(self._stored[at])), "status": status}
+
+
+def _job(schedule: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in schedule.items() if name in SubmitExecution.__annotations__}
+
+
+def _is_past(rule: Mapping[str, Any], by: str) -> bool:
+    if not rule.get("at"):
+        return False
+    at = datetime.fromisoformat(rule["at"].replace("Z", "+00:00"))
+    at = at if at.tzinfo else at.replace(tzinfo=ZoneInfo(rule["time_zone"]) if rule.get("time_zone") else timezone.utc)
+    return datetime.now(timezone.utc) - at > timedelta(milliseconds=millis(by) or 0)

@@ -1,0 +1,81 @@
+"""The requests behind `Task.schedule`: the id of a key, the body of a write, and what its result means."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from ._batching import OneOfBatch
+from ._payloads import is_unknown
+from .errors import Refused, Unavailable
+
+_KEY_BYTES_MAX = 512
+_in_batch = re.compile(r"(^|\s)/(?:items|delete)/\d+")
+_LOGGED_MAX = 1_000
+_logged: set[tuple[str, str]] = set()
+
+
+def schedule_id(task: str, key: str) -> str:
+    """The id of the schedule that `Task.schedule` keeps for this task name and key. It is the same in every library."""
+    if not isinstance(key, str):
+        raise TypeError(f'the key of a schedule of {task} must be text, such as f"user:{{id}}", not {type(key).__name__}')
+    try:
+        content = key.encode()
+    except UnicodeEncodeError:
+        raise ValueError(f"the key of a schedule of {task} has a lone surrogate, which is not a character") from None
+    if not 1 <= len(content) <= _KEY_BYTES_MAX:
+        raise ValueError(f"the key of a schedule of {task} has {len(content)} bytes; use 1 to {_KEY_BYTES_MAX}")
+    slug, name = re.sub("[^a-z0-9]", "-", task[:32].lower()), task.encode()
+    of_task, of_key = hashlib.sha256(name), hashlib.sha256(name + b"\0" + content)
+    return f"{slug}-{of_task.hexdigest()[:8]}-{of_key.hexdigest()[:32]}"
+
+
+def put(schedule: dict[str, Any], skip_past: str | None) -> OneOfBatch:
+    return OneOfBatch({} if skip_past is None else {"skip_past": skip_past}, "items", schedule)
+
+
+def delete(schedule_id: str) -> OneOfBatch:
+    return OneOfBatch({"items": []}, "delete", schedule_id)
+
+
+def result_of(task: str, response: Any) -> tuple[str, tuple[str, ...]]:
+    """The outcome and the warnings.
+
+    Raises `Unavailable` if repeating the write may help, and `Refused` if the server rejected it.
+    """
+    [item] = response["items"]
+    status, problem = item["result"]["status"], item["result"].get("problem")
+    if not problem:
+        prefix = f"{item.get('schedule_id')}: "
+        warnings = [one for one in response.get("warnings") or () if one["detail"].startswith(prefix)]
+        for one in warnings:
+            # Once for each cause, because a table may have a million rows with it.
+            if (task, one["code"]) not in _logged and len(_logged) < _LOGGED_MAX:
+                _logged.add((task, one["code"]))
+                logging.getLogger("punctual").warning("schedule %s", one["detail"])
+        return item["outcome"], tuple(one["detail"].removeprefix(prefix) for one in warnings)
+    if status > 500:
+        raise Unavailable(f"the server responded with status {status}: {problem.get('detail')}")
+    raise Refused(status, problem)
+
+
+@contextmanager
+def explaining(task: str) -> Iterator[None]:
+    """Rewrites an error about a batch for a caller that wrote one schedule."""
+    try:
+        yield
+    except Refused as error:
+        problem: Any = json.loads(json.dumps(error.problem))
+        is_old = any(is_unknown(error, field) for field in ("schedule_group", "schedule_key", "skip_past", "delete"))
+        if is_old or (error.code == "invalid_parameter" and "schedule_group" in str(error)):
+            detail = f"the server is too old for the schedules of the task {task}; upgrade every node of the cluster"
+            problem.update(code="upgrade_unfinished", detail=detail)
+        problem["detail"] = _in_batch.sub(r"\1", problem.get("detail") or "")
+        for field in problem.get("errors") or ():
+            field["pointer"] = _in_batch.sub("", field.get("pointer") or "")
+        raise Refused(error.status, problem) from None
