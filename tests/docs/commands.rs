@@ -154,6 +154,12 @@ fn the_application_tutorial_works() {
 }
 
 #[test]
+fn the_guide_to_schedules_for_users_works() {
+    let output = run("docs/guides/user-schedules.md");
+    assert!(output.contains("user:10 active"), "{output}");
+}
+
+#[test]
 fn the_git_tutorial_works_from_its_first_step() {
     let output = run("docs/tutorials/schedules-in-git.md");
     assert!(output.contains("pruned"), "{output}");
