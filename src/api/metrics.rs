@@ -36,7 +36,7 @@ punctual_leader::metrics! {
         LastSuccess: Gauge "schedule_last_success_timestamp_seconds" Seconds ["tenant" "schedule"]
             "Unix time of the schedule's last success, or 0 if it has none. Covers the first 500 schedules by tenant and name; for others, use the notification `not_succeeded_within`.";
         SchedulesOmitted: Gauge "metrics_schedules_omitted" Count []
-            "Schedules that have no series in `punctual_schedule_last_success_timestamp_seconds`, because it covers only 500.";
+            "Schedules that have no series in `punctual_schedule_last_success_timestamp_seconds`, because it covers only 500. Those without a schedule group come first.";
         ReadyAgesOmitted: Gauge "metrics_ready_ages_omitted" Count []
             "Queues with ready executions that `punctual_oldest_ready_age_seconds` leaves out, because it covers only 2,000 pairs of queue and tenant.";
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]

@@ -21,7 +21,7 @@ use punctual_leader::outcome_metrics::{OTHER, QUEUES_MAX};
 use punctual_model::circuit_breaker::{BrakeScope, BrakeState};
 use punctual_model::queue::Queue;
 use punctual_raft::Role;
-use punctual_state::reader::lists::{ListReader, PageLimits};
+use punctual_state::reader::lists::{ListReader, PageLimits, ScheduleScope};
 use punctual_validate::problem::Error;
 
 /// Maximum number of (queue, tenant) pairs whose oldest ready execution is looked up. Each lookup takes a few seeks in
@@ -201,12 +201,31 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     let mut omitted: u64 = memory.usage.values().map(|it| it.schedules).sum();
     drop(memory);
     let mut schedules_left = SCHEDULES_MAX;
-    for (tenant, no) in tenants {
+    // Schedules with a group come last, because a single group would take all series.
+    let mut scopes = Vec::from_iter(tenants.iter().map(|it| (it, None)));
+    for (tenant, no) in &tenants {
+        if scopes.len() < tenants.len() + SCHEDULES_MAX {
+            let found = listing
+                .schedule_groups(*no, "", None, PageLimits::of(SCHEDULES_MAX), |_| true)?
+                .items;
+            scopes.extend(found.into_iter().map(|it| ((tenant, no), Some(it.name))));
+        }
+    }
+    for ((tenant, no), group) in scopes {
         if schedules_left == 0 {
             break;
         }
+        let scope = group
+            .as_ref()
+            .map_or(ScheduleScope::Ungrouped, ScheduleScope::Group);
         for (row, status) in listing
-            .schedules(no, "", None, PageLimits::of(schedules_left), |_, _| true)?
+            .schedules_in(
+                (*no, scope),
+                "",
+                None,
+                PageLimits::of(schedules_left),
+                |_, _| true,
+            )?
             .items
         {
             let at = Value::Real(seconds(

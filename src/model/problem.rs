@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::alert::{AlertChange, HeardChange};
-use punctual_base::ids::{ChannelId, ExecutionId, QueueNo, ScheduleId, TenantNo};
+use punctual_base::ids::{ChannelId, ExecutionId, Kind, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 pub use punctual_base::vocabulary::ProblemCause;
 
@@ -75,6 +75,61 @@ pub struct ScheduleEvidence {
     pub missed_hosts: BTreeMap<String, Timestamp>,
     /// Whether a run since the latest success did not succeed for a reason that is no problem, such as a planned pause.
     pub has_excused_run: bool,
+    /// For a schedule with a group, the open runs that were retried or given back.
+    pub watched_runs: BTreeMap<ExecutionId, WatchedRun>,
+    /// For a schedule with a group, the set in which the problem index lists it. `is_indexed` is then false.
+    pub member: Option<Box<SetMember>>,
+}
+
+/// An open run whose latest attempt did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedRun {
+    /// The number of failed attempts.
+    pub failures: u32,
+    /// The first line of the latest error.
+    pub error: String,
+}
+
+/// A schedule's place in an [`AffectedSet`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetMember {
+    pub group: Kind,
+    /// The name of the set.
+    pub set: String,
+    /// The set's error.
+    pub error: Option<u64>,
+    /// When the schedule joined the set, on the replicated clock.
+    pub since: Timestamp,
+}
+
+/// Counts the schedules of one schedule group that may have a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupProblems {
+    pub sets: BTreeMap<String, AffectedSet>,
+    /// The errors of those sets, by id.
+    pub errors: BTreeMap<u64, ErrorShape>,
+}
+
+/// The schedules of a group that have the same queue, condition and error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AffectedSet {
+    pub queue: QueueNo,
+    /// The id of the error, if their jobs have failed.
+    pub error: Option<u64>,
+    pub count: u64,
+    /// When the latest schedule joined, on the replicated clock.
+    pub grew_at: Timestamp,
+}
+
+/// An error that many schedules of a group can have, each with other ids and names in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorShape {
+    /// A hash of each word, or 0 where words differ. There is no text, so `purge_after` has nothing to remove.
+    pub words: Vec<u64>,
+    /// The lowest number of affected schedules since `surged_at`.
+    pub low_count: u64,
+    /// When the number of affected schedules last multiplied, on the replicated clock.
+    pub surged_at: Option<Timestamp>,
 }
 
 /// Similar failed jobs that have no schedule, and that nobody has replayed, discarded or acknowledged.

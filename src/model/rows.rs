@@ -89,6 +89,8 @@ stored! {
     270, 1: crate::problem::FailedJobs;
     271, 1: crate::problem::Acknowledgement;
     272, 1: crate::alert::HeardProblem;
+    273, 1: crate::problem::GroupProblems;
+    280, 1: crate::schedule::GroupCount;
     530, 1: crate::history::DeadGroup;
 }
 

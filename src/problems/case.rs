@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::symptom::{Awaited, FailedHost, Lack, SystemSymptom};
 use crate::{FoundProblem, Symptom, stored_error, text};
 use punctual_base::command_job;
-use punctual_base::ids::QueueNo;
+use punctual_base::ids::{Kind, QueueNo};
 use punctual_base::time::Timestamp;
 use punctual_model::problem::FailedJobs;
 use punctual_state::problems::failed_jobs::{counts_runs, has_mixed_errors};
@@ -118,6 +118,14 @@ impl Case {
             error: Some(job_mark(name)),
             name: name.to_owned(),
             ..self
+        }
+    }
+
+    /// The only case of a schedule group's problem.
+    pub(crate) fn of_group(problem: &FoundProblem, group: &Kind) -> Self {
+        Self {
+            error: None,
+            ..Self::of(problem).named(group.as_str())
         }
     }
 

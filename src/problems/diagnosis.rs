@@ -134,7 +134,8 @@ impl Finding {
         )
     }
 
-    /// Names the target of a failing HTTP job. A target that accepts no connections is one cause for all its schedules.
+    /// Names the target of a failing HTTP job. A target that accepts no connections is one cause for all its schedules,
+    /// except those of a group, each of which may call another host.
     fn with_target(mut self, row: &Schedule) -> Self {
         let job = &row.spec.template;
         let is_failure = matches!(self.cause, ProblemCause::Failed | ProblemCause::Retrying);
@@ -143,7 +144,8 @@ impl Finding {
         else {
             return self;
         };
-        if stored_error::is_connection_failure(&self.description.error) {
+        if stored_error::is_connection_failure(&self.description.error) && row.spec.group.is_none()
+        {
             self.description.symptom = Symptom::Unreachable;
             self.description.host = None;
             self.shared = Some(SharedCause::Schedules(Subject::Target(

@@ -14,6 +14,7 @@ mod dead_letters;
 mod deadlines;
 mod evidence;
 mod failed_jobs;
+mod groups;
 mod host_cases;
 mod jobs;
 mod pauses;
@@ -21,6 +22,7 @@ mod provider_steps;
 mod recent_failures;
 
 pub use failed_jobs::{CountedJobs, Described, OnlyCounted};
+pub(crate) use groups::GroupPart;
 pub(crate) use recent_failures::has_recent_failures;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +82,7 @@ pub struct Finder<'a> {
     pub tenants_with_news: BTreeSet<TenantNo>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
+    sets: groups::SampledSets,
     found: BTreeMap<(TenantNo, String), FoundProblem>,
     /// The tenants that have no memory for more late queues.
     full_tenants: BTreeSet<TenantNo>,
@@ -127,6 +130,7 @@ impl<'a> Finder<'a> {
             counted: BTreeMap::new(),
             tenants_with_news: BTreeSet::new(),
             suspects: BTreeSet::new(),
+            sets: BTreeMap::new(),
             found: BTreeMap::new(),
             full_tenants: BTreeSet::new(),
             changes: Vec::new(),
@@ -162,6 +166,7 @@ impl<'a> Finder<'a> {
         indexed.retain(|tenant| self.tenants.contains_key(tenant));
         for &tenant in &indexed {
             self.indexed_work(tenant)?;
+            self.suspect_groups(tenant)?;
             self.failed_jobs(tenant)?;
             self.suspect_pauses(tenant)?;
         }
@@ -176,6 +181,7 @@ impl<'a> Finder<'a> {
                 self.schedule(tenant, &id)?;
             }
         }
+        self.complete_groups();
         if let Some(cluster) = &system.cluster {
             self.cluster(cluster);
         }

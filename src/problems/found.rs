@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::case::Case;
-use crate::finder::{NAMED_MAX, concern};
+use crate::finder::{GroupPart, NAMED_MAX, concern};
 use crate::symptom::{Description, SystemSymptom, Title};
 use crate::{NextStep, Subject, Symptom, text};
 use punctual_base::ids::{QueueNo, TenantNo};
@@ -62,6 +62,7 @@ pub struct FoundProblem {
     pub queue: Option<QueueNo>,
     /// The affected jobs. They are collected only for channels.
     pub(crate) cases: Vec<Case>,
+    pub(crate) group: Option<GroupPart>,
 }
 
 impl FoundProblem {
@@ -96,6 +97,7 @@ impl FoundProblem {
             job: None,
             queue: None,
             cases: Vec::new(),
+            group: None,
         }
     }
 
@@ -160,7 +162,15 @@ impl FoundProblem {
 
     /// Adds another case of the same cause. Normally the older one describes both.
     pub(crate) fn absorb(&mut self, mut other: Self) {
-        let rank = |it: &Self| (it.is_consequence, it.shown.pending, it.shown.since);
+        let rank = |it: &Self| {
+            let lacks_error = it.group.is_some() && it.description.error.is_empty();
+            (
+                it.is_consequence,
+                it.shown.pending,
+                lacks_error,
+                it.shown.since,
+            )
+        };
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
         }
@@ -168,6 +178,13 @@ impl FoundProblem {
         if is_equal {
             self.host.take_if(|it| Some(&*it) != other.host.as_ref());
             self.job.take_if(|it| Some(&*it) != other.job.as_ref());
+        }
+        if let Some((own, group)) = self.group.as_mut().zip(other.group) {
+            own.absorb(group);
+            let target = &other.description.target;
+            self.description
+                .target
+                .take_if(|it| Some(&*it) != target.as_ref());
         }
         self.queue.take_if(|it| Some(*it) != other.queue);
         if self.cases.len() < other.cases.len() {

@@ -4,7 +4,7 @@ use crate::Scope;
 use crate::deadlines::Expiring;
 use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, ParentFault};
-use punctual_base::ids::{ExecutionId, ScheduleId};
+use punctual_base::ids::{ExecutionId, Kind, ScheduleId};
 use punctual_budget::Part;
 use punctual_wire::Concern;
 
@@ -20,6 +20,17 @@ pub enum NextStep {
     },
     /// Repeat a run on the hosts that did not succeed.
     ReplayHosts(ExecutionId),
+    /// Replay the latest failed run of each schedule in a group. If `resumes`, some schedules have paused themselves.
+    ReplayGroup {
+        group: Kind,
+        error_group: Option<u64>,
+        resumes: bool,
+        /// A token that is limited to some queues must name one.
+        queue: Option<String>,
+    },
+    WaitForRetries,
+    /// The step for one of many schedules.
+    ForExample(Box<Self>),
     IfStillNeeded(Box<Self>),
     WaitOr(Box<Self>),
     FixJob,
@@ -37,6 +48,8 @@ pub enum NextStep {
     CheckQueueOrTimeout,
     SpeedUp(ScheduleId),
     ResumeOrAcknowledge(ScheduleId),
+    /// Kubernetes was responsible for the run, so a trigger would repeat its work.
+    SuspendCronJob,
     CreateChannel(String),
     TestChannel(String),
     CorrectCalendars,

@@ -3,11 +3,12 @@
 //! Invariant: the keys in this file never change, because acknowledgements and open alerts are stored under their hashes.
 //! Users never see them.
 
-use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::ids::{Kind, ScheduleId, TenantNo};
 use punctual_budget::Part;
 use punctual_model::problem::ProblemCause;
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_state::memory::MemoryState;
+use punctual_state::problems::groups::group_subject;
 use punctual_state::problems::{problem_id, schedule_subject};
 use punctual_wire::ConcernObject;
 
@@ -66,6 +67,13 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     Schedule(TenantNo, ScheduleId),
+    /// The schedules of a group that have this error or, if they have none, this cause.
+    Group {
+        tenant: TenantNo,
+        group: Kind,
+        error: Option<u64>,
+        cause: ProblemCause,
+    },
     /// The workers of this queue are missing or too few. A dead host has the subject of its queue.
     Workers(String),
     /// An HTTP target accepts no connections.
@@ -129,6 +137,12 @@ impl Subject {
     fn key(&self) -> String {
         match self {
             Self::Schedule(tenant, id) => schedule_subject(*tenant, id),
+            Self::Group {
+                tenant,
+                group,
+                error,
+                cause,
+            } => group_subject(*tenant, group, *error, cause.as_str()),
             Self::Workers(queue) => format!("queue {queue} no_worker queue {queue}"),
             Self::Target(tenant, host) => format!("{} target {host}", tenant.0),
             Self::Tenant(tenant, cause) => format!("{} {}", tenant.0, cause.as_str()),

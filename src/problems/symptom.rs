@@ -8,6 +8,7 @@ use crate::facts::{ManagedGroup, PausedOperation};
 use punctual_base::ids::{ExecutionId, ScheduleId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::policy::PauseInfo;
+use punctual_model::problem::ProblemCause;
 use punctual_raft::MemberFault;
 use punctual_wire::CommandSummary;
 
@@ -91,6 +92,12 @@ pub enum Symptom {
         failures: u32,
     },
     Delayed(Millis, Delay),
+    /// Several schedules of a group have this cause. Of them, `paused` have paused themselves, and `retrying` still try.
+    InGroup {
+        cause: ProblemCause,
+        paused: u64,
+        retrying: u64,
+    },
     /// One-off jobs hang. `symptom` is that of `example`.
     HungJobs {
         kind: String,

@@ -4,6 +4,7 @@ mod advice;
 mod bulletins;
 mod deadlines;
 mod first_line;
+mod groups;
 mod jobs;
 mod system;
 
@@ -24,6 +25,8 @@ use crate::{FoundProblem, Scope, Subject, Symptom};
 use punctual_model::problem::ProblemCause;
 use punctual_wire::ConcernObject as About;
 
+/// Ten names that are derived from keys would leave an alert no room for the cause.
+const NAMES_BYTES: usize = 400;
 pub(crate) const LIST_OF_PROBLEMS: &str = "the list of problems";
 
 impl fmt::Display for Scope {
@@ -44,6 +47,9 @@ impl fmt::Display for Scope {
 pub(crate) fn detail(problem: &FoundProblem) -> String {
     let shown = &problem.shown;
     let about = |who: &str| sentence(who, &problem.description, true);
+    if let Some(group) = &problem.group {
+        return about(&groups::who(group, shown.count, true));
+    }
     let noun = match problem.counted {
         Some(Counted::Jobs) => "job",
         Some(Counted::Schedules) => "schedule",
@@ -69,7 +75,17 @@ pub(crate) fn detail(problem: &FoundProblem) -> String {
         (1, [only]) => only.clone(),
         (1, _) => format!("1 {noun}"),
         (count, []) => format!("{count} {noun}s"),
-        (count, names) => format!("{count} {noun}s, including {},", names.join(", ")),
+        (count, names) => {
+            let mut bytes = 0;
+            let fitting = names.iter().map(String::as_str).take_while(|name| {
+                bytes += name.len();
+                bytes <= NAMES_BYTES
+            });
+            format!(
+                "{count} {noun}s, including {},",
+                Vec::from_iter(fitting).join(", ")
+            )
+        }
     })
 }
 
@@ -96,6 +112,7 @@ pub fn alert_name(problem: &FoundProblem) -> String {
         (Some(Title::Host(host)), _) => format!("host {host}"),
         (Some(Title::Scope(scope)), _) => scope.to_string(),
         (Some(Title::Node(node)), _) => format!("node {node}"),
+        (None, Subject::Group { group, .. }) => format!("group {group}"),
         (None, Subject::ClusterPause) => Scope::Cluster.to_string(),
         (None, Subject::Crontab) => "the crontab".to_owned(),
         (None, Subject::Summary) => LIST_OF_PROBLEMS.to_owned(),

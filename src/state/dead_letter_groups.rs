@@ -7,7 +7,7 @@
 
 mod error_signature;
 
-pub(crate) use error_signature::ErrorSignature;
+pub(crate) use error_signature::{ErrorSignature, normalize};
 
 use crate::context::Context;
 use crate::history::HistoryBucket;

@@ -150,9 +150,9 @@ pub(super) fn move_to_history(
     let execution = &done.execution;
     context.delete(
         Family::Live,
-        keys::execution(execution.tenant, &execution.id),
+        keys::inline::execution(execution.tenant, &execution.id),
     );
-    let key = keys::final_execution(class, bucket, execution.tenant, &execution.id);
+    let key = keys::inline::final_execution(class, bucket, execution.tenant, &execution.id);
     context.put(Family::History, key, &done)?;
     crate::logs::expire_with(context, execution, (class, bucket))?;
     label_index::remove(context, execution, None);
@@ -366,6 +366,7 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
         problems::note_end(context, &mut status, done)?;
         notifications::on_execution_end(context, done, Some(&mut status))?;
     }
+    problems::groups::forget_ended_runs(context, tenant, id, &mut status)?;
     overlap::start_next(context, tenant, &mut status)?;
     let failed = execution.state == ExecutionState::DeadLettered;
     let may_be_over = status.next.is_none() && status.open.is_empty();

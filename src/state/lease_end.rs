@@ -83,7 +83,7 @@ pub(super) fn leased_row(
     id: &ExecutionId,
 ) -> Result<Execution, Fault> {
     context
-        .get(Family::Live, &keys::execution(tenant, id))?
+        .get(Family::Live, &keys::inline::execution(tenant, id))?
         .ok_or_else(|| Fault::invariant(format!("leased execution {id} has no row")))
 }
 
@@ -103,7 +103,7 @@ pub(super) fn end(
     let Some(lease) = context.state.remove_lease(&place) else {
         return Err(Fault::invariant(format!("{} has no lease", execution.id)));
     };
-    context.delete(Family::Live, keys::lease(tenant, &lease.execution));
+    context.delete(Family::Live, keys::inline::lease(tenant, &lease.execution));
     context.count(lease.queue, tenant, QueueCounterKind::Leased, -1)?;
     let freed = parked_executions::release_slots(context, &lease);
     let next = count_attempt(context, &mut execution, &lease, &end, is_spared)?;
@@ -129,6 +129,8 @@ pub(super) fn end(
     if !matches!(next, RetryDecision::Final(..)) {
         context.feed_execution("requeued", &execution, end.outcome.as_str());
         notifications::on_retry(context, &execution, end.outcome)?;
+        let is_delayed = matches!(next, RetryDecision::Later { .. });
+        crate::problems::groups::watch_run(context, &mut execution, is_delayed)?;
     }
     execution.state = ExecutionState::Leased;
     let after = match next {

@@ -9,18 +9,22 @@ mod blockers;
 mod commands;
 pub mod failed_jobs;
 pub mod given_back;
+pub mod groups;
 pub mod hangs;
 pub(crate) mod missed_hosts;
 mod other_commands;
+mod schedule_index;
 mod skips;
 
 pub use blockers::{Stoppage, stoppage};
 pub(crate) use other_commands::has_other_command;
 pub use punctual_store::keys::ProblemRow;
+pub(crate) use schedule_index::{index_pause, note_edit, reindex_as, remove_schedule, update};
 pub(crate) use skips::{note_parent_skip, note_skip};
 
 use serde::Deserialize;
 
+use self::schedule_index::keep_evidence;
 use crate::context::Context;
 use crate::firing::overlap::CANCELLED_BY_POLICY;
 use crate::history::first_row;
@@ -90,47 +94,6 @@ pub fn error_line(execution: &Execution, result: &[u8]) -> String {
         line.push('…');
     }
     line
-}
-
-/// Edits a schedule's evidence and brings the index in line with it. The caller writes `status`.
-pub(crate) fn update(
-    context: &mut Context<'_>,
-    tenant: TenantNo,
-    id: &ScheduleId,
-    status: &mut ScheduleStatus,
-    edit: impl FnOnce(&mut ScheduleEvidence),
-) {
-    if !context.has(PROBLEM_INDEX) {
-        return;
-    }
-    let mut evidence = status.evidence.take().unwrap_or_default();
-    let hosts_before = evidence.missed_hosts.clone();
-    edit(&mut evidence);
-    if evidence.miss.is_none() {
-        evidence.miss = evidence.earlier.take();
-    }
-    for host in hosts_before.keys().chain(evidence.missed_hosts.keys()) {
-        let key = keys::missed_host(tenant, host, id.as_str());
-        if !hosts_before.contains_key(host) {
-            context.txn.put(Family::Live, key, Vec::new());
-        } else if !evidence.missed_hosts.contains_key(host) {
-            context.delete(Family::Live, key);
-        }
-    }
-    let has_alarm = status.alarm.is_some_and(|alarm| alarm.due_key.is_none());
-    let is_wanted = evidence.miss.is_some()
-        || evidence.announced.is_some()
-        || !evidence.missed_hosts.is_empty()
-        || has_alarm;
-    let key = keys::problem(tenant, ProblemRow::Schedule, id.as_str());
-    match (evidence.is_indexed, is_wanted) {
-        (false, true) => context.txn.put(Family::Live, key, Vec::new()),
-        (true, false) => context.delete(Family::Live, key),
-        _ => {}
-    }
-    evidence.is_indexed = is_wanted;
-    let is_kept = is_wanted || evidence.tolerated.is_some() || evidence.has_excused_run;
-    status.evidence = is_kept.then_some(evidence);
 }
 
 /// A miss of one scheduled time, with no execution.
@@ -216,7 +179,7 @@ fn record(
     id: &ScheduleId,
     status: &mut ScheduleStatus,
     new: Miss,
-) {
+) -> Result<(), Fault> {
     // Chains decide their times in any order.
     let is_later_success = |run: &RecentOutcome| {
         run.state == ExecutionState::Succeeded && run.nominal_at > Some(new.due_at)
@@ -225,11 +188,11 @@ fn record(
         && status.decided_until.is_some()
         && status.recent.iter().any(is_later_success)
     {
-        return;
+        return Ok(());
     }
     let has_alerts = context.has(PROBLEM_ALERTS);
     let tolerated_for = match new.cause {
-        MissCause::Calendar if has_alerts => return,
+        MissCause::Calendar if has_alerts => return Ok(()),
         MissCause::Overlap if has_alerts && status.succeeded == 0 => Some(FIRST_OVERLAPS_TOLERATED),
         MissCause::Overlap => Some(OVERLAPS_TOLERATED.max(twice_usual(status))),
         MissCause::Calendar => Some(HOLIDAYS_TOLERATED),
@@ -253,7 +216,7 @@ fn record(
         {
             evidence.miss = Some(all.clone());
         }
-    });
+    })
 }
 
 /// Records how a schedule's run ended. The caller writes `status`.
@@ -272,8 +235,7 @@ pub(crate) fn note_end(
     let is_repair = matches!(run.cause, Cause::Replay | Cause::Backfill);
     let cause = match run.state {
         ExecutionState::Succeeded => {
-            note_success(context, &of.schedule, status, run, due_at);
-            return Ok(());
+            return note_success(context, &of.schedule, status, run, due_at);
         }
         ExecutionState::DeadLettered => MissCause::Failed,
         ExecutionState::Expired => MissCause::Expired,
@@ -326,7 +288,7 @@ pub(crate) fn note_end(
     if has_hung {
         update(context, run.tenant, &of.schedule, status, |it| {
             it.miss.get_or_insert_with(|| miss.clone());
-        });
+        })?;
     }
     match is_excused {
         true => update(context, run.tenant, &of.schedule, status, |it| {
@@ -334,7 +296,6 @@ pub(crate) fn note_end(
         }),
         false => record(context, run.tenant, &of.schedule, status, miss),
     }
-    Ok(())
 }
 
 fn generation_of_last_success(
@@ -360,7 +321,7 @@ fn note_success(
     status: &mut ScheduleStatus,
     run: &Execution,
     due_at: Timestamp,
-) {
+) -> Result<(), Fault> {
     let began = run
         .attempts
         .last()
@@ -370,7 +331,7 @@ fn note_success(
     // Forget a long run slowly, so that a job whose duration varies is not reported as hung.
     status.usual_minutes = minutes.max(status.usual_minutes.saturating_mul(15) / 16);
     if status.evidence.is_none() {
-        return;
+        return Ok(());
     }
     let now = context.now.shifted(-status.offset);
     update(context, run.tenant, id, status, |evidence| {
@@ -389,7 +350,7 @@ fn note_success(
             // This success sends `recovered`.
             evidence.announced = None;
         }
-    });
+    })
 }
 
 /// Records that a schedule was meant to go on, but its calendars leave it no time. Call this after planning.
@@ -402,11 +363,12 @@ pub(crate) fn note_plan(
     let is_endless = matches!(rule.when, When::Cron(_) | When::Every { .. })
         && rule.end_at.is_none()
         && rule.max_occurrences.is_none();
-    if is_endless && !rule.calendars.is_empty() && has_run_out(status) {
+    if is_endless && !rule.calendars.is_empty() && has_run_out(status) && context.has(PROBLEM_INDEX)
+    {
         let miss = single_miss(MissCause::Calendar, context.now.shifted(-status.offset));
-        update(context, schedule.tenant, &schedule.id, status, |evidence| {
-            evidence.miss.get_or_insert(miss);
-        });
+        let mut evidence = status.evidence.take().unwrap_or_default();
+        evidence.miss.get_or_insert(miss);
+        keep_evidence(context, schedule.tenant, &schedule.id, status, evidence);
     }
 }
 
@@ -419,35 +381,6 @@ pub fn has_run_out(status: &ScheduleStatus) -> bool {
     }
 }
 
-/// Adds a schedule to the index of paused schedules, or removes it.
-pub(crate) fn index_pause(context: &mut Context<'_>, schedule: &Schedule, is_paused: bool) {
-    let key = keys::problem(schedule.tenant, ProblemRow::Paused, schedule.id.as_str());
-    match is_paused {
-        _ if !context.has(RECOMMENDED_ALERTS) => {}
-        true => context.txn.put(Family::Live, key, Vec::new()),
-        false => context.delete(Family::Live, key),
-    }
-}
-
-/// Removes a deleted schedule from the index.
-pub(crate) fn remove_schedule(
-    context: &mut Context<'_>,
-    schedule: &Schedule,
-    status: &ScheduleStatus,
-) {
-    if matches!(status.state, ScheduleState::Paused(_)) {
-        index_pause(context, schedule, false);
-    }
-    if let Some(evidence) = status.evidence.as_ref().filter(|it| it.is_indexed) {
-        let key = keys::problem(schedule.tenant, ProblemRow::Schedule, schedule.id.as_str());
-        context.delete(Family::Live, key);
-        for host in evidence.missed_hosts.keys() {
-            let key = keys::missed_host(schedule.tenant, host, schedule.id.as_str());
-            context.delete(Family::Live, key);
-        }
-    }
-}
-
 pub(crate) fn execution_key(execution: &Execution) -> Vec<u8> {
     let kind = match execution.occurrence {
         Some(_) => ProblemRow::Run,
@@ -456,8 +389,8 @@ pub(crate) fn execution_key(execution: &Execution) -> Vec<u8> {
     keys::problem(execution.tenant, kind, execution.id.as_str())
 }
 
-/// Indexes an execution that must run again or later, if that can become a problem. The caller writes its row.
-pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_delayed: bool) {
+/// Whether an execution that must run again or later can become a problem.
+fn needs_watching(context: &Context<'_>, execution: &Execution, is_delayed: bool) -> bool {
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let is_wanted = match execution.occurrence {
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
@@ -471,7 +404,12 @@ pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_del
     };
     let may_have_hung =
         context.has(RECOMMENDED_ALERTS) && hangs::longest_attempt(execution) >= hangs::HUNG_MIN;
-    if (is_wanted || may_have_hung) && !execution.is_watched && context.has(PROBLEM_INDEX) {
+    (is_wanted || may_have_hung) && context.has(PROBLEM_INDEX)
+}
+
+/// Indexes an execution that must run again or later, if that can become a problem. The caller writes its row.
+pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_delayed: bool) {
+    if !execution.is_watched && needs_watching(context, execution, is_delayed) {
         execution.is_watched = true;
         context
             .txn

@@ -9,12 +9,14 @@ mod audit_and_feed;
 mod calendars;
 pub mod control;
 mod groups;
+pub mod inline;
 mod labels;
 mod logs;
 mod problems;
+mod schedule_groups;
 
-pub use self::problems::{PROBLEM, ProblemRow, missed_host, problem, problem_in};
-pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*};
+pub use self::problems::{PROBLEM, ProblemRow, missed_host, problem, problem_in, set_member};
+pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*, schedule_groups::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
@@ -226,13 +228,13 @@ pub fn generation(tenant: TenantNo, id: &ScheduleId, incarnation: u64, generatio
 /// Key of an open execution, in the `live` column family.
 #[must_use]
 pub fn execution(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
-    named(EXECUTION, tenant, id.as_str())
+    inline::execution(tenant, id).to_vec()
 }
 
 /// Key of a live lease, in the `live` column family.
 #[must_use]
 pub fn lease(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
-    named(LEASE, tenant, id.as_str())
+    inline::lease(tenant, id).to_vec()
 }
 
 /// Key of a payload too large to store inline, in the `body` column family.
@@ -253,11 +255,17 @@ pub fn ready_prefix(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
 /// time, then id.
 #[must_use]
 pub fn queue_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
-    let mut key = Vec::with_capacity(9 + id.as_str().len());
-    key.push(9_u8.saturating_sub(priority));
-    push_time(&mut key, at);
-    key.extend_from_slice(id.as_str().as_bytes());
-    key
+    [
+        rank_and_time(priority, at).as_slice(),
+        id.as_str().as_bytes(),
+    ]
+    .concat()
+}
+
+fn rank_and_time(priority: u8, at: Timestamp) -> [u8; 9] {
+    let mut bytes = [9_u8.saturating_sub(priority); 9];
+    bytes[1..].copy_from_slice(&at.since(Timestamp::MIN).0.to_be_bytes());
+    bytes
 }
 
 /// Decodes a suffix made by [`queue_order`].
@@ -283,9 +291,7 @@ pub fn ready(
     at: Timestamp,
     id: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = ready_prefix(queue, tenant);
-    key.extend_from_slice(&queue_order(priority, at, id));
-    key
+    inline::ready(queue, tenant, priority, at, id).to_vec()
 }
 
 /// Key prefix of the jobs that wait for one concurrency key, in the `lines` column family.
@@ -388,9 +394,7 @@ pub fn final_execution(
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = history(class, bucket, tenant, FINAL);
-    key.extend_from_slice(id.as_str().as_bytes());
-    key
+    inline::final_execution(class, bucket, tenant, id).to_vec()
 }
 
 /// Key prefix of a tenant's finished executions in one bucket, in the `history` column family.

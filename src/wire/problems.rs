@@ -44,6 +44,9 @@ pub struct OpenProblem {
     pub pending: bool,
     /// `next_step` in parts, so that a user interface can offer buttons instead of commands.
     pub next_step_parts: Vec<NextStepPart>,
+    /// The schedule group, if the problem stands for all its schedules with the same cause and error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule_group: Option<String>,
 }
 
 /// Some words of a next step, and the command that they introduce, if any.

@@ -282,9 +282,16 @@ const ROWS: &[Added] = &[
     row("UpdateSchedule", "", 3, 6),
     // Added in feature level 7.
     row("TokenSpec", "", 11, 7),
+    row("Invitation", "", 7, 7),
     row("NoticeEvent", "DailyDigest", 0, 7),
     row("FailedJobs", "", 7, 7),
     row("HeardProblem", "", 0, 7),
+    row("ScheduleEvidence", "", 7, 7),
+    row("WatchedRun", "", 0, 7),
+    row("SetMember", "", 0, 7),
+    row("GroupProblems", "", 0, 7),
+    row("AffectedSet", "", 0, 7),
+    row("ErrorShape", "", 0, 7),
     row("HeardChange", "", 0, 7),
     row("ReviewProblems", "", 4, 7),
     row("EvidenceChange", "StepsMadeGood", 0, 7),
@@ -298,6 +305,11 @@ const ROWS: &[Added] = &[
     row("BackupExpectation", "", 0, 7),
     row("BackupAttempt", "", 4, 7),
     row("ExpectBackups", "", 0, 7),
+    row("ScheduleSpec", "", 11, 7),
+    row("NewSchedule", "", 5, 7),
+    row("GroupCount", "", 0, 7),
+    row("Selection", "", 11, 7),
+    row("ScheduleChanges", "", 5, 7),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

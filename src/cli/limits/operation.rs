@@ -27,6 +27,7 @@ Examples:
   punctual operation start replay --group 5c0d2a7be1f94366 --dry-run
   punctual operation start replay --group 5c0d2a7be1f94366 --canary 10 --reason 'the mail server is back'
   punctual operation start cancel --queue reports --state waiting --state ready
+  punctual operation start update-schedules --schedule-group send_digest --set '{\"queue\": \"mail\", \"priority\": 7}'
   punctual operation start update-schedules --all --set '{\"jitter\": \"1m\"}' --dry-run")]
     Start(Box<StartOperationArgs>),
     /// Show an operation and its progress.
@@ -84,7 +85,7 @@ pub(crate) struct StartOperationArgs {
     /// With cancel: revoke the leases of running executions immediately instead of asking their workers to stop.
     #[arg(long)]
     now: bool,
-    /// With update-schedules: the new queue, priority, retry, timeouts or jitter, such as '{"priority": 7}'.
+    /// With update-schedules: the new queue, priority, retry, timeouts, jitter or schedule_group, such as '{"priority": 7}'.
     #[arg(long, value_name = "JSON", value_parser = |text: &str| text.parse::<serde_json::Value>())]
     set: Option<serde_json::Value>,
     /// When setting jitter: change the schedules of all tenants.
@@ -103,12 +104,16 @@ pub(crate) struct StartOperationArgs {
 pub(crate) struct Filter {
     /// Match everything in the tenant.
     #[arg(long, conflicts_with_all = [
-        "schedule", "queue", "kind", "label", "group", "states", "due_from", "due_to", "made_by",
+        "schedule", "queue", "kind", "label", "group", "states", "due_from", "due_to", "made_by", "schedule_group",
     ])]
     all: bool,
     /// Match this schedule, or its executions.
     #[arg(long)]
     schedule: Option<String>,
+    /// Match the schedules of this schedule group, as shown by `schedule groups`. With replay: the latest failed run of
+    /// each. With resume-schedules, add `--state failed` to match only those that paused themselves.
+    #[arg(long, value_name = "GROUP")]
+    schedule_group: Option<String>,
     /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,
@@ -236,6 +241,7 @@ pub(crate) async fn run(
 
 async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let care = start.care;
+    let schedule_group = start.filter.schedule_group.clone();
     let body: CreateOperation = punctual_wire::Fields::<CreateOperation> {
         action: match start.action {
             BulkAction::Replay => OperationAction::Replay,
@@ -258,6 +264,7 @@ async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> R
         all_tenants: start.all_tenants.then_some(true),
         only_widen: start.only_widen.then_some(true),
         scan_cursor: None,
+        schedule_group,
     }
     .into();
     // Send the JSON from `--set` unchanged, so that the server validates all its fields.
@@ -474,14 +481,18 @@ const fn word(state: OperationState) -> &'static str {
 }
 
 /// Formats the conditions of an operation's filter for display.
-fn filter(filter: &OperationFilter) -> String {
-    let value = serde_json::to_value(filter).unwrap_or_default();
+fn filter(o: &Operation) -> String {
+    let value = serde_json::to_value(&o.filter).unwrap_or_default();
     let fields = value.as_object().into_iter().flatten();
     let shown = fields.map(|(name, value)| match value.as_str() {
         Some(text) => format!("{name} {text}"),
         None => format!("{name} {value}"),
     });
-    let shown: Vec<_> = shown.collect();
+    let group = o
+        .schedule_group
+        .iter()
+        .map(|it| format!("schedule_group {it}"));
+    let shown: Vec<_> = shown.chain(group).collect();
     match shown.is_empty() {
         true => "all".to_owned(),
         false => shown.join(", "),
@@ -504,7 +515,11 @@ fn show(o: &Operation, output: &Output) {
         ("state", word(o.state).to_owned()),
         ("paused", paused.unwrap_or_default()),
         ("action", o.action.as_str().to_owned()),
-        ("filter", filter(&o.filter)),
+        ("filter", filter(o)),
+        (
+            "new schedule group",
+            o.new_schedule_group.clone().unwrap_or_default(),
+        ),
         (
             "tenants",
             o.all_tenants.map(|_| "all".to_owned()).unwrap_or_default(),
@@ -560,7 +575,7 @@ async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), F
             o.done.to_string(),
             count(o.left, o.at_least),
             format_time(Some(o.created_at)),
-            filter(&o.filter),
+            filter(o),
         ]
     })
     .await

@@ -79,9 +79,10 @@ pub(super) fn keep_only_tenant(finder: &mut Finder<'_>, name: &str) -> Result<Te
 }
 
 pub(super) fn acknowledgement(part: FoundProblem) -> AcknowledgeProblem {
+    let name = part.shown.schedule_group.unwrap_or(part.shown.name);
     AcknowledgeProblem {
         tenant: part.tenant,
-        subject: format!("{}:{}", part.shown.cause, part.shown.name),
+        subject: format!("{}:{name}", part.shown.cause),
         id: part.shown.id,
         incident: part.incident,
         failed_jobs: part.failed_jobs,

@@ -8,13 +8,15 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::width;
 use punctual_model::command::operations::ITEMS_MAX;
-use punctual_model::execution::ExecutionState;
+use punctual_model::execution::{Execution, ExecutionState, OccurrenceRef};
 use punctual_model::operation::{
     Operation, OperationAction, OperationSpec, split_tenant_cursor, tenant_cursor,
 };
-use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::StoredExecution;
-use punctual_state::reader::lists::{self, JobSelector, ListPage, ListReader, PageLimits};
+use punctual_state::reader::lists::{
+    self, JobSelector, ListPage, ListReader, PageLimits, ScheduleScope,
+};
 use punctual_state::replica::Replica;
 
 /// Approximate maximum number of rows scanned to count matches.
@@ -51,6 +53,8 @@ pub struct BulkTargetSearch<'a> {
     compiler: &'a RuleCompiler,
     /// Number of schedules that the latest page examined, if it was the last page of a tenant.
     short_page: Cell<Option<usize>>,
+    /// A read that failed while the latest page was filtered.
+    fault: Cell<Option<Fault>>,
     listing: ListReader,
     selector: JobSelector,
     tenant: TenantNo,
@@ -72,6 +76,7 @@ impl<'a> BulkTargetSearch<'a> {
             replica,
             compiler,
             short_page: Cell::new(None),
+            fault: Cell::new(None),
             listing: ListReader::of(replica),
             selector: JobSelector::new(&replica.memory(), spec.selection.clone(), None),
             tenant,
@@ -164,16 +169,28 @@ impl<'a> BulkTargetSearch<'a> {
                 };
                 let page = match self.spec.selection.all_tenants {
                     true => self.page_of_all_tenants(cursor, size, keep)?,
-                    false => self.listing.schedules(self.tenant, "", place, size, keep)?,
+                    false => {
+                        self.listing
+                            .schedules_in(self.scope(self.tenant), "", place, size, keep)?
+                    }
                 };
                 return Ok(as_matches(page, |found| {
                     MatchedObject::Schedule(Box::new(found))
                 }));
             }
         };
+        self.fault.take().map_or(Ok(()), Err)?;
         Ok(as_matches(executions, |found| {
             MatchedObject::Execution(Box::new(found))
         }))
+    }
+
+    fn scope(&self, tenant: TenantNo) -> (TenantNo, ScheduleScope<'a>) {
+        let group = self.spec.selection.schedule_group.as_ref();
+        (
+            tenant,
+            group.map_or(ScheduleScope::All, ScheduleScope::Group),
+        )
     }
 
     /// Returns a page of the cursor's tenant. After that tenant's last page, the cursor moves to the next tenant.
@@ -195,12 +212,12 @@ impl<'a> BulkTargetSearch<'a> {
         };
         if let Some((tenant, name)) = current.filter(|(no, _)| stays(*no)) {
             let after = Some(name).filter(|name| !name.is_empty());
-            page = self
-                .listing
-                .schedules(tenant, "", after, size, |row, status| {
-                    examined += 1;
-                    keep(row, status)
-                })?;
+            page =
+                self.listing
+                    .schedules_in(self.scope(tenant), "", after, size, |row, status| {
+                        examined += 1;
+                        keep(row, status)
+                    })?;
             page.next = page.next.map(|name| tenant_cursor(tenant, &name));
         }
         if page.next.is_none() {
@@ -233,15 +250,39 @@ impl<'a> BulkTargetSearch<'a> {
         let revision = found.execution().revision;
         fits && self.operation.is_none_or(|row| row.applies_to(revision))
             && self.selector.matches(found)
+            && self.is_of_schedule_group(found.execution())
+    }
+
+    /// A schedule group selects the latest failed run of each of its schedules, unless a later run has succeeded.
+    fn is_of_schedule_group(&self, run: &Execution) -> bool {
+        let Some(group) = &self.spec.selection.schedule_group else {
+            return true;
+        };
+        let read = |of: &OccurrenceRef| self.replica.read().schedule(run.tenant, &of.schedule);
+        match run.run_of().map(read).transpose() {
+            Ok(found) => found.flatten().is_some_and(|(row, status)| {
+                let evidence = status.evidence.iter();
+                let mut misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
+                row.spec.group.as_ref() == Some(group)
+                    && misses.any(|it| it.execution.as_ref() == Some(&run.id))
+            }),
+            Err(fault) => {
+                self.fault.set(Some(fault));
+                false
+            }
+        }
     }
 
     fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
         let fits = match self.spec.action {
             OperationAction::PauseSchedules => status.state == ScheduleState::Active,
             OperationAction::ResumeSchedules => match &status.state {
-                ScheduleState::Paused(pause) => self
-                    .operation
-                    .is_none_or(|made| pause.since <= made.created_at),
+                ScheduleState::Paused(pause) => {
+                    let is_old = |made: &Operation| pause.since <= made.created_at;
+                    // The only state that this action accepts selects the schedules that paused themselves.
+                    self.operation.is_none_or(is_old)
+                        && (self.spec.selection.states.is_empty() || pause.by == PAUSED_BY_ITSELF)
+                }
                 _ => false,
             },
             OperationAction::UpdateSchedules => {

@@ -128,8 +128,9 @@ impl Step {
                 execution: row.execution,
             });
         }
-        if let Some((tenant, name)) = keys::problem_in(key, ProblemRow::Schedule)
-            && let Ok(id) = ScheduleId::new(name)
+        let member = || keys::problem_in(key, ProblemRow::SetMember);
+        if let Some((tenant, name)) = keys::problem_in(key, ProblemRow::Schedule).or_else(member)
+            && let Some(Ok(id)) = name.rsplit('\0').next().map(ScheduleId::new)
             && let Some(status) =
                 read::<ScheduleStatus>(view, Family::Live, &keys::status(tenant, &id))?
             && let Some(evidence) = status.evidence

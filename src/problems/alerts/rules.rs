@@ -97,12 +97,13 @@ impl Review<'_> {
     fn is_repeated(&self, alert: &OpenAlert, problem: &FoundProblem) -> bool {
         let age = self.now.since(alert.sent_at);
         let shown = &problem.shown;
-        // One alert covers a whole queue, host or kind of resource, so it must not hide a new outage.
+        // One alert covers a whole queue, host, schedule group or kind of resource, so it must not hide a new outage.
         let was_served = matches!(
             ProblemCause::from_word(&alert.topic.cause),
             Some(ProblemCause::Backlog | ProblemCause::Limit)
         );
         let is_worse = problem.worked_at > Some(alert.sent_at)
+            || problem.group.as_ref().and_then(|it| it.surged_at) > Some(alert.sent_at)
             || (was_served && problem.cause() == Some(ProblemCause::NoWorker))
             || (shown.object == About::Resources && shown.count > alert.topic.count);
         let is_reminded = !self.channel.has_digest

@@ -1,5 +1,6 @@
 //! Finds the schedules and open jobs that may have a problem, and has each diagnosed.
 
+use super::groups::{GroupPart, group_subject};
 use super::host_cases::host_cases;
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
 use crate::case::Case;
@@ -304,8 +305,7 @@ impl Finder<'_> {
             self.suspects.extend(noted.cloned());
             let old = memory
                 .leases
-                .values()
-                .filter(|it| {
+                .ordered(|it| {
                     self.now.since(it.granted_at) >= HUNG_MIN
                         || silent_since(&memory, it, self.now).is_some()
                 })
@@ -345,6 +345,7 @@ impl Finder<'_> {
             return Ok(());
         };
         let findings = self.diagnosis(reader).findings(&row, &status)?;
+        self.note_examined(tenant, &status);
         self.note_change(reader, &row, &status, findings.first());
         if !findings.is_empty() {
             let children = reader.followers_of(tenant, id).into_iter();
@@ -364,20 +365,29 @@ impl Finder<'_> {
         status: &ScheduleStatus,
         found: &Finding,
     ) -> Result<(), Fault> {
-        let tenant = row.tenant;
-        let mut problem = self.problem(
-            reader,
-            (tenant, row.queue),
-            found.subject(tenant, &row.id),
-            Some(&row.id),
-            found.clone(),
-        );
+        let (tenant, mut own) = (row.tenant, found.clone());
+        let in_group = group_subject(row, status, found.cause).filter(|_| found.shared.is_none());
+        let group = in_group
+            .as_ref()
+            .and_then(|_| GroupPart::of(row, status, found.cause));
+        own.shared = own.shared.or(in_group.map(SharedCause::Schedules));
+        let subject = own.subject(tenant, &row.id);
+        let mut problem = self.problem(reader, (tenant, row.queue), subject, Some(&row.id), own);
+        problem.shown.schedule_group = group.as_ref().map(|it| it.name.to_string());
+        problem.group = group;
         if let Some(SharedCause::Parent(parent)) = &found.shared {
             let (root, cause) = self.diagnosis(reader).root_cause(tenant, parent)?;
-            let subject = cause.as_ref().map_or_else(
+            let mut subject = cause.as_ref().map_or_else(
                 || Subject::Schedule(tenant, root.clone()),
                 |it| it.subject(tenant, &root),
             );
+            if let Some(cause) = cause.as_ref().filter(|it| it.shared.is_none())
+                && let Some((row, status)) = reader.schedule(tenant, &root)?
+                && let Some(in_group) = group_subject(&row, &status, cause.cause)
+            {
+                // That problem counts only the group's own schedules.
+                (subject, problem.shown.count) = (in_group, 0);
+            }
             // What is tolerated for the parent is tolerated for the runs that it costs the child.
             problem.shown.pending |= has_recommended_rules(reader, tenant)
                 && matches!(found.description.symptom, Symptom::Skipped(_))
@@ -421,6 +431,7 @@ impl Finder<'_> {
         if self.needs_cases(tenant) {
             problem.cases = host_cases(reader, &problem, found)?;
         }
+        self.note_hit(status, &problem, found);
         self.add(problem);
         Ok(())
     }

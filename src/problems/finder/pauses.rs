@@ -16,11 +16,11 @@ use punctual_state::problems::{ProblemRow, has_recommended_rules};
 const FORGOTTEN_AFTER: Millis = Millis::days(7);
 
 impl Finder<'_> {
-    fn paused(&self, tenant: TenantNo) -> Result<Vec<ScheduleId>, Fault> {
+    fn paused(&self, tenant: TenantNo, kind: ProblemRow) -> Result<Vec<ScheduleId>, Fault> {
         let names = self
             .replica
             .read()
-            .problem_names(tenant, ProblemRow::Paused, EXAMINED_MAX)?;
+            .problem_names(tenant, kind, EXAMINED_MAX)?;
         Ok(names
             .iter()
             .filter_map(|it| ScheduleId::new(it).ok())
@@ -43,7 +43,9 @@ impl Finder<'_> {
                 continue;
             };
             let sees_all = self.viewer.may(Access::WholeTenant(name));
-            for id in self.paused(tenant)? {
+            let mut paused = self.paused(tenant, ProblemRow::Paused)?;
+            paused.extend(self.paused(tenant, ProblemRow::PausedInGroup)?);
+            for id in paused.into_iter().take(EXAMINED_MAX) {
                 let is_seen = sees_all || {
                     let reader = self.replica.read();
                     reader
@@ -59,7 +61,7 @@ impl Finder<'_> {
     pub(super) fn suspect_pauses(&mut self, tenant: TenantNo) -> Result<(), Fault> {
         let is_wanted = has_recommended_rules(&self.replica.memory(), tenant);
         if is_wanted {
-            let paused = self.paused(tenant)?;
+            let paused = self.paused(tenant, ProblemRow::Paused)?;
             self.suspects
                 .extend(paused.into_iter().map(|id| (tenant, id)));
         }
@@ -79,6 +81,8 @@ impl Finder<'_> {
         let since = pause.since.plus(FORGOTTEN_AFTER);
         if pause.until.is_some()
             || pause.by == PAUSED_BY_ITSELF
+            // An application pauses such schedules for its users, for as long as they like.
+            || row.spec.group.is_some()
             || row.spec.template.labels.contains_key(DISABLED_REASON)
             || self.now < since
             || !has_recommended_rules(state, row.tenant)

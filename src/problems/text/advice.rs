@@ -7,6 +7,7 @@ use crate::{NextStep, Scope, Symptom};
 use punctual_base::command_job::{CRONTAB_LABEL, OWN_USER_LABEL, USER_LABEL};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
+use punctual_validate::convert::filters::group_name;
 use punctual_wire::Warning;
 use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::v1::NextStepPart;
@@ -155,6 +156,23 @@ impl Advice<'_> {
                 ["execution", "replay", run.as_str()],
                 Some("force"),
             ),
+            N::ReplayGroup {
+                group,
+                error_group,
+                resumes,
+                queue,
+            } => {
+                let queue = queue.as_ref().map(|it| format!(" --queue {it}"));
+                let all = format!("--schedule-group {group}{}", queue.unwrap_or_default());
+                if *resumes {
+                    self.run(&format!("operation start resume-schedules {all} --state failed"))
+                        .say(" and ");
+                }
+                let only = error_group.map(|it| format!(" --group {}", group_name(it)));
+                self.run(&format!("operation start replay {all}{}", only.unwrap_or_default()))
+            }
+            N::WaitForRetries => self.say("wait for the next attempts"),
+            N::ForExample(step) => self.say("start with one of them: ").step(step),
             N::IfStillNeeded(step) => self.say("if the run is still needed, ").step(step),
             N::WaitOr(step) => self.say("wait for the next run, or ").step(step),
             N::FixJob if matches!(self.symptom, Symptom::Unreachable) => {
@@ -208,6 +226,7 @@ impl Advice<'_> {
             N::ResumeOrAcknowledge(id) => self
                 .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
                 .say("; if the pause is intended, acknowledge this problem"),
+            N::SuspendCronJob => self.say("suspend the CronJob if you have not, and acknowledge this problem; a trigger would repeat the work of Kubernetes"),
             N::CreateChannel(name) => self.say(&format!(
                 "create the channel {name}, or correct the notification settings"
             )),

@@ -86,6 +86,9 @@ pub fn first_line(problem: &FoundProblem, log: &str) -> String {
 
 fn who(problem: &FoundProblem) -> String {
     let shown = &problem.shown;
+    if let Some(group) = &problem.group {
+        return super::groups::who(group, shown.count, false);
+    }
     if let Symptom::FailedJobs { job, .. } = &problem.description.symptom {
         return problem.job.as_ref().unwrap_or(job).clone();
     }

@@ -124,6 +124,11 @@ pub(super) fn predicate(symptom: &Symptom) -> String {
             };
             format!("is {} late with a run that {how}", rough(*age))
         }
+        S::InGroup {
+            cause,
+            paused,
+            retrying,
+        } => super::groups::predicate(*cause, *paused, *retrying),
         S::HungJobs {
             kind,
             queue,

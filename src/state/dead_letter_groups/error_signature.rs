@@ -121,7 +121,7 @@ const fn is_part_of_word(c: char) -> bool {
 }
 
 /// The first line of a message, without numbers, ids and quoted text.
-fn normalize(message: &str) -> String {
+pub(crate) fn normalize(message: &str) -> String {
     let lines = message.lines().map(str::trim);
     let line = lines.filter(|line| !line.is_empty()).take(1);
     let (mut out, mut word) = (String::new(), String::new());

@@ -175,6 +175,7 @@ pub(crate) fn end_displaced(
         finishing::record_occurrence(context, &ended)?;
         finishing::count_outcome(context, status, &ended.done);
         crate::problems::note_end(context, status, &ended.done)?;
+        crate::problems::groups::forget_ended_runs(context, schedule.tenant, &schedule.id, status)?;
     }
     finishing::announce(context, &ended)
 }

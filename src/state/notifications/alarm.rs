@@ -100,7 +100,7 @@ pub(crate) fn on_timer(context: &mut Context<'_>, entry: &DueEntry) -> Result<bo
         context
             .cluster_mut()
             .note_trouble(schedule.tenant, &schedule.id);
-        crate::problems::update(context, schedule.tenant, &id, &mut status, |_| {});
+        crate::problems::update(context, schedule.tenant, &id, &mut status, |_| {})?;
         let news = EventDetails::NotSucceeded {
             within: alarm.within,
             since: context.state.cluster.corrections.shown(alarm.since),

@@ -96,7 +96,7 @@ impl Apply for ReviewProblems {
             notifications::notify_problem(context, &schedule, &mut status, problem)?;
             super::update(context, schedule.tenant, &schedule.id, &mut status, |it| {
                 it.announced = cause
-            });
+            })?;
             schedules::store_status(context, &schedule, &status)?;
         }
         Ok(Outcome::Done)
@@ -172,6 +172,6 @@ fn index_old_outcome(
     }
     super::update(context, tenant, id, &mut status, |evidence| {
         evidence.miss.get_or_insert(miss);
-    });
+    })?;
     schedules::store_status(context, &schedule, &status)
 }

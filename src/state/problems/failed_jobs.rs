@@ -8,7 +8,7 @@ use punctual_base::fault::Fault;
 use punctual_base::feature::{ALERT_NEWS, PROBLEM_ALERTS, PROBLEM_INDEX};
 use punctual_base::ids::{ChannelId, QueueNo, TenantNo};
 use punctual_model::execution::{Cause, Execution, FinalExecution, FinalReason, UNLISTED_LABEL};
-use punctual_model::problem::FailedJobs;
+use punctual_model::problem::{FailedJobs, MissCause, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
@@ -162,7 +162,17 @@ pub(crate) fn inherit(
         return Ok(());
     };
     let tenant = schedule.tenant;
-    let id = super::problem_id(&super::schedule_subject(tenant, &schedule.id));
+    let subject = match status.evidence.as_ref().and_then(|it| it.member.as_ref()) {
+        Some(it) => {
+            let cause = match miss.cause {
+                MissCause::Cancelled => ProblemCause::Cancelled,
+                _ => ProblemCause::Expired,
+            };
+            super::groups::group_subject(tenant, &it.group, it.error, cause.as_str())
+        }
+        None => super::schedule_subject(tenant, &schedule.id),
+    };
+    let id = super::problem_id(&subject);
     if context.txn.contains(
         Family::Live,
         &keys::problem(tenant, ProblemRow::Acknowledgement, &id),

@@ -62,7 +62,7 @@ pub(crate) fn note_run(
     }
     update(context, run.tenant, &schedule.id, &mut status, |it| {
         it.missed_hosts = missed;
-    });
+    })?;
     schedules::store_status(context, &schedule, &status)
 }
 
@@ -109,6 +109,6 @@ fn excuse(
             evidence.miss.take_if(is_of_hosts);
             evidence.has_excused_run = true;
         }
-    });
+    })?;
     schedules::store_status(context, &schedule, &status)
 }

@@ -67,8 +67,7 @@ pub(crate) fn note_skip(
         blocker,
         ..skipped(cause, skip)
     };
-    record(context, schedule.tenant, &schedule.id, status, miss);
-    Ok(())
+    record(context, schedule.tenant, &schedule.id, status, miss)
 }
 
 /// Whether the oldest open run waits to start or keeps failing. An overlap is then only a symptom of that.
@@ -109,7 +108,7 @@ pub(crate) fn note_parent_skip(
             let is_excused = evidence.is_some_and(|it| it.has_excused_run && it.miss.is_none());
             if is_excused {
                 // This schedule's own children need to know too.
-                update(context, tenant, id, status, |it| it.has_excused_run = true);
+                update(context, tenant, id, status, |it| it.has_excused_run = true)?;
             }
             !is_excused
         }
@@ -123,7 +122,7 @@ pub(crate) fn note_parent_skip(
                     let mut since = skip.from;
                     update(context, tenant, id, status, |it| {
                         since = merge(&mut it.tolerated, miss.clone()).since
-                    });
+                    })?;
                     let passed = since..skip.from;
                     status.open.is_empty()
                         && above
@@ -141,12 +140,12 @@ pub(crate) fn note_parent_skip(
                 evidence
                     .miss
                     .take_if(|miss| matches!(miss.cause, MissCause::Parent(_)));
-            });
+            })?;
             false
         }
     };
     if is_miss {
-        record(context, tenant, id, status, miss);
+        record(context, tenant, id, status, miss)?;
     }
     Ok(())
 }

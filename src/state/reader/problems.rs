@@ -7,7 +7,7 @@ use crate::history::{first_row, first_rows, probe};
 use crate::memory::read;
 use crate::problems::missed_hosts::HOSTS_MAX;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::ids::{ExecutionId, Kind, QueueNo, ScheduleId, TenantNo};
 use punctual_base::limits::HOSTS;
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Member;
@@ -44,8 +44,11 @@ impl StateReader<'_> {
         kind: ProblemRow,
         max: usize,
     ) -> Result<Vec<String>, Fault> {
-        let (prefix, mut names) = (keys::problem(tenant, kind, ""), Vec::new());
-        let range = KeyRange::prefix(&prefix);
+        self.names_under(&keys::problem(tenant, kind, ""), max)
+    }
+
+    fn names_under(&self, prefix: &[u8], max: usize) -> Result<Vec<String>, Fault> {
+        let (range, mut names) = (KeyRange::prefix(prefix), Vec::new());
         self.store
             .scan(Family::Live, &range, Direction::Forward, &mut |key, _| {
                 if names.len() >= max {
@@ -169,8 +172,24 @@ impl StateReader<'_> {
     }
 
     pub fn is_pause_indexed(&self, tenant: TenantNo, schedule: &str) -> Result<bool, Fault> {
-        let key = keys::problem(tenant, ProblemRow::Paused, schedule);
-        Ok(self.store.get(Family::Live, &key)?.is_some())
+        let has = |kind| {
+            let key = keys::problem(tenant, kind, schedule);
+            self.store.get(Family::Live, &key).map(|it| it.is_some())
+        };
+        Ok(has(ProblemRow::Paused)? || has(ProblemRow::PausedInGroup)?)
+    }
+
+    /// The first `max` schedules that joined a set of `group`.
+    pub fn set_members(
+        &self,
+        tenant: TenantNo,
+        group: &Kind,
+        set: &str,
+        max: usize,
+    ) -> Result<Vec<ScheduleId>, Fault> {
+        let names = self.names_under(&keys::set_member(tenant, group, set, None), max)?;
+        let id = |name: &String| ScheduleId::new(name.rsplit('\0').next()?).ok();
+        Ok(names.iter().filter_map(id).collect())
     }
 
     /// The hosts that missed a schedule's latest missed run, but that its full `evidence` could not remember. Returns at most

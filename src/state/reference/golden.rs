@@ -45,11 +45,11 @@ use punctual_model::host::Host;
 use punctual_model::lease::Lease;
 use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_model::operation::Operation;
-use punctual_model::problem::{Acknowledgement, FailedJobs};
+use punctual_model::problem::{Acknowledgement, FailedJobs, GroupProblems};
 use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Reconciliation};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::rows::KINDS;
-use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_model::schedule::{GroupCount, Schedule, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::log::{LogBody, LogRecord, Position};
@@ -132,10 +132,10 @@ fn print(line: &GoldenLine) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
-            Throttle JobBatch Member FollowUps Followers Join Host FailedJobs Acknowledgement HeardProblem
+            Throttle JobBatch Member FollowUps Followers Join Host FailedJobs Acknowledgement HeardProblem GroupProblems
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
-            Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
+            Schedule ScheduleStatus GroupCount Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Channel Token DeadGroup Operation)
     };
     (@ $kind:expr, $row:ident => $do:expr, $($type:ident)*) => {

@@ -92,6 +92,7 @@ pub(crate) fn pause_itself(
         until: None,
     };
     enter(context, schedule, status, pause);
+    crate::problems::reindex_as(context, schedule, status)?;
     let Some(row) = context.state.tenants.get(&schedule.tenant) else {
         return Err(Fault::invariant(format!(
             "schedule {} has no tenant",
@@ -147,6 +148,7 @@ impl Apply for ResumeSchedule {
         alarm::restart(context, tenant, &self.id, &mut status);
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
         apply_plan(context, &schedule, &mut status, &self.plan);
+        crate::problems::reindex_as(context, &schedule, &mut status)?;
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.resume", target(&self.tenant, &self.id))?;

@@ -1,8 +1,8 @@
 //! Creates and replaces schedules. The same command also sets the schedule's next occurrence.
 
 use super::{
-    apply_plan, disarm, load, moves_forward, reactivate_with_plan, schedule_outcome, seen, store,
-    target,
+    apply_plan, disarm, groups, load, moves_forward, reactivate_with_plan, schedule_outcome, seen,
+    store, target,
 };
 use crate::apply::{Apply, ApplyResult};
 use crate::calendars;
@@ -128,6 +128,9 @@ impl Apply for UpdateSchedule {
         spec.template.priority = changes.priority.unwrap_or(spec.template.priority);
         spec.template.retry = changes.retry.unwrap_or(spec.template.retry);
         spec.template.timeouts = changes.timeouts.unwrap_or(spec.template.timeouts);
+        if spec.key.is_none() {
+            spec.group = changes.group.or(spec.group);
+        }
         let mut next = status.next;
         if let Some(jitter) = changes.jitter.filter(|_| spec.rule.accepts_jitter()) {
             preconditions::expect(self.expect, Some(schedule.revision))?;
@@ -226,6 +229,7 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     status.basis = command.basis;
     calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, 1)?;
     followers::add(context, &schedule)?;
+    groups::add(context, &schedule)?;
     apply_plan(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
@@ -264,6 +268,7 @@ fn replace(
     calendars::adjust_use_counts(context, former.tenant, &schedule.spec.rule, 1)?;
     followers::remove(context, former)?;
     followers::add(context, &schedule)?;
+    groups::replace(context, former, &schedule)?;
     for record in &command.dropped {
         skips::record(context, former, &mut status, record)?;
         if record.reason == SkipReason::Superseded && context.has(feature::CHAIN_LOOKUPS) {
@@ -296,6 +301,7 @@ fn replace(
         },
     );
     alarm::define(context, &schedule, &mut status);
+    crate::problems::note_edit(context, former, &schedule, &mut status)?;
     store(context, &schedule, &status)?;
     edits::follow_rule(context, former, &schedule, former_cursor, cursor)?;
     if queue != former.queue {

@@ -138,7 +138,8 @@ fn erase(
     let (tenant, id) = (schedule.tenant, &schedule.id);
     calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, -1)?;
     followers::remove(context, schedule)?;
-    problems::remove_schedule(context, schedule, &status);
+    super::groups::remove(context, schedule)?;
+    problems::remove_schedule(context, schedule, &mut status)?;
     alarm::remove(context, tenant, id, &mut status);
     context.delete(Family::Live, keys::schedule(tenant, id));
     context.delete(Family::Live, keys::status(tenant, id));

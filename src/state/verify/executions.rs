@@ -67,6 +67,8 @@ impl StateVerifier<'_> {
                 },
                 Some(&keys::LABEL) => check.label_entry(family, key),
                 Some(&keys::STATUS) => check.status(key),
+                Some(&keys::GROUP_MEMBER) => check.group_member(key),
+                Some(&keys::GROUP_COUNT) => check.group_count(key, bytes),
                 Some(&keys::PROBLEM) => check.problem_row(key, bytes),
                 Some(tag) if super::batches_and_chains::TAGS.contains(tag) => {
                     check.group_row(key, bytes)
@@ -84,7 +86,7 @@ impl StateVerifier<'_> {
 
     fn execution(&mut self, key: &[u8], execution: &Execution) -> Result<(), Fault> {
         if execution.is_watched {
-            self.require_problem_entry(&crate::problems::execution_key(execution))?;
+            self.require_watched(execution)?;
         }
         self.count("open executions");
         self.is_indexed(Family::Live, key, execution)?;

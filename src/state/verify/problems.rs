@@ -1,13 +1,17 @@
 //! Checks that the problem index lists exactly the schedules and executions whose rows say so.
 
+use std::ops::ControlFlow;
+
 use super::{StateVerifier, row_name};
+use crate::problems::groups::member_key;
 use punctual_base::fault::Fault;
+use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::alert::HeardProblem;
 use punctual_model::execution::Execution;
-use punctual_model::problem::{Acknowledgement, FailedJobs};
+use punctual_model::problem::{Acknowledgement, FailedJobs, GroupProblems};
 use punctual_model::schedule::{ScheduleState, ScheduleStatus};
 use punctual_store::keys::ProblemRow;
-use punctual_store::{Family, keys};
+use punctual_store::{Direction, Family, KeyRange, keys};
 
 impl StateVerifier<'_> {
     pub(super) fn problem_row(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
@@ -29,6 +33,24 @@ impl StateVerifier<'_> {
             return self
                 .decode::<HeardProblem>(Family::Live, key, bytes)
                 .map(drop);
+        } else if let Some((tenant, group)) = keys::problem_in(key, ProblemRow::Group) {
+            let row = self.decode::<GroupProblems>(Family::Live, key, bytes)?;
+            match row.zip(Kind::new(group).ok()) {
+                Some((row, group)) => self.has_counted_members(tenant, &group, &row)?,
+                None => false,
+            }
+        } else if let Some((number, name)) = keys::problem_in(key, ProblemRow::SetMember) {
+            let id = name.rsplit('\0').next().unwrap_or_default();
+            let status_key = [&[keys::STATUS], tenant, id.as_bytes()].concat();
+            let status: Option<ScheduleStatus> = self.read(Family::Live, &status_key)?;
+            match status.and_then(|it| it.evidence?.member) {
+                Some(member) if member_key(number, id, &member) == key => {
+                    let group = keys::problem(number, ProblemRow::Group, member.group.as_str());
+                    let row: Option<GroupProblems> = self.read(Family::Live, &group)?;
+                    row.is_some_and(|it| it.sets.contains_key(&member.set))
+                }
+                _ => false,
+            }
         } else if is(ProblemRow::Backlog) {
             true
         } else if is(ProblemRow::MissedHost) {
@@ -38,7 +60,7 @@ impl StateVerifier<'_> {
             let status: Option<ScheduleStatus> = self.read(Family::Live, &key)?;
             let evidence = status.and_then(|it| it.evidence);
             evidence.is_some_and(|it| it.missed_hosts.contains_key(host))
-        } else if is(ProblemRow::Paused) {
+        } else if is(ProblemRow::Paused) || is(ProblemRow::PausedInGroup) {
             let status: Option<ScheduleStatus> = self.read(Family::Live, &owner(keys::STATUS))?;
             status.is_some_and(|it| matches!(it.state, ScheduleState::Paused(_)))
         } else if is(ProblemRow::Schedule) {
@@ -57,6 +79,40 @@ impl StateVerifier<'_> {
             );
         }
         Ok(())
+    }
+
+    fn has_counted_members(
+        &self,
+        tenant: TenantNo,
+        group: &Kind,
+        row: &GroupProblems,
+    ) -> Result<bool, Fault> {
+        for (name, set) in &row.sets {
+            let range = KeyRange::prefix(&keys::set_member(tenant, group, name, None));
+            let mut count = 0;
+            self.view
+                .scan(Family::Live, &range, Direction::Forward, &mut |_, _| {
+                    count += 1;
+                    ControlFlow::Continue(())
+                })?;
+            if count != set.count {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Requires the index entry of a watched execution, unless its schedule's evidence lists it.
+    pub(super) fn require_watched(&mut self, run: &Execution) -> Result<(), Fault> {
+        if let Some(of) = run.run_of() {
+            let key = keys::status(run.tenant, &of.schedule);
+            let status: Option<ScheduleStatus> = self.read(Family::Live, &key)?;
+            let evidence = status.and_then(|it| it.evidence);
+            if evidence.is_some_and(|it| it.watched_runs.contains_key(&run.id)) {
+                return Ok(());
+            }
+        }
+        self.require_problem_entry(&crate::problems::execution_key(run))
     }
 
     pub(super) fn require_problem_entry(&mut self, key: &[u8]) -> Result<(), Fault> {

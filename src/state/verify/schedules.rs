@@ -7,7 +7,7 @@ use punctual_model::calendars::CalendarUse;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::Execution;
 use punctual_model::schedule::{
-    GENERATIONS_MAX, RECENT_MAX, Schedule, ScheduleState, ScheduleStatus,
+    GENERATIONS_MAX, GroupCount, RECENT_MAX, Schedule, ScheduleState, ScheduleStatus,
 };
 use punctual_store::{Family, keys};
 
@@ -64,6 +64,14 @@ impl StateVerifier<'_> {
             .or_default()
             .schedules += 1;
         self.usage.entry(tenant).or_default().schedules += 1;
+        if let Some(group) = &schedule.spec.group {
+            let counter = keys::group_count(tenant, group, schedule.queue);
+            *self.group_counts.entry(counter).or_default() += 1;
+            let entry = keys::group_member(tenant, group, id.as_str());
+            if self.view.get(Family::Live, &entry)?.is_none() {
+                self.problem(name, "the schedule is not listed in its schedule group");
+            }
+        }
         for calendar in &schedule.spec.rule.calendars {
             *self
                 .calendar_use
@@ -92,6 +100,10 @@ impl StateVerifier<'_> {
                         id.as_str(),
                     ))?;
                 }
+                if let Some(member) = status.evidence.as_ref().and_then(|it| it.member.as_ref()) {
+                    let key = crate::problems::groups::member_key(tenant, id.as_str(), member);
+                    self.require_problem_entry(&key)?;
+                }
                 for execution in &status.open {
                     self.check_open_execution(schedule, execution)?;
                 }
@@ -107,6 +119,38 @@ impl StateVerifier<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that an entry of a schedule group belongs to a schedule of that group.
+    pub(super) fn group_member(&mut self, key: &[u8]) -> Result<(), Fault> {
+        if let Some((tenant, group, name)) = keys::split_group_key(key) {
+            let row = [&keys::of_tenant(keys::SCHEDULE, tenant), name].concat();
+            let row: Option<Schedule> = self.read(Family::Live, &row)?;
+            if row.is_some_and(|row| row.spec.group == Some(group)) {
+                return Ok(());
+            }
+        }
+        let what = "the entry belongs to no schedule of this schedule group";
+        self.problem(|| super::row_name(Family::Live, key), what);
+        Ok(())
+    }
+
+    pub(super) fn group_count(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
+        if let Some(row) = self.decode::<GroupCount>(Family::Live, key, bytes)? {
+            *self.group_counts.entry(key.to_vec()).or_default() -= i128::from(row.schedules);
+        }
+        Ok(())
+    }
+
+    /// Compares the counts of schedule groups with the recount, once all schedules have been read.
+    pub(super) fn recount_groups(&mut self) {
+        for (key, more) in std::mem::take(&mut self.group_counts) {
+            if more != 0 {
+                let what =
+                    format!("the schedule group has {more} more schedules than its counter says");
+                self.problem(|| super::row_name(Family::Live, &key), what);
+            }
+        }
     }
 
     /// Checks each calendar's usage counter against the number of schedules that refer to it.

@@ -1,6 +1,7 @@
 //! Builds the keys of the problem index, in the `live` column family.
 
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{Kind, TenantNo};
+use punctual_base::time::Timestamp;
 
 /// First key byte for a row of the problem index.
 pub const PROBLEM: u8 = b'Q';
@@ -15,12 +16,18 @@ pub enum ProblemRow {
     FailedJobs = b'd',
     /// An open execution without a schedule.
     Job = b'e',
+    /// The counts of a schedule group's troubled schedules.
+    Group = b'g',
     /// See [`missed_host`].
     MissedHost = b'h',
+    /// See [`set_member`].
+    SetMember = b'm',
     /// A problem that a channel has heard of. The name is the channel, a space and the problem's id.
     Heard = b'n',
-    /// A paused schedule.
+    /// A paused schedule without a group.
     Paused = b'p',
+    /// A paused schedule with a group.
+    PausedInGroup = b'q',
     /// An open execution of a schedule.
     Run = b'r',
     Schedule = b's',
@@ -39,6 +46,19 @@ pub fn problem_in(key: &[u8], kind: ProblemRow) -> Option<(TenantNo, &str)> {
     let (tenant, rest) = key.strip_prefix(&[PROBLEM])?.split_first_chunk()?;
     let name = std::str::from_utf8(rest.strip_prefix(&[kind as u8])?).ok()?;
     Some((TenantNo(u32::from_be_bytes(*tenant)), name))
+}
+
+/// Key that lists a schedule in a set of `group`, in the order of joining. Without the schedule, it is the set's prefix.
+#[must_use]
+pub fn set_member(
+    tenant: TenantNo,
+    group: &Kind,
+    set: &str,
+    schedule: Option<(Timestamp, &str)>,
+) -> Vec<u8> {
+    let member = schedule.map(|(since, id)| format!("{:012x}\0{id}", since.millis()));
+    let name = format!("{group}\0{set}\0{}", member.unwrap_or_default());
+    problem(tenant, ProblemRow::SetMember, &name)
 }
 
 /// Key that says that `host` missed a run of `schedule`. An empty schedule gives the prefix of all the host's rows.

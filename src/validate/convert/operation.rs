@@ -6,11 +6,12 @@ use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::Error;
 use punctual_base::excerpt::excerpt;
-use punctual_base::ids::{OperationId, Revision, TenantId};
+use punctual_base::ids::{Kind, OperationId, Revision, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{
-    OPEN_MAX, Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
+    ExecutionState, OPEN_MAX, Operation, OperationAction, OperationSpec, OperationState,
+    ScheduleChanges, Selection,
 };
 use punctual_wire::{self as wire, limits, v1};
 
@@ -87,7 +88,7 @@ pub fn changes(
         (true, None) => issues.add(
             &at,
             "required",
-            "is required, with at least one of queue, priority, retry, timeouts or jitter",
+            "is required, with at least one of queue, priority, retry, timeouts, jitter or schedule_group",
         ),
         (false, Some(_)) => issues.add(
             &at,
@@ -114,6 +115,9 @@ pub fn changes(
         jitter: set
             .jitter
             .map(|span| issues.span(&at.key("jitter"), span, &limits::JITTER_MS)),
+        group: set
+            .schedule_group
+            .and_then(|text| super::kind(issues, &at.key("schedule_group"), &text)),
     })
 }
 
@@ -124,6 +128,7 @@ fn changes_out(changes: &ScheduleChanges) -> v1::ScheduleChanges {
         retry: changes.retry.as_ref().map(policy::retry_out),
         timeouts: changes.timeouts.as_ref().map(policy::timeouts_out),
         jitter: changes.jitter.map(Into::into),
+        schedule_group: changes.group.as_ref().map(ToString::to_string),
     }
     .into()
 }
@@ -156,8 +161,16 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
     let is_dead = matches!(action, Replay | Discard);
     let is_about_work = is_dead || action == Cancel;
     let is_due = filter.due_from.is_some() || filter.due_to.is_some();
+    let resumes_failed = action == OperationAction::ResumeSchedules
+        && body.schedule_group.is_some()
+        && filter.state.as_deref() == Some(&[ExecutionState::DeadLettered]);
     for (name, given, fits, whose) in [
-        ("state", filter.state.is_some(), action == Cancel, "cancel"),
+        (
+            "state",
+            filter.state.is_some(),
+            action == Cancel || resumes_failed,
+            "cancel, or as dead_lettered for resume_schedules with a schedule_group",
+        ),
         (
             "group",
             filter.group.is_some(),
@@ -185,7 +198,7 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
         issues.add(&place.key("due_from"), "invalid", detail);
     }
     let states = filter.state.clone().unwrap_or_default();
-    if states.iter().any(|state| state.is_final()) {
+    if !resumes_failed && states.iter().any(|state| state.is_final()) {
         let detail = "contains a final state; only open executions can be cancelled";
         issues.add(&place.key("state"), "invalid", detail);
     }
@@ -203,6 +216,7 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
     if let Some(Err(detail)) = &operation {
         issues.add(&place.key("operation"), "invalid", detail.clone());
     }
+    let schedule_group = schedule_group(issues, body.schedule_group.as_deref(), action);
     issues.is_empty().then(|| Selection {
         states,
         schedule: schedule.flatten(),
@@ -215,7 +229,26 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
         operation: operation.and_then(Result::ok),
         all_tenants,
         jitter_below: jitter.filter(|_| only_widen).map(|span| span.0),
+        schedule_group,
     })
+}
+
+fn schedule_group(
+    issues: &mut ValidationErrors,
+    text: Option<&str>,
+    action: OperationAction,
+) -> Option<Kind> {
+    let root = FieldPath::Root;
+    let at = root.key("schedule_group");
+    let group = super::kind(issues, &at, text?);
+    if matches!(action, OperationAction::Cancel | OperationAction::Discard) {
+        issues.add(
+            &at,
+            "invalid",
+            "is only for replay and the actions on schedules",
+        );
+    }
+    group
 }
 
 fn filter_out(selection: &Selection) -> wire::OperationFilter {
@@ -289,6 +322,15 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
         set: spec.changes.as_ref().map(|it| changes_out(it).into()),
         jitter: spec.jitter().map(Into::into),
         all_tenants: spec.selection.all_tenants.then_some(true),
+        schedule_group: spec
+            .selection
+            .schedule_group
+            .as_ref()
+            .map(ToString::to_string),
+        new_schedule_group: spec
+            .changes
+            .as_ref()
+            .and_then(|it| Some(it.group.as_ref()?.to_string())),
         canary: spec.canary,
         max_failed: spec.max_failed,
         state,

@@ -1,6 +1,7 @@
 //! Tests that a channel which follows problems gets one message for each fault, one for its repair, and no other.
 
 mod deadlines;
+mod groups;
 mod news;
 mod one_off_jobs;
 mod rules;

@@ -1,0 +1,228 @@
+//! Makes one problem of the schedules in a schedule group that have the same fault.
+//!
+//! Invariant: only a few schedules of each stored set are read. They stand for the rest, which the state machine counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{EXAMINED_MAX, Finder, NAMED_MAX};
+use crate::case::Case;
+use crate::diagnosis::Finding;
+use crate::facts::Access;
+use crate::symptom::SystemSymptom;
+use crate::{FoundProblem, NextStep, Subject, Symptom};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{Kind, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_model::problem::{AffectedSet, GroupProblems, MissCause, ProblemCause};
+use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::problems::ProblemRow;
+use punctual_state::reader::lists::ListReader;
+
+/// Maximum number of schedules that a group's problem names in its description.
+const EXAMPLES_MAX: usize = 3;
+
+/// The sets of all groups, by tenant, group and name.
+pub(super) type SampledSets = BTreeMap<(TenantNo, Kind, String), SampledSet>;
+
+pub(super) struct SampledSet {
+    stored: AffectedSet,
+    surged_at: Option<Timestamp>,
+    examined: u64,
+    /// How many of the examined schedules have each problem, by its id and their cause.
+    hits: BTreeMap<(String, &'static str), u64>,
+}
+
+/// What a group's problem knows besides the schedule that describes it.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupPart {
+    pub(crate) name: Kind,
+    /// The keys or, without one, the ids of some schedules.
+    pub(crate) examples: BTreeSet<String>,
+    /// The number of schedules by cause.
+    causes: BTreeMap<&'static str, u64>,
+    /// The groups of dead letters that hold the examined schedules' failed runs.
+    error_groups: BTreeSet<Option<u64>>,
+    /// When the number of schedules with this error last multiplied.
+    pub(crate) surged_at: Option<Timestamp>,
+}
+
+impl GroupPart {
+    pub(super) fn of(row: &Schedule, status: &ScheduleStatus, cause: ProblemCause) -> Option<Self> {
+        let evidence = status.evidence.iter();
+        let misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
+        let failures = misses.filter(|it| it.cause == MissCause::Failed);
+        let example = row.spec.key.clone().unwrap_or_else(|| row.id.to_string());
+        Some(Self {
+            name: row.spec.group.clone()?,
+            examples: [example].into(),
+            causes: [(cause.as_str(), 1)].into(),
+            error_groups: failures.map(|it| it.error_group).collect(),
+            surged_at: None,
+        })
+    }
+
+    pub(crate) fn absorb(&mut self, mut other: Self) {
+        self.examples.append(&mut other.examples);
+        while self.examples.len() > EXAMPLES_MAX {
+            self.examples.pop_last();
+        }
+        self.error_groups.append(&mut other.error_groups);
+        for (cause, count) in other.causes {
+            *self.causes.entry(cause).or_default() += count;
+        }
+    }
+
+    fn count(&self, cause: ProblemCause) -> u64 {
+        self.causes.get(cause.as_str()).copied().unwrap_or(0)
+    }
+}
+
+/// The subject that replaces a schedule's own if it has a group.
+pub(super) fn group_subject(
+    row: &Schedule,
+    status: &ScheduleStatus,
+    cause: ProblemCause,
+) -> Option<Subject> {
+    Some(Subject::Group {
+        tenant: row.tenant,
+        group: row.spec.group.clone()?,
+        error: status
+            .evidence
+            .as_ref()
+            .and_then(|it| it.member.as_ref()?.error),
+        cause,
+    })
+}
+
+/// Describes a group's problem as a whole, instead of by one of its schedules.
+fn describe(problem: &mut FoundProblem, group: &GroupPart, queue: Option<String>) {
+    use ProblemCause::{Failed, PausedItself, Retrying};
+    let causes = [Failed, PausedItself, Retrying];
+    let [failed, paused, retrying] = causes.map(|it| group.count(it));
+    let worst = causes.into_iter().find(|it| group.count(*it) > 0);
+    let cause = worst.or(problem.cause()).unwrap_or(Failed);
+    cause.as_str().clone_into(&mut problem.shown.cause);
+    let is_many = problem.shown.count > 1;
+    if is_many {
+        problem.shown.name.clear();
+        problem.description.command = None;
+        problem.description.symptom = Symptom::InGroup {
+            cause,
+            paused,
+            retrying,
+        };
+    }
+    let error_group = group.error_groups.first().copied().flatten();
+    problem.next_step = match problem.next_step.clone() {
+        _ if failed + paused > 0 => NextStep::FixJob.then(NextStep::ReplayGroup {
+            group: group.name.clone(),
+            error_group: error_group.filter(|_| group.error_groups.len() == 1),
+            resumes: paused > 0,
+            queue,
+        }),
+        _ if is_many && retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
+        own if is_many => NextStep::ForExample(Box::new(own)),
+        own => own,
+    };
+    // The examples change all the time, and must not look like news.
+    if !problem.cases.is_empty() {
+        problem.cases = vec![Case::of_group(problem, &group.name)];
+    }
+}
+
+impl Finder<'_> {
+    /// Marks the longest-standing schedules of each set for examination.
+    pub(super) fn suspect_groups(&mut self, tenant: TenantNo) -> Result<(), Fault> {
+        let mut sets = Vec::new();
+        let visit = |name: &str, row: GroupProblems| {
+            let Some(group) = Kind::new(name).ok().filter(|_| sets.len() <= EXAMINED_MAX) else {
+                return Ok(());
+            };
+            for (name, stored) in row.sets {
+                if self.sees(&self.replica.memory(), tenant, stored.queue) {
+                    let error = stored.error.and_then(|id| row.errors.get(&id));
+                    let set = SampledSet {
+                        surged_at: error.and_then(|it| it.surged_at),
+                        stored,
+                        examined: 0,
+                        hits: BTreeMap::new(),
+                    };
+                    sets.push(((tenant, group.clone(), name), set));
+                }
+            }
+            Ok(())
+        };
+        ListReader::of(self.replica).each_problem_row(tenant, ProblemRow::Group, visit)?;
+        if sets.len() > EXAMINED_MAX {
+            self.add_too_many(tenant, SystemSymptom::TooManyFailures);
+        }
+        let samples = (EXAMINED_MAX / sets.len().max(1)).clamp(1, NAMED_MAX);
+        for ((_, group, name), _) in &sets {
+            let ids = self
+                .replica
+                .read()
+                .set_members(tenant, group, name, samples)?;
+            self.suspects.extend(ids.into_iter().map(|id| (tenant, id)));
+        }
+        self.sets.extend(sets);
+        Ok(())
+    }
+
+    fn set_of(&mut self, tenant: TenantNo, status: &ScheduleStatus) -> Option<&mut SampledSet> {
+        let member = status.evidence.as_ref()?.member.as_ref()?;
+        let key = (tenant, member.group.clone(), member.set.clone());
+        self.sets.get_mut(&key)
+    }
+
+    pub(super) fn note_examined(&mut self, tenant: TenantNo, status: &ScheduleStatus) {
+        if let Some(set) = self.set_of(tenant, status) {
+            set.examined += 1;
+        }
+    }
+
+    /// Notes that an examined schedule has `problem`, so that the rest of its set may have it too.
+    pub(super) fn note_hit(
+        &mut self,
+        status: &ScheduleStatus,
+        problem: &FoundProblem,
+        found: &Finding,
+    ) {
+        // Waiting and running jobs are found and counted without their sets.
+        let is_counted = problem.shown.count == 0
+            || found.is_waiting
+            || matches!(found.description.symptom, Symptom::LostContact { .. });
+        if let Some(set) = self.set_of(problem.tenant, status).filter(|_| !is_counted) {
+            let key = (problem.shown.id.clone(), found.cause.as_str());
+            *set.hits.entry(key).or_default() += 1;
+        }
+    }
+
+    /// Adds the schedules that were not examined to the problems of those that were.
+    pub(super) fn complete_groups(&mut self) {
+        for ((tenant, ..), set) in std::mem::take(&mut self.sets) {
+            let rest = set.stored.count.saturating_sub(set.examined);
+            for ((id, cause), hits) in set.hits {
+                let Some(problem) = self.found.get_mut(&(tenant, id)) else {
+                    continue;
+                };
+                let more = rest.saturating_mul(hits) / set.examined.max(1);
+                problem.shown.count += more;
+                problem.is_muted &= more == 0;
+                problem.grew_at = problem.grew_at.max(Some(set.stored.grew_at));
+                if let Some(group) = &mut problem.group {
+                    *group.causes.entry(cause).or_default() += more;
+                    group.surged_at = group.surged_at.max(set.surged_at);
+                }
+            }
+        }
+        for problem in self.found.values_mut() {
+            if let Some(group) = problem.group.clone() {
+                let queue = problem
+                    .queue
+                    .filter(|_| !self.viewer.may(Access::AllQueues));
+                let name = |no| Some(self.replica.memory().queue_name(no)?.to_string());
+                describe(problem, &group, queue.and_then(name));
+            }
+        }
+    }
+}

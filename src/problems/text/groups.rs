@@ -1,0 +1,43 @@
+//! Describes the problem of many schedules in a schedule group.
+
+use crate::finder::GroupPart;
+use punctual_base::excerpt::shorten;
+use punctual_model::problem::ProblemCause;
+
+/// A key can have 512 bytes, and must leave room for the error.
+const KEY_CHARACTERS: usize = 60;
+
+/// Names `count` schedules of a group. Keys are any text, so they are quoted.
+pub(super) fn who(group: &GroupPart, count: u64, has_examples: bool) -> String {
+    let quoted = |it: &String| format!("{:?}", shorten(it, KEY_CHARACTERS));
+    let examples = Vec::from_iter(group.examples.iter().map(quoted)).join(", ");
+    let name = &group.name;
+    match count {
+        0 | 1 => format!("{examples} of group {name}"),
+        _ if has_examples => format!("{count} schedules of group {name}, including {examples},"),
+        _ => format!("{count} schedules of group {name}"),
+    }
+}
+
+/// The words that follow the schedules, of which `paused` have paused themselves and `retrying` have a run left to try.
+pub(super) fn predicate(cause: ProblemCause, paused: u64, retrying: u64) -> String {
+    use ProblemCause as C;
+    let what = match cause {
+        C::PausedItself if retrying == 0 => return "paused themselves after failing".to_owned(),
+        C::Failed | C::PausedItself => "failed",
+        C::Retrying => return "failed repeatedly and will be retried".to_owned(),
+        C::Hung => "have a run that may be stuck",
+        C::Late => "have not succeeded in time",
+        C::Overlap => "lost runs to their overlap policy",
+        C::Cancelled => "had their latest run cancelled",
+        C::Postponed => "are late with a run that was postponed",
+        C::Calendar => "cannot run, because their calendars exclude every future time",
+        _ => "did not start their latest run",
+    };
+    match (paused, retrying) {
+        (0, 0) => what.to_owned(),
+        (_, 0) => format!("{what} ({paused} now paused)"),
+        (0, _) => format!("{what} ({retrying} still retrying)"),
+        _ => format!("{what} ({paused} now paused, {retrying} still retrying)"),
+    }
+}

@@ -1,0 +1,267 @@
+//! Sorts the troubled schedules of each schedule group into sets that are in the same condition, and counts them. The
+//! list of problems then examines a few schedules of each set, however many fail.
+//!
+//! Invariants:
+//! 1. The problem index lists a schedule either on its own or in one set, never both.
+//! 2. A set's count is the number of its index rows. A set without schedules, and an error without sets, are deleted.
+//! 3. A watched run has either its own index row or an entry in its schedule's `watched_runs`.
+
+mod error_shapes;
+
+use std::fmt::Write as _;
+
+use super::schedule_index::has_alarm;
+use super::{ProblemRow, error_line, fingerprint, needs_watching, reindex_as};
+use crate::context::Context;
+use crate::schedules;
+use punctual_base::fault::Fault;
+use punctual_base::feature::SCHEDULE_GROUPS;
+use punctual_base::ids::{Kind, ScheduleId, TenantNo};
+use punctual_model::execution::Execution;
+use punctual_model::problem::{
+    AffectedSet, GroupProblems, MissCause, REPEATED, ScheduleEvidence, SetMember, WatchedRun,
+};
+use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
+use punctual_store::{Family, keys};
+
+/// Maximum number of sets in one group. A schedule that fits none of them is indexed on its own.
+const SETS_MAX: usize = 100;
+/// Maximum number of runs that a schedule's evidence lists. Further runs are indexed on their own.
+const WATCHED_RUNS_MAX: usize = 20;
+/// The condition of a schedule whose run has been retried or postponed, but not yet often enough to be a problem.
+const WATCHED: &str = "watched";
+/// An error surges when it affects this many times as many schedules as at its low point, and at least [`SURGE_MIN`].
+const SURGE_FACTOR: u64 = 20;
+const SURGE_MIN: u64 = 100;
+
+/// Names the problem of a group's schedules, for [`super::problem_id`]. `cause` counts only if there is no `error`.
+#[must_use]
+pub fn group_subject(tenant: TenantNo, group: &Kind, error: Option<u64>, cause: &str) -> String {
+    let fault = error.map_or_else(|| cause.to_owned(), |it| format!("{it:016x}"));
+    format!("{} group {group} {fault}", tenant.0)
+}
+
+/// Describes what is wrong, and returns the error if a job has failed. The diagnosis must have the same findings for all
+/// schedules with the same description.
+fn condition<'a>(
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    evidence: &'a ScheduleEvidence,
+) -> (String, Option<&'a str>) {
+    let mut words = String::new();
+    let mut runs = evidence.watched_runs.values();
+    let retrying = runs.clone().find(|it| it.failures >= REPEATED);
+    let mut error = retrying.map(|it| it.error.as_str());
+    for miss in evidence.miss.iter().chain(&evidence.earlier) {
+        words.push_str(match &miss.cause {
+            MissCause::Failed => "failed",
+            MissCause::Expired => "expired",
+            MissCause::Cancelled => "cancelled",
+            MissCause::Paused => "paused",
+            MissCause::Quota => "quota",
+            MissCause::Misfire => "misfire",
+            MissCause::Overlap => "overlap",
+            MissCause::Calendar => "calendar",
+            MissCause::Parent(parent) => parent.as_str(),
+        });
+        if let Some(it) = &miss.blocker {
+            let name = it.condition.as_deref().unwrap_or_default();
+            let _infallible = write!(words, ":{}:{name}:{}", it.queue.0, it.was_busy);
+        }
+        words.push(' ');
+        error = error.or((miss.cause == MissCause::Failed).then_some(miss.error.as_str()));
+    }
+    for host in evidence.missed_hosts.keys() {
+        let _infallible = write!(words, "host:{host} ");
+    }
+    let notify = schedule.spec.template.notify.as_ref();
+    let is_tolerated = Some(status.failures_in_row) < notify.and_then(|it| it.after_failures);
+    let is_stopped =
+        matches!(&status.state, ScheduleState::Paused(it) if it.by == PAUSED_BY_ITSELF);
+    for (word, applies) in [
+        ("retrying ", retrying.is_some()),
+        ("tolerated ", is_tolerated && error.is_some()),
+        ("stopped ", is_stopped),
+    ] {
+        if applies {
+            words.push_str(word);
+        }
+    }
+    if !words.is_empty() {
+        (format!("{:016x}", fingerprint(&words)), error)
+    } else if has_alarm(status) {
+        ("late".to_owned(), None)
+    } else if evidence.watched_runs.is_empty() {
+        ("announced".to_owned(), None)
+    } else {
+        let failed = runs.find(|it| it.failures > 0);
+        (WATCHED.to_owned(), failed.map(|it| it.error.as_str()))
+    }
+}
+
+fn load(context: &Context<'_>, tenant: TenantNo, group: &Kind) -> Result<GroupProblems, Fault> {
+    let key = keys::problem(tenant, ProblemRow::Group, group.as_str());
+    Ok(context.get(Family::Live, &key)?.unwrap_or_default())
+}
+
+/// Writes a group's row, after bringing its errors in line with its sets.
+fn store(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    group: &Kind,
+    mut row: GroupProblems,
+) -> Result<(), Fault> {
+    let key = keys::problem(tenant, ProblemRow::Group, group.as_str());
+    row.sets.retain(|_, set| set.count > 0);
+    if row.sets.is_empty() {
+        context.delete(Family::Live, key);
+        return Ok(());
+    }
+    let (sets, now) = (&row.sets, context.now);
+    row.errors.retain(|id, error| {
+        let own = sets.iter().filter(|(_, set)| set.error == Some(*id));
+        let affected = own.clone().filter(|(name, _)| !name.starts_with(WATCHED));
+        let count: u64 = affected.map(|(_, set)| set.count).sum();
+        error.low_count = error.low_count.min(count);
+        if count >= error.low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN) {
+            (error.low_count, error.surged_at) = (count, Some(now));
+        }
+        own.count() > 0
+    });
+    context.put(Family::Live, key, &row)
+}
+
+pub(crate) fn member_key(tenant: TenantNo, id: &str, it: &SetMember) -> Vec<u8> {
+    keys::set_member(tenant, &it.group, &it.set, Some((it.since, id)))
+}
+
+fn subtract(row: &mut GroupProblems, member: &SetMember) {
+    if let Some(set) = row.sets.get_mut(&member.set) {
+        set.count = set.count.saturating_sub(1);
+    }
+}
+
+/// Removes a schedule from its set.
+pub(super) fn leave(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    evidence: &mut ScheduleEvidence,
+) -> Result<(), Fault> {
+    let Some(member) = evidence.member.take() else {
+        return Ok(());
+    };
+    context.delete(Family::Live, member_key(tenant, id.as_str(), &member));
+    let mut row = load(context, tenant, &member.group)?;
+    subtract(&mut row, &member);
+    store(context, tenant, &member.group, row)
+}
+
+/// Gives the runs in a schedule's evidence index rows of their own.
+pub(super) fn release_runs(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    evidence: &mut ScheduleEvidence,
+) {
+    for run in std::mem::take(&mut evidence.watched_runs).into_keys() {
+        let key = keys::problem(tenant, ProblemRow::Run, run.as_str());
+        context.txn.put(Family::Live, key, Vec::new());
+    }
+}
+
+/// Moves a troubled schedule to the set that fits its evidence, or to none if it has no group.
+pub(super) fn assign(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    evidence: &mut ScheduleEvidence,
+) -> Result<(), Fault> {
+    let (tenant, id, now) = (schedule.tenant, &schedule.id, context.now);
+    if evidence.member.as_ref().map(|it| &it.group) != schedule.spec.group.as_ref() {
+        leave(context, tenant, id, evidence)?;
+    }
+    let Some(group) = &schedule.spec.group else {
+        release_runs(context, tenant, evidence);
+        return Ok(());
+    };
+    let mut row = load(context, tenant, group)?;
+    let (condition, line) = condition(schedule, status, evidence);
+    let error = line.map(|it| error_shapes::classify(&mut row.errors, it));
+    let queue = schedule.queue;
+    let name = format!("{condition} {} {:x}", queue.0, error.unwrap_or_default());
+    if evidence.member.as_ref().is_some_and(|it| it.set == name) {
+        return Ok(());
+    }
+    if row.sets.len() >= SETS_MAX && !row.sets.contains_key(&name) {
+        release_runs(context, tenant, evidence);
+        return leave(context, tenant, id, evidence);
+    }
+    let set = row.sets.entry(name.clone()).or_insert(AffectedSet {
+        queue,
+        error,
+        count: 0,
+        grew_at: now,
+    });
+    (set.count, set.grew_at) = (set.count.saturating_add(1), now);
+    let member = SetMember {
+        group: group.clone(),
+        set: name,
+        error,
+        since: now,
+    };
+    let key = member_key(tenant, id.as_str(), &member);
+    context.txn.put(Family::Live, key, Vec::new());
+    if let Some(former) = evidence.member.replace(Box::new(member)) {
+        context.delete(Family::Live, member_key(tenant, id.as_str(), &former));
+        subtract(&mut row, &former);
+    }
+    store(context, tenant, group, row)
+}
+
+/// Records an unsuccessful attempt in the evidence of the run's schedule, if that has a group. The caller writes the
+/// run's row.
+pub(crate) fn watch_run(
+    context: &mut Context<'_>,
+    run: &mut Execution,
+    is_delayed: bool,
+) -> Result<(), Fault> {
+    let Some(of) = run.run_of().filter(|_| context.has(SCHEDULE_GROUPS)) else {
+        return Ok(());
+    };
+    let key = keys::schedule(run.tenant, &of.schedule);
+    let schedule: Option<Schedule> = context.get(Family::Live, &key)?;
+    let Some(schedule) = schedule.filter(|it| it.spec.group.is_some()) else {
+        return Ok(());
+    };
+    let mut status = schedules::load_status(context, &schedule)?;
+    let is_wanted = run.is_watched || needs_watching(context, run, is_delayed);
+    let is_open = status.open.contains(&run.id);
+    let runs = &mut status.evidence.get_or_insert_default().watched_runs;
+    if !is_wanted || !is_open || (runs.len() >= WATCHED_RUNS_MAX && !runs.contains_key(&run.id)) {
+        return Ok(());
+    }
+    let watched = WatchedRun {
+        failures: run.attempts_started.saturating_add(run.spared),
+        error: error_line(run, &[]),
+    };
+    if runs.insert(run.id.clone(), watched).is_none() && run.is_watched {
+        context.delete(Family::Live, super::execution_key(run));
+    }
+    run.is_watched = true;
+    reindex_as(context, &schedule, &mut status)?;
+    schedules::store_status(context, &schedule, &status)
+}
+
+/// Removes the runs that are no longer open from a schedule's evidence. The caller writes `status`.
+pub(crate) fn forget_ended_runs(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    status: &mut ScheduleStatus,
+) -> Result<(), Fault> {
+    let has_runs = |it: &ScheduleEvidence| !it.watched_runs.is_empty();
+    match status.evidence.as_deref().is_some_and(has_runs) {
+        true => super::update(context, tenant, id, status, |_| {}),
+        false => Ok(()),
+    }
+}
