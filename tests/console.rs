@@ -14,8 +14,10 @@ use std::time::{Duration, Instant};
 
 mod batches;
 mod burst;
+mod forms;
 mod outcomes;
 mod problems;
+mod schedule_groups;
 mod tenants;
 mod week;
 

@@ -19,9 +19,11 @@ mod log_search;
 mod operations;
 mod outcomes;
 mod overview;
+pub(crate) mod people;
 mod plans;
 mod problems;
 mod queues;
+mod schedule_groups;
 mod schedules;
 mod search;
 mod versions;
@@ -49,6 +51,7 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
         ["sign-in"] => session::page(visitor).await,
         ["sign-in", "sso"] => session::sso::start(visitor).await,
         ["sign-in", "callback"] => session::sso::callback(visitor).await,
+        ["sign-in", invitation, ..] => session::link::page(visitor, invitation).await,
         // Redirect to the sign-in page before any API request, so that the audit log gets no denial.
         _ if !visitor.has_token() && !visitor.may("getOwnToken") => {
             Err(PageError::new(401, "", ""))
@@ -59,6 +62,8 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
         ["forecast"] => forecast::page(visitor).await,
         ["do", _] => form::page(visitor).await,
         ["hosts", "new"] => form::new_host::page(visitor).await,
+        ["people"] => people::page(visitor).await,
+        ["people", _] => form::people::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
         ["operations", operation] => operations::one(visitor, operation).await,
         ["plans"] => plans::all(visitor).await,

@@ -17,7 +17,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::activity::{HOURS, HourTally, OutcomeHours, hour_of};
 use punctual_model::execution::UNLISTED_LABEL;
 use punctual_state::memory::MemoryState;
-use punctual_state::reader::lists::{ListReader, PageLimits};
+use punctual_state::reader::lists::{ListReader, PageLimits, ScheduleScope};
 use punctual_validate::problem::Error;
 use punctual_wire::v1::{HourActivity, RecentActivity, ScheduleActivity};
 
@@ -121,7 +121,9 @@ impl Scope<'_> {
                 activity.has_more_schedules = true;
                 break;
             }
-            let page = listing.schedules(*no, "", None, PageLimits::of(left), |_, _| true)?;
+            // A group's schedules would leave no room for the others.
+            let scope = (*no, ScheduleScope::Ungrouped);
+            let page = listing.schedules_in(scope, "", None, PageLimits::of(left), |_, _| true)?;
             left = left.saturating_sub(page.items.len());
             activity.has_more_schedules |= page.next.is_some();
             let memory = self.api.replica.memory();
@@ -157,10 +159,16 @@ impl Scope<'_> {
 
     fn add_running(&self, activity: &mut RecentActivity) -> Result<(), Error> {
         let reader = self.api.replica.read();
-        let visible = reader.leases.iter().filter_map(|((id, no), lease)| {
-            let tenant = self.tenants.get(no)?;
-            self.allows(&reader, tenant, lease.queue)
-                .then_some((id, *no, tenant))
+        let leases = reader
+            .leases
+            .ordered(|it| self.tenants.contains_key(&it.tenant));
+        let visible = leases.filter_map(|lease| {
+            let tenant = self.tenants.get(&lease.tenant)?;
+            self.allows(&reader, tenant, lease.queue).then_some((
+                &lease.execution,
+                lease.tenant,
+                tenant,
+            ))
         });
         for (examined, (id, no, tenant)) in visible.enumerate() {
             if examined == RUNNING_EXAMINED || activity.running.len() == RUNNING_SHOWN {

@@ -17,7 +17,8 @@ pub struct RecentActivity {
     pub is_counted: bool,
     /// Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent.
     pub schedules: Vec<ScheduleActivity>,
-    /// Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are examined.
+    /// Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and name,
+    /// are examined.
     pub has_more_schedules: bool,
     /// Up to 10 running executions in the order of their ids, without payloads.
     pub running: Vec<Execution>,

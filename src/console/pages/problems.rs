@@ -6,6 +6,7 @@ use punctual_api::reply::Reply;
 use punctual_base::vocabulary::ProblemCause;
 use punctual_base::width;
 use punctual_wire::ConcernObject;
+use punctual_wire::ScheduleGroup;
 use punctual_wire::v1::{Deadline, OpenProblem, OpenProblems, Schedule};
 
 use super::render;
@@ -40,7 +41,9 @@ impl ProblemRow {
             .schedules
             .iter()
             .filter(|name| !(is_of_one_schedule(&problem) && **name == problem.name))
-            .filter(|_| problem.cause != ProblemCause::Removed.as_str());
+            .filter(|_| problem.cause != ProblemCause::Removed.as_str())
+            // A group's problem names some keys, and links to the whole group.
+            .filter(|_| problem.schedule_group.is_none());
         let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
         let link = link(visitor, &problem);
         let details = match is_on_schedule_page {
@@ -67,6 +70,12 @@ fn is_of_one_schedule(problem: &OpenProblem) -> bool {
 fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'static str)> {
     let tenant = encoded(problem.tenant.as_deref().unwrap_or_default());
     let name = encoded(&problem.name);
+    if let Some((owner, group)) = problem.tenant.as_ref().zip(problem.schedule_group.as_ref())
+        && problem.name.is_empty()
+    {
+        let list = super::schedule_groups::filtered_list(owner, "schedule_group", group);
+        return Some((list, "Open the group"));
+    }
     let address = match (problem.object, ProblemCause::from_word(&problem.cause)) {
         (ConcernObject::DeadLetters, _) => {
             return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
@@ -183,6 +192,22 @@ impl HealthLookup {
         names.filter(|name| seen.insert(*name)).cloned().collect()
     }
 
+    /// The causes of a group's own problems with their counts, and those of its queues.
+    pub(super) fn of_group(
+        &self,
+        tenant: &str,
+        group: &ScheduleGroup,
+    ) -> Vec<(String, Option<u64>)> {
+        let rows = self.listed.iter().flat_map(|it| &it.rows);
+        let problems = rows.map(|it| &it.problem);
+        let own = problems.filter(|it| it.tenant.as_deref().is_none_or(|owner| owner == tenant));
+        Vec::from_iter(own.filter_map(|it| {
+            let is_own = it.schedule_group.as_ref() == Some(&group.schedule_group);
+            let is_of_queue = it.object == ConcernObject::Queue && group.queues.contains(&it.name);
+            (is_own || is_of_queue).then(|| (it.cause.clone(), is_own.then_some(it.count)))
+        }))
+    }
+
     pub(super) async fn of(
         &mut self,
         visitor: &RequestContext,
@@ -197,9 +222,14 @@ impl HealthLookup {
             let is_named = problem.schedules.contains(name)
                 || (is_of_one_schedule(problem) && problem.name == *name);
             // A shared problem names only its first ten schedules.
-            let may_be_unnamed = problem.schedules.len() >= 10
-                && (problem.object != ConcernObject::Queue
-                    || schedule.queue.as_ref() == Some(&problem.name));
+            let may_be_unnamed = match &problem.schedule_group {
+                Some(group) => schedule.schedule_group.as_ref() == Some(group),
+                None => {
+                    problem.schedules.len() >= 10
+                        && (problem.object != ConcernObject::Queue
+                            || schedule.queue.as_ref() == Some(&problem.name))
+                }
+            };
             match problem.tenant.as_deref() {
                 Some(owner) if owner != tenant => {}
                 Some(_) if is_named => return ScheduleHealth::Problem(problem.cause.clone()),

@@ -15,8 +15,9 @@ use super::cross_tenant::{self, TenantRows};
 use super::hosts::HostRunGrid;
 use super::outcomes::Outcomes;
 use super::problems::{HealthLookup, ProblemList, ProblemRow, ScheduleHealth};
+use super::schedule_groups::{self, GroupRow};
 use super::{PagedList, of_tenant, render};
-use crate::formatting::{StatusBadge, encoded};
+use crate::formatting::{Prose, StatusBadge, encoded};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
 use crate::visitor::{PageError, RequestContext, read};
@@ -44,6 +45,11 @@ impl ScheduleRow {
         let text = self.schedule.description.as_deref()?;
         let is_imported = self.status.command_summary.is_some() && quotes_crontab_line(text);
         (!text.is_empty() && !is_imported).then_some(text)
+    }
+
+    /// The key, if the schedule has one, because its id is then a hash.
+    fn title(&self) -> &str {
+        self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
     }
 
     /// The whole command, if the user may read it.
@@ -123,6 +129,7 @@ fn mark(status: &ScheduleStatus) -> StatusBadge {
 #[template(path = "schedules.html")]
 struct ScheduleListPage<'a> {
     f: &'a Layout,
+    groups: Vec<GroupRow>,
     list: PagedList<TenantRows<ScheduleRow>>,
     invalid: Option<String>,
     /// The visible text filters: parameter, label and value.
@@ -134,7 +141,8 @@ struct ScheduleListPage<'a> {
     actions: Vec<Button>,
 }
 
-const FILTERS: [&str; 7] = [
+const FILTERS: [&str; 8] = [
+    "schedule_group",
     "command",
     "contains",
     "prefix",
@@ -146,13 +154,28 @@ const FILTERS: [&str; 7] = [
 
 pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
-    let query: Vec<_> = asked.into_iter().flatten().collect();
-    let (found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
+    let mut query: Vec<_> = asked.into_iter().flatten().collect();
+    // A key can begin or end with a space.
+    query.extend(visitor.param("schedule_key").map(|it| ("schedule_key", it)));
+    let health = HealthLookup::new(visitor, tenant).await;
+    // A filter searches inside the groups too. A later page of one tenant continues the first page's list.
+    let groups = match query.is_empty() && (tenant.is_empty() || visitor.param("cursor").is_none())
+    {
+        true => schedule_groups::read(visitor, tenant, &health).await?,
+        false => Vec::new(),
+    };
+    if !groups.is_empty() {
+        query.push(("grouped", "false"));
+    }
+    let (mut found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
+    found.is_filtered &= groups.is_empty();
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
         ("contains", "Name contains"),
         ("command", "Command contains"),
         ("prefix", "Name starts with"),
+        ("schedule_key", "Key"),
+        ("schedule_group", "Group"),
         ("label", "Label"),
         ("queue", "Queue"),
     ];
@@ -164,17 +187,20 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
         actions.extend(bulk_buttons(visitor, tenant, &query));
     }
-    let list = rows(visitor, tenant, &query, found).await;
+    let list = rows(visitor, tenant, &query, found, health).await;
     let f = &Layout::new(visitor, "Schedules", "Schedules")
         .await
         .for_list();
     render(&ScheduleListPage {
         f,
         new: cross_tenant::in_each_tenant(visitor, f, "createSchedule"),
+        groups,
         list,
         invalid,
         filters: filters
-            .filter(|(name, _, value)| *name != "prefix" || !value.is_empty())
+            .filter(|(name, _, value)| {
+                !["prefix", "schedule_group"].contains(name) || !value.is_empty()
+            })
             .collect(),
         state: param("state"),
         last: param("last_outcome"),
@@ -189,8 +215,8 @@ async fn rows(
     tenant: &str,
     query: &[(&str, &str)],
     mut found: PagedList<TenantRows<Schedule>>,
+    mut health: HealthLookup,
 ) -> PagedList<TenantRows<ScheduleRow>> {
-    let mut health = HealthLookup::new(visitor, tenant).await;
     let is_failing_first = visitor.param("order") == Some("failing");
     if is_failing_first {
         let is_first_page = tenant.is_empty() || visitor.param("cursor").is_none();
@@ -492,6 +518,14 @@ pub(super) fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         .flatten()
         .filter(|(_, text)| !text.is_empty())
         .collect()
+}
+
+/// Displays one of the [`settings`]. Only the rule has timestamps that are not a user's text.
+pub(super) fn setting_text(name: &str, text: &str) -> Prose {
+    match name {
+        "rule" => Prose::of(text),
+        _ => Prose::verbatim(text),
+    }
 }
 
 /// Formats a JSON object with one line for each non-null field: `{"a":1,"b":null}` becomes `a: 1`.

@@ -1,4 +1,4 @@
-//! Handles the search box, which accepts a label, an execution id or part of a name or command.
+//! Handles the search box, which accepts a schedule's key, a label, an execution id or part of a name or command.
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -6,7 +6,7 @@ use punctual_wire::Json;
 use punctual_wire::v1::{Execution, Schedule, Token};
 
 use super::cross_tenant::{self, TenantRows};
-use super::{PagedList, of_tenant, render};
+use super::{PagedList, of_tenant, render, schedule_groups};
 use crate::formatting::encoded;
 use crate::layout::Layout;
 use crate::navigation::{Tenants, list_address};
@@ -19,11 +19,13 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     }
     let wanted = visitor.param("q").unwrap_or_default().trim();
     let name = encoded(wanted);
-    if wanted.contains('=') {
-        return Err(PageError::Redirect(format!("/executions?label={name}")));
-    }
     let tenants = Tenants::of(visitor).await;
     let selected = tenants.select(visitor.param("tenant").unwrap_or_default());
+    if wanted.contains('=') {
+        let found = by_key(visitor, &tenants, &selected, wanted).await;
+        let label = || format!("/executions?label={name}");
+        return Err(PageError::Redirect(found.unwrap_or_else(label)));
+    }
     let here = ["schedules", "executions"].map(|list| (&selected, list));
     let others = tenants.names.iter().filter(|tenant| **tenant != selected);
     let places: Vec<_> = here
@@ -46,10 +48,32 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
             )));
         }
     }
-    Err(PageError::Redirect(match wanted {
-        "" => "/executions".to_owned(),
-        _ => format!("/find?contains={name}"),
-    }))
+    if wanted.is_empty() {
+        return Err(PageError::Redirect("/executions".to_owned()));
+    }
+    let found = by_key(visitor, &tenants, &selected, wanted).await;
+    let by_part = || format!("/find?contains={name}");
+    Err(PageError::Redirect(found.unwrap_or_else(by_part)))
+}
+
+/// The URL of the schedule with this key. The selected tenant is searched first.
+async fn by_key(
+    visitor: &RequestContext,
+    tenants: &Tenants,
+    selected: &str,
+    key: &str,
+) -> Option<String> {
+    let mut names = tenants.names.clone();
+    names.retain(|it| it != selected);
+    if !selected.is_empty() {
+        names.insert(0, selected.to_owned());
+    }
+    for tenant in names {
+        if let Some(address) = schedule_groups::find(visitor, &tenant, key).await {
+            return Some(address);
+        }
+    }
+    None
 }
 
 #[derive(Template)]
