@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
-use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, Plan, ScheduleSet};
+use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, PER_USER_SETTINGS, Plan, ScheduleSet};
 use jepsen::bench::report::{BenchmarkSetup, line, regressions};
 use jepsen::bench::{
     console_pages, data_growth, disruptions, fair_keys, high_concurrency, idle_schedules, job_cost,
@@ -21,7 +21,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Settings added to each node's default configuration, except in the `top-of-hour` benchmark.
+/// Settings added to each node's default configuration, except in the `top-of-hour` and `per-user` benchmarks.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
 
 /// Measures a punctual release build on this machine.
@@ -33,8 +33,8 @@ struct Options {
     /// Benchmarks to run, separated by commas, with their aliases in brackets: throughput (w1, w2), burst (w3),
     /// steady-load (w4), idle-schedules (w5), every-minute (w6), failover (w7), rolling-restart (w8), snapshot (w9),
     /// bulk-cancel (w10), console (w11), every-second (w12), tenant-burst (w13), lease-renewals (w14), data-growth
-    /// (w15), disruptions (w16), sustained-load (w17), hot-tenant (hot), top-of-hour (mission), replan, replay, logs,
-    /// labels, submit, claim, batches, idle and fair. jepsen/benchmarks/README.md describes them.
+    /// (w15), disruptions (w16), sustained-load (w17), hot-tenant (hot), top-of-hour (mission), per-user, replan, replay,
+    /// logs, labels, submit, claim, batches, idle and fair. jepsen/benchmarks/README.md describes them.
     #[arg(
         long,
         value_delimiter = ',',
@@ -48,14 +48,14 @@ struct Options {
     #[arg(long)]
     full: bool,
     /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for idle-schedules,
-    /// and for top-of-hour 50 million on one node or five million on three.
+    /// and for top-of-hour 50 million on one node or five million on three. For per-user, it is five million.
     #[arg(long)]
     resting: Option<usize>,
     /// For `top-of-hour`: how many schedules are due at once. Up to six sizes, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "50000")]
     burst: Vec<usize>,
     /// For `top-of-hour`: how many schedules of all tenants are due on the hour, with 60 s of jitter. The default is
-    /// 210,000, or none with --resting or --quick.
+    /// 210,000, or none with --resting or --quick. For `per-user`, it is 4.2% of the schedules.
     #[arg(long)]
     jittered: Option<usize>,
     /// For `top-of-hour`: measure only this many bursts. The one with jitter comes first.
@@ -64,9 +64,9 @@ struct Options {
     /// For `top-of-hour`: add this many microseconds to each read that reaches the disk.
     #[arg(long, default_value_t = 0)]
     read_delay_us: u64,
-    /// For `top-of-hour`: on how many days the due schedules have run before.
-    #[arg(long, default_value_t = 30)]
-    age_days: usize,
+    /// On how many days the due schedules have run before. The default is 30 for `top-of-hour`, and 1 for `per-user`.
+    #[arg(long)]
+    age_days: Option<usize>,
     /// For `top-of-hour`: how often to measure each burst (default: 1; 0 only loads). For `failover`: the failovers
     /// (default: 50).
     #[arg(long)]
@@ -100,6 +100,9 @@ impl Options {
         let runs = |name: &str| self.only.iter().any(|it| names::resolve(it) == name);
         if self.nodes == 0 || (self.nodes == 2 && runs("top-of-hour")) {
             return Err("--nodes must be 1 or 3");
+        }
+        if self.nodes != 1 && runs("per-user") {
+            return Err("--nodes must be 1 for per-user");
         }
         if self.failovers() == 0 && runs("failover") {
             return Err("--rounds must be at least 1 for failover");
@@ -215,7 +218,8 @@ async fn run(options: &Options) -> Result<(), String> {
             all.push((name, metrics));
         };
         match names::resolve(workload) {
-            "top-of-hour" => measure_mission(options, print).await?,
+            "top-of-hour" => measure_mission(options, false, print).await?,
+            "per-user" => measure_mission(options, true, print).await?,
             "submit" | "claim" | "batches" => {
                 let cluster = Cluster::start_exact(options.nodes, &options.node_settings()).await?;
                 let jobs = 50_000 / options.scale();
@@ -312,27 +316,40 @@ async fn measure(
 
 async fn measure_mission(
     options: &Options,
+    is_per_user: bool,
     mut print: impl FnMut((String, Value)),
 ) -> Result<(), String> {
     let (scale, is_single) = (options.scale(), options.nodes == 1);
-    let usual = if is_single { 50_000_000 } else { 5_000_000 };
+    let usual = if is_single && !is_per_user {
+        50_000_000
+    } else {
+        5_000_000
+    };
     let schedules = options.resting.unwrap_or(usual / scale);
     let bursts = options.burst.iter().map(|size| size / scale).collect();
     let is_usual = options.resting.is_none() && !options.quick;
     let jittered = options
         .jittered
         .unwrap_or(if is_usual { 210_000 } else { 0 });
+    let (set, age_days, allowed) = if is_per_user {
+        let due = options.jittered.unwrap_or(schedules / 500 * 21);
+        let set = ScheduleSet::per_user(schedules, due)?;
+        (set, options.age_days.unwrap_or(1), PER_USER_SETTINGS)
+    } else {
+        let set = ScheduleSet::new(schedules, bursts, jittered)?;
+        (set, options.age_days.unwrap_or(30) / scale, "")
+    };
     let plan = Plan {
-        set: ScheduleSet::new(schedules, bursts, jittered)?,
+        set,
         first: options.first.unwrap_or(usize::MAX),
         read_delay_us: options.read_delay_us,
-        age_days: options.age_days / scale,
+        age_days,
         rounds: options.rounds.unwrap_or(1),
         keep: options.keep.clone(),
         is_quick: options.quick,
     };
     let settings = format!(
-        "memory_limit = \"{MEMORY_LIMIT_MIB}MiB\"\n{}",
+        "memory_limit = \"{MEMORY_LIMIT_MIB}MiB\"\n{allowed}{}",
         options.settings
     );
     let cluster = Cluster::start_exact(options.nodes, &settings).await?;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -54,7 +55,12 @@ pub(super) enum StopCondition {
     /// After this many leases of one kind. Nothing is measured.
     Kind(&'static str, usize),
     /// After runs of `count` schedules were due `within` two RFC 3339 times. Others are completed, but not measured.
-    Due { count: usize, within: Range<String> },
+    Due {
+        count: usize,
+        within: Range<String>,
+        /// Jobs of this kind fail permanently, with an error that names their schedule.
+        failing: Option<&'static str>,
+    },
 }
 
 #[derive(Serialize)]
@@ -79,7 +85,12 @@ struct Report {
     execution_id: String,
     attempt: u32,
     fencing_token: u64,
-    result: (),
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<()>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retryable: Option<bool>,
 }
 
 /// The response to a [`Claim`] or to [`Reports`].
@@ -204,7 +215,8 @@ async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
         let response: Response = shared.api.post_typed(&path, &claim, RETRY_FOR).await?;
         count_ok(&shared, &response, claim.reports.len())?;
         note(&shared, &response.leases).await;
-        reports = response.leases.into_iter().map(report_of).collect();
+        let report = |lease| report_of(lease, &shared.goal);
+        reports = response.leases.into_iter().map(report).collect();
         // Reporting inside claims would never end while schedules fire faster than single jobs are run.
         if (finished || !shared.shape.reports_inside) && !reports.is_empty() {
             let body = Reports {
@@ -217,13 +229,21 @@ async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
     }
 }
 
-fn report_of(lease: Lease) -> Report {
+fn report_of(lease: Lease, goal: &StopCondition) -> Report {
+    let fails =
+        matches!(goal, StopCondition::Due { failing: Some(kind), .. } if *kind == lease.kind);
+    let error = fails.then(|| {
+        let schedule = lease.schedule_id.unwrap_or_default();
+        json!({"type": "Refused", "message": format!("no connection for {schedule}")})
+    });
     Report {
-        action: "complete",
+        action: if fails { "fail" } else { "complete" },
         execution_id: lease.execution_id,
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,
-        result: (),
+        result: (!fails).then_some(()),
+        error,
+        retryable: fails.then_some(false),
     }
 }
 

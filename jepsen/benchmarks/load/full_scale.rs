@@ -1,10 +1,12 @@
 //! Implements the `mission` benchmark: bursts with and without jitter, among millions of schedules and steady work.
+//! `per-user` is the same with the schedules of one tenant and group, followed by an outage.
 //!
 //! The schedules that fire are created first, and run once a day for a month. Then the idle ones are loaded between
 //! them. The nodes' clocks skip the waits between days and bursts, and run at normal speed during every measurement.
 
 mod disk;
 mod nodes;
+mod outage;
 mod progress;
 mod schedule_set;
 
@@ -16,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use self::nodes::Nodes;
+pub use self::outage::SETTINGS as PER_USER_SETTINGS;
 use self::progress::Progress;
 pub use self::schedule_set::ScheduleSet;
 use self::schedule_set::{
@@ -122,8 +125,12 @@ impl Mission {
                 let shape = if burst.is_jittered { "jitter" } else { "burst" };
                 print((
                     format!("Mission {shape}: {}", burst.size),
-                    self.burst(burst).await?,
+                    self.burst(burst, None).await?,
                 ));
+                if self.plan.set.is_per_user {
+                    let name = format!("Mission outage: {}", burst.size);
+                    print((name, self.outage(burst).await?));
+                }
             }
         }
         if self.plan.rounds == 0 {
@@ -263,7 +270,12 @@ impl Mission {
         })
     }
 
-    async fn burst(&mut self, burst: Burst) -> Result<Value, String> {
+    /// Jobs of the kind `failing` fail, and the operator's views are timed meanwhile.
+    async fn burst(
+        &mut self,
+        burst: Burst,
+        failing: Option<&'static str>,
+    ) -> Result<Value, String> {
         let Burst {
             size, is_jittered, ..
         } = burst;
@@ -299,7 +311,11 @@ impl Mission {
         let workers = drain_to(
             &api,
             QUEUE,
-            StopCondition::Due { count, within },
+            StopCondition::Due {
+                count,
+                within,
+                failing,
+            },
             BATCHED,
             PATIENCE,
         );
@@ -312,14 +328,22 @@ impl Mission {
             }
             Ok((meter, leader))
         };
-        let (((mut seen, _), peak), (meter, leader)) =
-            tokio::try_join!(self.nodes.with_peak(workers), beside)?;
+        let looks_until = failing.map_or(0, |_| due + window_s as u64 * 1_000);
+        let looks = self.keep_looking(due..looks_until);
+        let (((mut seen, _), peak), (meter, leader), during) =
+            tokio::try_join!(self.nodes.with_peak(workers), beside, looks)?;
         let [reads, bytes] = self.nodes.disk.read().map_err(|e| e.to_string())?;
         self.nodes.disk.reset(0).map_err(|e| e.to_string())?;
         let mut metrics = json!({
             "items": size, "jittered": is_jittered, "peak_mib": peak, "repeated": seen.repeated,
             "read_delay_us": delay_us, "disk_reads": reads, "disk_read_mib": bytes >> 20,
         });
+        if self.plan.set.is_per_user {
+            metrics["per_user"] = json!(true);
+        }
+        if failing.is_some() {
+            metrics["during_ms"] = json!(during);
+        }
         metrics["lost"] = json!(count.saturating_sub(seen.lateness_ms.len() - seen.repeated));
         metrics["burst_lateness_ms"] =
             percentiles(seen.by_kind.remove(BURST_KIND).unwrap_or_default());
@@ -352,6 +376,9 @@ pub fn check(metrics: &Value) -> Result<(), String> {
             (metrics["jittered"] == true || metrics["items"].as_u64() <= Some(50_000))
                 .then_some(("/burst_lateness_ms/p95", 5_000)),
         );
+    }
+    if metrics["per_user"] == true {
+        limits.extend(outage::limits(metrics)?);
     }
     for (name, limit) in limits {
         let value = metrics.pointer(name).unwrap_or(&Value::Null);

@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
 
 use crate::bench::load::{push_payload_text, rfc3339, run_parallel};
 use crate::bench::workloads::SCHEDULE_BATCH;
@@ -29,6 +30,8 @@ const HOT_EVERY: usize = 10;
 /// Maximum number of schedules that fire together: all those of the hot tenant, at the benchmark's full size.
 const BURST_MAX: usize = 5_000_000;
 const BURSTS_MAX: usize = 6;
+/// In the `per-user` benchmark, the other tenant's schedules fill the first batches.
+const OTHERS: usize = STEADY.next_multiple_of(SCHEDULE_BATCH);
 const MINUTES_APART: usize = 60 / BURSTS_MAX;
 
 /// The benchmark's schedules. Most are idle. Those that fire are spread evenly among them, so that their rows are not
@@ -38,6 +41,8 @@ pub struct ScheduleSet {
     pub(super) schedules: usize,
     bursts: Vec<usize>,
     jittered: usize,
+    /// Whether one tenant has all schedules except the steady ones, in one group and each with a key.
+    pub(super) is_per_user: bool,
 }
 
 /// Schedules that are due together every day.
@@ -101,6 +106,26 @@ impl ScheduleSet {
             schedules,
             bursts,
             jittered,
+            is_per_user: false,
+        })
+    }
+
+    /// Describes one tenant's schedules for `users` users, of which `jittered` fire on the hour. Another tenant has the
+    /// steady work.
+    ///
+    /// # Errors
+    /// Fails if the numbers are inconsistent.
+    pub fn per_user(users: usize, jittered: usize) -> Result<Self, String> {
+        if !users.is_multiple_of(SCHEDULE_BATCH) || !(1..=users).contains(&jittered) {
+            return Err(format!(
+                "--resting must be a multiple of {SCHEDULE_BATCH}, and --jittered between 1 and that number, but they are {users} and {jittered}"
+            ));
+        }
+        Ok(Self {
+            schedules: users.saturating_add(OTHERS),
+            bursts: Vec::new(),
+            jittered,
+            is_per_user: true,
         })
     }
 
@@ -109,7 +134,10 @@ impl ScheduleSet {
     }
 
     pub(super) fn tenants(&self) -> usize {
-        TENANTS.min(self.batches())
+        match self.is_per_user {
+            true => 2,
+            false => TENANTS.min(self.batches()),
+        }
     }
 
     pub(super) fn idle(&self) -> usize {
@@ -137,6 +165,17 @@ impl ScheduleSet {
 
     /// The tenant and the role of schedule number `i`.
     fn schedule(&self, i: usize) -> (usize, Role) {
+        if self.is_per_user {
+            let all = self.schedules - OTHERS;
+            return match i.checked_sub(OTHERS) {
+                None if i < STEADY => (1, Role::Steady(i)),
+                None => (1, Role::Idle),
+                Some(at) => {
+                    let chosen = Place { at, all }.choose(self.jittered);
+                    (0, chosen.map_or(Role::Idle, |_| Role::Jittered))
+                }
+            };
+        }
         let (batch, offset) = (i / SCHEDULE_BATCH, i % SCHEDULE_BATCH);
         let (hot, hot_jittered) = (self.schedules / HOT_EVERY, self.jittered / HOT_EVERY);
         if batch.is_multiple_of(HOT_EVERY) {
@@ -174,7 +213,8 @@ impl ScheduleSet {
             let role = self.schedule(i).1;
             if (role == Role::Idle) == is_idle {
                 body.extend((count > 0).then_some(','));
-                write_item(&mut body, i, role)?;
+                let user = i.checked_sub(OTHERS).filter(|_| self.is_per_user);
+                write_item(&mut body, i, role, user)?;
                 count += 1;
             }
         }
@@ -222,15 +262,35 @@ impl ScheduleSet {
     }
 }
 
-fn write_item(body: &mut String, i: usize, role: Role) -> fmt::Result {
+/// The id that the client libraries derive from a key. `group` must be a short word in lower case.
+fn id_of_key(group: &str, key: &str) -> String {
+    let hash = |text: &str| {
+        let bytes: [u8; 32] = Sha256::digest(text).into();
+        let first = bytes.into_iter().take(16);
+        first.fold(0, |bits: u128, byte| (bits << 8) | u128::from(byte))
+    };
+    let (of_group, of_key) = (hash(group) >> 96, hash(&format!("{group}\0{key}")));
+    format!("{}-{of_group:08x}-{of_key:032x}", group.replace('_', "-"))
+}
+
+fn write_item(body: &mut String, i: usize, role: Role, user: Option<usize>) -> fmt::Result {
     const ZONE: &str = r#""time_zone":"Europe/Paris""#;
     let kind = match role {
         Role::Burst(_) | Role::Jittered => BURST_KIND,
+        Role::Idle if user.is_some() => BURST_KIND,
         Role::Idle | Role::Steady(_) => "bench",
     };
+    match user.map(|number| format!("user:{number}")) {
+        None => write!(body, r#"{{"schedule_id":"{QUEUE}-{i:08}""#)?,
+        Some(key) => write!(
+            body,
+            r#"{{"schedule_id":"{}","schedule_group":"{kind}","schedule_key":"{key}""#,
+            id_of_key(kind, &key)
+        )?,
+    }
     write!(
         body,
-        r#"{{"schedule_id":"{QUEUE}-{i:08}","kind":"{kind}","queue":"{QUEUE}","payload":{{"text":""#
+        r#","kind":"{kind}","queue":"{QUEUE}","payload":{{"text":""#
     )?;
     push_payload_text(body, i);
     body.push_str(r#""},"rule":{"#);
@@ -259,6 +319,10 @@ fn write_item(body: &mut String, i: usize, role: Role) -> fmt::Result {
 
 impl fmt::Display for ScheduleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_per_user {
+            let (users, jittered) = (self.schedules - OTHERS, self.jittered);
+            return write!(f, "{users} schedules in one group, {jittered} with jitter");
+        }
         write!(
             f,
             "{} schedules with bursts of {:?} and {} with jitter",
@@ -321,6 +385,24 @@ mod tests {
                 .count();
             assert!((9..=11).contains(&count), "{count} in batch {batch}");
         }
+    }
+
+    #[test]
+    fn one_tenant_has_a_schedule_for_each_user_under_the_id_that_the_libraries_derive() {
+        let set = ScheduleSet::per_user(10_000, 420).expect("sizes that fit");
+        let all = Vec::from_iter((0..set.schedules).map(|i| set.schedule(i)));
+        assert_eq!(all.iter().filter(|it| it.0 == 0).count(), 10_000);
+        assert_eq!(
+            all.iter().filter(|it| **it == (0, Role::Jittered)).count(),
+            420
+        );
+        let body: Value = set.body(8, true).unwrap().0.parse().unwrap();
+        assert_eq!(body["items"][0]["schedule_key"], "user:0");
+        assert_eq!(
+            id_of_key("send_digest", "user:42"),
+            "send-digest-9a82f7b0-989bd3c1a4d89650ace98279cef45eb5"
+        );
+        assert!(ScheduleSet::per_user(10_000, 0).is_err());
     }
 
     #[test]
