@@ -191,3 +191,5 @@ pub const ALERT_NEWS: Feature = Feature(7);
 pub const TOKEN_RECORDS: Feature = Feature(7);
 /// A job without a schedule is indexed if workers keep giving it back.
 pub const POSTPONED_JOBS: Feature = Feature(7);
+/// A schedule can belong to a schedule group, and have a key in it.
+pub const SCHEDULE_GROUPS: Feature = Feature(7);

@@ -8,8 +8,10 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
+use crate::digits;
 use crate::limits::{self, Bound};
 
 /// Error for an invalid name. The message says what is wrong and what is allowed.
@@ -179,6 +181,38 @@ impl QueueId {
     }
 }
 
+impl ScheduleId {
+    /// The name of the schedule that has this key in this schedule group. The client libraries compute the same name, so
+    /// it can never change.
+    #[must_use]
+    pub fn of_key(group: &Kind, key: &str) -> Self {
+        let hash = Sha256::new()
+            .chain_update(group.as_str())
+            .chain_update([0])
+            .chain_update(key);
+        let (prefix, hash) = (Self::group_prefix(group), first_128_bits(hash));
+        Self(SmolStr::new(format!("{prefix}{hash:032x}")))
+    }
+
+    /// The text with which [`Self::of_key`] begins for every key of a group, so that lists can skip all of them at once.
+    #[must_use]
+    pub fn group_prefix(group: &Kind) -> String {
+        let readable = |c: char| match c.is_ascii_alphanumeric() {
+            true => c.to_ascii_lowercase(),
+            false => '-',
+        };
+        let slug: String = group.as_str().chars().take(32).map(readable).collect();
+        let hash = first_128_bits(Sha256::new().chain_update(group.as_str())) >> 96;
+        format!("{slug}-{hash:08x}-")
+    }
+}
+
+fn first_128_bits(hash: Sha256) -> u128 {
+    let bytes: [u8; 32] = hash.finalize().into();
+    let first = bytes.into_iter().take(16);
+    first.fold(0, |bits, byte| (bits << 8) | u128::from(byte))
+}
+
 fn check_name(text: &str) -> Result<(), InvalidName> {
     let first = text.bytes().next();
     if !first.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit()) {
@@ -318,12 +352,37 @@ impl Revision {
     pub const fn number(self) -> u64 {
         self.0
     }
+
+    /// The revision as users see it, such as `8123.0`.
+    #[must_use]
+    pub fn text(self) -> String {
+        self.between("")
+    }
+
+    /// The revision in quotes, as the `ETag` header has it.
+    #[must_use]
+    pub fn etag(self) -> String {
+        self.between("\"")
+    }
+
+    fn between(self, quote: &str) -> String {
+        let index = self.0 >> Self::PLACE_BITS;
+        let place = self.0 & u64::from(Self::PLACES - 1);
+        // A string without spare capacity becomes a header's value without another allocation.
+        let length = digits::count(index) + 1 + digits::count(place) + 2 * quote.len();
+        let mut text = String::with_capacity(length);
+        text.push_str(quote);
+        digits::push(&mut text, index);
+        text.push('.');
+        digits::push(&mut text, place);
+        text.push_str(quote);
+        text
+    }
 }
 
 impl fmt::Display for Revision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = self.0 & u64::from(Self::PLACES - 1);
-        write!(f, "{}.{place}", self.0 >> Self::PLACE_BITS)
+        f.write_str(&self.text())
     }
 }
 

@@ -55,6 +55,7 @@ bounds! {
     MESSAGE_BYTES: 0 ..= 4_096 "bytes", "Each message and pointer in an error response; longer ones lose their middle.";
     JSON_DEPTH: 0 ..= 64 "levels", "Nesting depth of arrays and objects in a payload, result, progress or error.";
     BATCH_ITEMS: 1 ..= 1_000 "items", "Items in a batch request, and leases in one worker request.";
+    SCHEDULE_BATCH_ITEMS: 0 ..= 1_000 "items", "Schedules that a batch request writes, or deletes. Both together count towards `batch_items`.";
     PAGE_SIZE: 1 ..= 1_000 "items", "Maximum number of items in a page.";
     PAGE_BYTES: 0 ..= 4_194_304 "bytes", "Approximate size of a page. A page that reaches it ends with a cursor, after at least one item.";
     PAGE_ROWS: 0 ..= 10_000 "items", "Rows scanned for one page. A page that reaches this ends with a cursor, even if it is empty.";
@@ -71,6 +72,7 @@ bounds! {
     NAME_CHARACTERS: 1 ..= 128 "characters", "Length of the name of a tenant, queue, schedule, execution or job kind.";
     WORKER_ID_CHARACTERS: 1 ..= 200 "characters", "Name of a worker.";
     KEY_BYTES: 1 ..= 256 "bytes", "Concurrency, unique and idempotency keys.";
+    SCHEDULE_KEY_BYTES: 1 ..= 512 "bytes", "Key of a schedule in its schedule group.";
     DESCRIPTION_BYTES: 0 ..= 1_024 "bytes", "Description of a schedule or calendar.";
     REASON_BYTES: 0 ..= 1_024 "bytes", "Length of the `reason` that a request gives for a change.";
     LABELS: 0 ..= 32 "items", "Labels on one object. The same limit applies to the worker labels that it requires.";
@@ -91,7 +93,7 @@ bounds! {
     COMMAND_SECRETS: 0 ..= 32 "items", "Secrets that one command uses.";
     SUCCESS_CODES: 0 ..= 32 "items", "Further exit codes that count as a command's success.";
     COMMAND_ARGUMENT_BYTES: 0 ..= 131_071 "bytes", "Shell line, argument or variable of a command. Linux allows no more.";
-    DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission.";
+    DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission, and `skip_past` of a batch of schedules.";
     MISFIRE_THRESHOLD_MS: 3_000 ..= 31_536_000_000 "ms", "How late a run can be before it counts as missed (`misfire.threshold`). The minimum leaves time for a failover.";
     CATCH_UP_MAX: 1 ..= 10_000 "items", "`misfire.catch_up_max`.";
     CATCH_UP_WINDOW_MS: 0 ..= 31_536_000_000 "ms", "`misfire.catch_up_window`.";
@@ -321,7 +323,7 @@ fields! {
         description: DESCRIPTION_BYTES,
         expires_after: BATCH_EXPIRY_MS,
     }
-    CreateOperation { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
+    CreateOperation { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, schedule_group: NAME_CHARACTERS, }
     CreatePlan { manifests: MANIFESTS, hold: PRUNE_HOLD_MS, source_ref: REASON_BYTES, }
     CreateToken {
         token: NAME_CHARACTERS,
@@ -426,9 +428,11 @@ fields! {
         parents_within: PARENTS_WITHIN_MS,
         max_parallel: HOSTS_AT_ONCE,
         max_failures: HOST_FAILURES,
+        schedule_group: NAME_CHARACTERS,
+        schedule_key: SCHEDULE_KEY_BYTES,
     }
-    ScheduleBatch { items: BATCH_ITEMS, }
-    ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, jitter: JITTER_MS, }
+    ScheduleBatch { items: SCHEDULE_BATCH_ITEMS, delete: SCHEDULE_BATCH_ITEMS, skip_past: DELAY_MS, }
+    ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, jitter: JITTER_MS, schedule_group: NAME_CHARACTERS, }
     SendResult { retry_after_ms: LIMIT_VALUE, }
     SubmitBatch { items: BATCH_ITEMS, idempotency_keys: BATCH_ITEMS, traceparents: BATCH_ITEMS, tracestates: BATCH_ITEMS, }
     SubmitExecution {

@@ -19,6 +19,7 @@ mod import;
 mod limits_and_pauses;
 mod problems;
 mod reference;
+mod schedules;
 mod tokens;
 
 /// An HTTP server that sends scripted responses in order, and records the requests.

@@ -102,6 +102,7 @@ pub use operations::Steer;
 pub use pauses::ThrottleOf;
 /// The request and response types, so that an application needs only this crate.
 pub use punctual_wire as wire;
+pub use punctual_wire::schedule_id;
 pub use request::{Answer, Call, Method};
 pub use retry::{Backoff, random_id};
 pub use schedules::PutCondition;

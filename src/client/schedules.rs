@@ -7,7 +7,7 @@ use super::{Answer, Call, Client, Error, Items, ListFilter, Method, V1, segment}
 use punctual_wire::v1::{Generation, OccurrenceRecord, ResumeResult, Schedule};
 use punctual_wire::{
     CancelMode, Explanation, NextOccurrences, Page, PauseSchedule, PreviewResult, ResumeSchedule,
-    ScheduleBatchResult, TriggerResult, TriggerSchedule,
+    ScheduleBatchResult, ScheduleGroup, TriggerResult, TriggerSchedule,
 };
 
 /// The precondition of a PUT request.
@@ -252,6 +252,34 @@ impl V1<'_> {
         let call = filter.page_request(self.client.tenant_path("schedules"));
         let call = call.query("contains", contains).query("command", command);
         self.client.call(call.query("host", host)).await
+    }
+
+    /// [`V1::list_schedules`], limited to the schedules that have this schedule group and this key.
+    ///
+    /// # Errors
+    /// As [`V1::list_schedules`].
+    pub async fn search_groups(
+        self,
+        filter: &ListFilter,
+        group: Option<&str>,
+        key: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        let call = filter.page_request(self.client.tenant_path("schedules"));
+        let call = call.query("schedule_group", group);
+        self.client.call(call.query("schedule_key", key)).await
+    }
+
+    /// One page of schedule groups in order of their names.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 400 `invalid_cursor` for a cursor of another list.
+    pub async fn schedule_groups(
+        self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<ScheduleGroup>>, Error> {
+        let path = self.client.tenant_path("schedule-groups");
+        self.client.call(paged(path, page_size, cursor)).await
     }
 
     /// Runs a schedule's job now. `body` is a [`punctual_wire::v1::TriggerSchedule`] or JSON of that form.

@@ -4,9 +4,11 @@ mod backfill;
 mod chain;
 pub(crate) mod declared;
 mod edits;
+mod groups;
 mod history_hint;
 mod lifecycle;
 mod read;
+mod time_warnings;
 mod write;
 
 use punctual_api::access::Permission;
@@ -24,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
     rows.extend(reads());
     rows.extend(times());
     rows.push(chain::route());
+    rows.push(groups::route());
     rows
 }
 
@@ -107,7 +110,7 @@ fn puts() -> Vec<Route> {
         )
         .summary(
             "schedules",
-            "Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own.",
+            "Creates, replaces or deletes up to 1,000 schedules. Each is accepted or rejected on its own.",
         )
         .writes()
         .request::<v1::ScheduleBatch>()
@@ -236,48 +239,67 @@ fn reads() -> Vec<Route> {
             .reads()
             .response::<v1::Schedule>(200, "The schedule.")
             .errors(NONE),
-        Route::new(
-            "GET",
-            COLLECTION,
-            "listSchedules",
-            handler!(read::list, List),
-        )
-        .summary("schedules", "Lists schedules by name.")
-        .reads()
-        .param(
-            "view",
-            "string",
-            "`basic` (default) omits payloads, and `full` includes them.",
-        )
-        .param(
-            "state",
-            "string",
-            "Only schedules in these states, separated by commas: `active`, `paused`, `completed`.",
-        )
-        .param(
-            "calendar",
-            "string",
-            "Only schedules whose rule uses this calendar.",
-        )
-        .param("prefix", "string", "Only names with this prefix.")
-        .param(
-            "contains",
-            "string",
-            "Only schedules whose name contains this text, ignoring case.",
-        )
-        .param("command", "string", COMMAND_FILTER)
-        .param("host", "string", HOST_FILTER)
-        .param("queue", "string", "Only schedules in this queue.")
-        .param("kind", "string", "Only schedules of this kind.")
-        .param("label", "string", "Filter by `name=value`, or by `name`.")
-        .param(
-            "last_outcome",
-            "string",
-            "Only schedules whose last execution ended in this state.",
-        )
-        .page_response::<v1::Schedule>("A page.")
-        .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
+        list(),
     ]
+}
+
+fn list() -> Route {
+    Route::new(
+        "GET",
+        COLLECTION,
+        "listSchedules",
+        handler!(read::list, List),
+    )
+    .summary("schedules", "Lists schedules by name.")
+    .reads()
+    .param(
+        "view",
+        "string",
+        "`basic` (default) omits payloads, and `full` includes them.",
+    )
+    .param(
+        "state",
+        "string",
+        "Only schedules in these states, separated by commas: `active`, `paused`, `completed`.",
+    )
+    .param(
+        "calendar",
+        "string",
+        "Only schedules whose rule uses this calendar.",
+    )
+    .param("prefix", "string", "Only names with this prefix.")
+    .param(
+        "contains",
+        "string",
+        "Only schedules whose name contains this text, ignoring case.",
+    )
+    .param("command", "string", COMMAND_FILTER)
+    .param("host", "string", HOST_FILTER)
+    .param("queue", "string", "Only schedules in this queue.")
+    .param("kind", "string", "Only schedules of this kind.")
+    .param("label", "string", "Filter by `name=value`, or by `name`.")
+    .param(
+        "last_outcome",
+        "string",
+        "Only schedules whose last execution ended in this state.",
+    )
+    .param(
+        "schedule_group",
+        "string",
+        "Only schedules of this schedule group.",
+    )
+    .param(
+        "schedule_key",
+        "string",
+        "Only the schedule with this key, in `schedule_group` or else in each group.",
+    )
+    .param(
+        "grouped",
+        "boolean",
+        "`false`: only schedules without a schedule group. `true`: only those with one.",
+    )
+    .page_response::<v1::Schedule>("A page.")
+    .errors(&[Code::TenantNotFound, Code::InvalidCursor])
 }
 
 fn times() -> Vec<Route> {

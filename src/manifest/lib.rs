@@ -369,6 +369,10 @@ impl ManifestChecker {
             let detail = "needs release 0.4.0 on every node; finish the upgrade";
             return Err(field_error("/long_history", "upgrade_unfinished", detail));
         }
+        if defined.spec.group.is_some() && !feature::SCHEDULE_GROUPS.is_in(self.level) {
+            let detail = "needs feature level 7; finish the upgrade";
+            return Err(field_error("/schedule_group", "upgrade_unfinished", detail));
+        }
         let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
         if shown.payload_types.is_some() && !feature::PAYLOAD_TYPES.is_in(self.level) {
             let detail = "needs release 0.4.0 on every node; finish the upgrade";

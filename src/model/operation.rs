@@ -13,7 +13,7 @@ use crate::command::outcome::Refusal;
 use crate::history::Actor;
 use crate::policy::{Overlap, PauseInfo, RetryPolicy, Timeouts};
 pub use punctual_base::ids::OperationId;
-use punctual_base::ids::{QueueId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{Kind, QueueId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{CancelMode, ExecutionState, OperationAction};
 
@@ -53,6 +53,8 @@ pub struct Selection {
     pub all_tenants: bool,
     /// Matches the schedules that have less jitter than this.
     pub jitter_below: Option<Millis>,
+    /// Matches the schedules of this schedule group.
+    pub schedule_group: Option<Kind>,
 }
 
 /// Length of the tenant's number in the cursor of an operation on all tenants.
@@ -109,6 +111,8 @@ pub struct ScheduleChanges {
     pub timeouts: Option<Timeouts>,
     /// The new jitter of each rule that accepts jitter.
     pub jitter: Option<Millis>,
+    /// The new schedule group of each schedule that has no key.
+    pub group: Option<Kind>,
 }
 
 /// The definition of a bulk operation: its action, filter and safety limits.
@@ -175,6 +179,10 @@ impl OperationSpec {
                 filter.jitter_below.map(|it| it.0.to_string()),
             ),
             ("jitter_ms", self.jitter().map(|it| it.0.to_string())),
+            (
+                "schedule_group",
+                filter.schedule_group.as_ref().map(ToString::to_string),
+            ),
         ];
         let mut line = self.action.as_str().to_owned();
         for (name, value) in parts {

@@ -96,6 +96,11 @@ pub struct ScheduleSpec {
     pub has_command_field: bool,
     /// `None`: the default of [`ScheduleSpec::has_long_history`].
     pub long_history: Option<bool>,
+    /// The schedule group, whose members fail as one.
+    pub group: Option<Kind>,
+    /// The application's name for the schedule in `group`. With a key, the schedule's id is [`ScheduleId::of_key`], so
+    /// neither the key nor the group ever changes.
+    pub key: Option<String>,
 }
 
 impl ScheduleSpec {
@@ -117,6 +122,8 @@ impl ScheduleSpec {
             each: None,
             has_command_field: false,
             long_history: None,
+            group: None,
+            key: None,
         }
     }
 
@@ -149,6 +156,12 @@ pub struct Schedule {
     /// Time of the last change of definition, on the cluster's replicated clock.
     pub updated_at: Timestamp,
     pub spec: ScheduleSpec,
+}
+
+/// The number of schedules that a schedule group has in one queue. The row exists only while there are any.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupCount {
+    pub schedules: u64,
 }
 
 /// Whether a schedule is active, paused or completed.

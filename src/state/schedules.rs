@@ -11,6 +11,7 @@
 mod clock_correction;
 mod create_many;
 mod edit_summary;
+mod groups;
 mod pausing;
 mod put;
 mod removal;

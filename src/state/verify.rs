@@ -90,11 +90,13 @@ pub fn verify(view: &dyn View) -> Result<VerifyReport, Fault> {
         calendar_use: BTreeMap::new(),
         parked: BTreeMap::new(),
         dead_groups: BTreeMap::new(),
+        group_counts: BTreeMap::new(),
     };
     check.report.applied = memory.applied.position.map(|p| p.index);
     check.report.applied_index = check.report.applied.unwrap_or(0);
     check.watermarks();
     check.live()?;
+    check.recount_groups();
     check.calendars()?;
     check.channels()?;
     check.followers()?;
@@ -123,6 +125,8 @@ struct StateVerifier<'a> {
     parked: BTreeMap<(TenantNo, String), u64>,
     /// For each dead letter group's key, the number of dead letters found minus the stored count.
     dead_groups: BTreeMap<Vec<u8>, i64>,
+    /// For each key that counts a schedule group, the number of schedules found minus the stored count.
+    group_counts: BTreeMap<Vec<u8>, i128>,
 }
 
 impl StateVerifier<'_> {

@@ -45,6 +45,12 @@ pub const NEWER_FIELDS: &[NewerFields] = &[
         pointers: &["/response_body"],
         if_missing: IfMissing::Keep,
     },
+    // `schedule_key` needs no rule, because no write removes it.
+    NewerFields {
+        route: "putSchedule",
+        pointers: &["/schedule_group"],
+        if_missing: IfMissing::Keep,
+    },
     NewerFields {
         route: "putSchedule",
         pointers: &["/command/success_codes"],

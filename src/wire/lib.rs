@@ -82,6 +82,7 @@ mod provider;
 mod queue;
 mod scalar;
 mod schedule;
+mod schedule_key;
 mod sso;
 mod submission;
 mod tenant;
@@ -171,9 +172,10 @@ pub use queue::{
 pub use scalar::{Instant, Json, Span};
 pub use schedule::{
     LastOutcome, NextOccurrence, OccurrenceKind, OccurrenceReason, OpenCounts, PauseSchedule,
-    ResumeSchedule, Rule, ScheduleBatchResult, ScheduleResult, ScheduleState, Totals,
-    TriggerResult, Warning,
+    ResumeSchedule, Rule, ScheduleBatchResult, ScheduleGroup, ScheduleResult, ScheduleState,
+    Totals, TriggerResult, Warning,
 };
+pub use schedule_key::schedule_id;
 pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
 pub use submission::{SubmitExecution, Unique};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};

@@ -64,6 +64,9 @@ object! {
         /// The new `rule.jitter`; `0s` removes it. A run whose scheduled time has passed keeps its due time.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub jitter: Option<Span>,
+        /// The new schedule group. A schedule with a `schedule_key` keeps its group.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub schedule_group: Option<String>,
     }
 }
 
@@ -109,6 +112,9 @@ object! {
         /// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub scan_cursor: Option<String>,
+        /// Only the schedules of this schedule group, in addition to `filter`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub schedule_group: Option<String>,
     }
 }
 
@@ -130,6 +136,7 @@ impl CreateOperation {
             all_tenants: None,
             only_widen: None,
             scan_cursor: None,
+            schedule_group: None,
         }
     }
 }
@@ -249,7 +256,7 @@ object! {
         pub rate: u32,
         /// Time over which the operation ramps up to `rate`; `null`: no ramp.
         pub ramp: Option<Span>,
-        /// The settings that `update_schedules` changes, except `jitter`.
+        /// The settings that `update_schedules` changes, except the jitter and the schedule group.
         #[schema(value_type = Option<ScheduleChanges>)]
         pub set: Option<crate::ScheduleChanges>,
         /// The jitter that `update_schedules` sets.
@@ -258,6 +265,12 @@ object! {
         /// Whether the operation changes the schedules of all tenants.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub all_tenants: Option<bool>,
+        /// The schedule group to which the operation is limited.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub schedule_group: Option<String>,
+        /// The schedule group that `update_schedules` sets.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub new_schedule_group: Option<String>,
         /// Number of canary executions that the operation creates first.
         pub canary: u32,
         /// The operation pauses itself when more than this percentage of its executions fail their first attempt.

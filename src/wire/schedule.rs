@@ -120,6 +120,14 @@ object! {
         /// `punctual cron`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub long_history: Option<bool>,
+        /// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+        /// listed and changed together.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub schedule_group: Option<String>,
+        /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
+        /// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub schedule_key: Option<String>,
     }
 }
 
@@ -411,6 +419,26 @@ object! {
     pub struct ScheduleBatch {
         /// The schedules, at most 1,000.
         pub items: Vec<Schedule>,
+        /// Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub delete: Option<Vec<String>>,
+        /// Does not create a one-time schedule whose `at` is longer ago than this. Its outcome is then `skipped`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub skip_past: Option<Span>,
+    }
+}
+
+object! {
+    /// A schedule group. It exists as long as a schedule names it.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[non_exhaustive]
+    pub struct ScheduleGroup {
+        /// The group's name.
+        pub schedule_group: String,
+        /// Number of its schedules in the queues that the token can access.
+        pub schedules: u64,
+        /// The queues of those schedules.
+        pub queues: Vec<String>,
     }
 }
 
@@ -420,10 +448,10 @@ pub struct ScheduleResult {
     /// Name of the schedule.
     #[serde(default)]
     pub schedule_id: Option<String>,
-    /// `created`, `updated`, `unchanged`; `null` if rejected.
+    /// `created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// Its revision after the write; `null` if rejected.
+    /// Its revision after the write; `null` if it was rejected, skipped or deleted.
     #[serde(default)]
     pub revision: Option<String>,
     /// The item's HTTP status, and the error if it was rejected.

@@ -1,6 +1,8 @@
-//! Creates or replaces many schedules in one request. Each item behaves like a separate `PUT`.
+//! Creates, replaces or deletes many schedules in one request. Each item behaves like a separate `PUT` or `DELETE`.
 
 mod bulk_creation;
+mod deletion;
+mod needless_writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use crate::request::Call;
 use crate::write_epochs::WriteEpoch;
 use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
+use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
@@ -32,12 +35,22 @@ pub struct BatchContext<'a> {
     pub tenant: TenantId,
     /// The request's audit reason and idempotency key.
     pub purpose: &'a WriteContext,
+    /// One-time schedules with an earlier time are not created.
+    pub skips_before: Option<Timestamp>,
 }
 
-type ItemResult = Result<(Written, Revision), Error>;
+#[derive(Clone, Copy)]
+enum ItemOutcome {
+    Stored(Written, Revision),
+    Skipped,
+    Deleted,
+    Absent,
+}
 
-/// Creates or replaces schedules, and returns one result per item, in order. New schedules are submitted together, and
-/// existing ones individually. `items` must come from the request's body.
+type ItemResult = Result<ItemOutcome, Error>;
+
+/// Creates or replaces the schedules in `items`, then deletes those in `deleted`, and returns one result for each, in
+/// order. New schedules are submitted together, and existing ones individually. `items` must come from the request's body.
 ///
 /// # Errors
 /// Only if the whole request fails. An item's error is in its result.
@@ -45,14 +58,19 @@ pub async fn put_schedules(
     api: &Arc<Api>,
     batch: &BatchContext<'_>,
     mut items: Vec<v1::Schedule>,
+    deleted: Vec<String>,
 ) -> Result<Vec<wire::ScheduleResult>, Error> {
-    let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
+    let mut ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
     let mut results: Vec<Option<ItemResult>> = ids.iter().map(|_| None).collect();
     if let Some(no) = bulk_creation::suitable_tenant(api, batch, &items)
         && ids.iter().collect::<BTreeSet<_>>().len() == ids.len()
     {
         for (i, revision) in bulk_creation::create(api, batch, no, items).await? {
-            set(&mut results, i, Ok((Written::Created, revision)));
+            set(
+                &mut results,
+                i,
+                Ok(ItemOutcome::Stored(Written::Created, revision)),
+            );
         }
         // Items are seldom left over, so parsing them again costs less than keeping a copy.
         items = match results.iter().all(Option::is_some) {
@@ -60,7 +78,20 @@ pub async fn put_schedules(
             false => batch.call.body::<v1::ScheduleBatch>()?.items,
         };
     }
-    if let Err(error) = put_remaining(api, batch, items, &mut results).await {
+    let first_deleted = ids.len();
+    ids.extend(deleted.iter().cloned().map(Some));
+    results.resize_with(ids.len(), || None);
+    let mut finished = put_remaining(api, batch, items, &mut results).await;
+    if finished.is_ok() && !deleted.is_empty() {
+        finished = Box::pin(deletion::delete_all(
+            api,
+            batch,
+            (first_deleted, deleted),
+            &mut results,
+        ))
+        .await;
+    }
+    if let Err(error) = finished {
         // An error for the whole request would hide the schedules that were created.
         if !results.iter().flatten().any(Result::is_ok) {
             return Err(error);
@@ -88,6 +119,13 @@ async fn put_remaining(
     items: Vec<v1::Schedule>,
     results: &mut [Option<ItemResult>],
 ) -> Result<(), Error> {
+    if items
+        .iter()
+        .any(|item| needless_writes::may_be_needless(batch, item))
+    {
+        // These items can get their results without a log entry, so the state must be current.
+        api.consensus.read_barrier().await?;
+    }
     let together: Arc<BTreeSet<String>> =
         Arc::new(items.iter().filter_map(|i| i.schedule_id.clone()).collect());
     let mut fresh: Vec<(usize, PutRequest)> = Vec::with_capacity(items.len());
@@ -99,16 +137,21 @@ async fn put_remaining(
         if matches!(results.get(i), Some(Some(_))) {
             continue;
         }
-        let put = match put_of_item(batch, i, item, &together) {
+        let mut put = match put_of_item(batch, i, item, &together) {
             Ok(put) => put,
             Err(error) => {
                 set(results, i, Err(errors.fit(error)));
                 continue;
             }
         };
-        // If a name occurs twice, the second item must see the first item's change.
-        let is_first = names.insert(put.id.clone());
         let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
+        // If a name occurs twice, the second item must see the first item's change.
+        let is_first = !names.contains(&put.id);
+        if is_first && let Some(outcome) = needless_writes::outcome(api, batch, &mut put, &read)? {
+            set(results, i, Ok(outcome));
+            continue;
+        }
+        names.insert(put.id.clone());
         replaced_bytes += read
             .1
             .as_ref()
@@ -228,7 +271,7 @@ fn written(done: &WriteResult) -> ItemResult {
     match done.outcome {
         Outcome::Schedule {
             written, revision, ..
-        } => Ok((written, revision)),
+        } => Ok(ItemOutcome::Stored(written, revision)),
         ref other => Err(unexpected(other)),
     }
 }
@@ -236,19 +279,24 @@ fn written(done: &WriteResult) -> ItemResult {
 fn shown_result(id: Option<String>, result: Option<ItemResult>) -> wire::ScheduleResult {
     let result = result.unwrap_or_else(|| Err(Refusal::Superseded.into()));
     match result {
-        Ok((written, revision)) => wire::ScheduleResult {
-            schedule_id: id,
-            outcome: Some(outcome_name(written).to_owned()),
-            revision: (!revision.is_none()).then(|| revision.to_string()),
-            result: wire::ItemStatus {
-                status: if written == Written::Created {
-                    201
-                } else {
-                    200
+        Ok(outcome) => {
+            let (name, revision) = match outcome {
+                ItemOutcome::Stored(written, revision) => (outcome_name(written), Some(revision)),
+                ItemOutcome::Skipped => ("skipped", None),
+                ItemOutcome::Deleted => ("deleted", None),
+                ItemOutcome::Absent => ("absent", None),
+            };
+            let is_new = matches!(outcome, ItemOutcome::Stored(Written::Created, _));
+            wire::ScheduleResult {
+                schedule_id: id,
+                outcome: Some(name.to_owned()),
+                revision: revision.filter(|it| !it.is_none()).map(|it| it.to_string()),
+                result: wire::ItemStatus {
+                    status: if is_new { 201 } else { 200 },
+                    problem: None,
                 },
-                problem: None,
-            },
-        },
+            }
+        }
         Err(error) => wire::ScheduleResult {
             schedule_id: id.map(|id| excerpt(&id).into_owned()),
             outcome: None,

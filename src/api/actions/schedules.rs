@@ -67,7 +67,7 @@ pub enum ScheduleBody {
 }
 
 /// A stored schedule with its status, or `None` if it does not exist.
-type ExistingSchedule = Option<(Schedule, ScheduleStatus)>;
+pub(super) type ExistingSchedule = Option<(Schedule, ScheduleStatus)>;
 
 /// Locks a schedule against other API writes.
 pub(super) async fn lock_schedule(
@@ -272,6 +272,11 @@ pub(super) fn define(
     };
     if let Some((row, _)) = present {
         check_not_erased(&row.spec, &body)?;
+        // The schedule's name is derived from its key and group, so a body that omits them cannot remove them.
+        if let (Some(group), Some(key)) = (&row.spec.group, &row.spec.key) {
+            body.schedule_group.get_or_insert_with(|| group.to_string());
+            body.schedule_key.get_or_insert_with(|| key.clone());
+        }
     }
     let implied = default_queue(body.command.as_ref(), body.each.is_some());
     if let Some(defaults) = defaults_of(api, body.queue.as_deref().or(implied.as_deref())) {
@@ -310,11 +315,11 @@ fn build_command(
             next: status.next,
         },
         Some((row, status, false)) => {
-            // An edit is normally rejected if the rule has no future times. Allow it from a manifest that keeps the
-            // rule, because a manifest stays in use after its schedule's last run.
+            // A rule without future times is rejected, unless the schedule has it already.
             let is_of_plan = put.together.is_none();
-            let has_ended =
-                is_of_plan && status.next.is_none() && row.spec.rule == definition.spec.rule;
+            let has_ended = status.next.is_none()
+                && row.spec.rule == definition.spec.rule
+                && (is_of_plan || definition.compiled.next(now).is_none());
             let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
                 dropped.push(record);
                 planner::plan_dropped(status, &definition.compiled, now)

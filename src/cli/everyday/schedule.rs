@@ -1,6 +1,7 @@
 //! Implements `punctual schedule`, which creates, inspects and controls schedules.
 
 mod chain;
+mod list;
 mod put_and_set;
 
 use std::time::Duration;
@@ -8,9 +9,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use self::list::ListSchedulesArgs;
 use self::put_and_set::{PutScheduleArgs, SetScheduleArgs};
 use crate::args::{future, span};
-use crate::display::paging::{self, ListArgs, PageArgs};
+use crate::display::paging::{self, PageArgs};
 use crate::everyday::execution::{WAIT, wait_for};
 use crate::everyday::explain;
 use crate::everyday::logs;
@@ -23,7 +25,7 @@ use crate::flags::request_body::{Body, PayloadArgs};
 use crate::flags::rules_and_times::{brief, format_time};
 use crate::limits::operation;
 use crate::output::Output;
-use punctual_client::{Client, ListFilter};
+use punctual_client::Client;
 use punctual_wire::v1::{Generation, OccurrenceRecord, Schedule};
 use punctual_wire::{
     CatchUp, ExecutionState, OccurrenceKind, Overlap, PauseSchedule, ResumeSchedule,
@@ -43,6 +45,8 @@ pub(crate) enum ScheduleCommand {
     },
     /// List schedules by name. States are active, paused and completed.
     List(ListSchedulesArgs),
+    /// List schedule groups, each with its number of schedules.
+    Groups(PageArgs),
     /// Delete a schedule. Its unfinished executions continue unless you pass --cancel-open.
     Delete {
         /// Schedule name.
@@ -121,19 +125,6 @@ pub(crate) enum ScheduleCommand {
     },
 }
 
-/// The arguments of `punctual schedule list`.
-#[derive(Debug, Args)]
-pub(crate) struct ListSchedulesArgs {
-    #[command(flatten)]
-    list: ListArgs,
-    /// Only schedules whose command contains this text. Your token must be allowed to read payloads.
-    #[arg(long, value_name = "TEXT")]
-    command: Option<String>,
-    /// Only schedules that target this host by name. Without --all, searches up to 200,000 schedules.
-    #[arg(long, value_name = "NAME")]
-    host: Option<String>,
-}
-
 /// The arguments of `punctual schedule resume`.
 #[derive(Debug, Args)]
 pub(crate) struct ResumeScheduleArgs {
@@ -197,7 +188,8 @@ pub(crate) async fn run(
             let answer = client.v1().get_schedule(&schedule).await?;
             output.response(&answer, |s| show(s, output));
         }
-        ScheduleCommand::List(list) => self::list(list, client, output).await?,
+        ScheduleCommand::List(args) => list::schedules(args, client, output).await?,
+        ScheduleCommand::Groups(page) => list::groups(&page, client, output).await?,
         ScheduleCommand::Delete {
             schedule,
             cancel_open,
@@ -301,55 +293,6 @@ async fn delete(
     Ok(())
 }
 
-async fn list(
-    mut args: ListSchedulesArgs,
-    client: &Client,
-    output: &Output,
-) -> Result<(), Failure> {
-    /// The server examines up to 10,000 schedules for each page.
-    const HOST_PAGES_MAX: usize = 20;
-    let (command, host) = (args.command.as_deref(), args.host.as_deref());
-    if host.is_some() {
-        args.list.page.limit_pages(HOST_PAGES_MAX);
-    }
-    let list = &args.list;
-    let fetch = |size, cursor| {
-        let filter = ListFilter {
-            // Include payloads in JSON output, because scripts use it to copy schedules.
-            full: output.is_json(),
-            ..list.filter(size, cursor)
-        };
-        let contains = list.contains.as_deref();
-        async move {
-            client
-                .v1()
-                .search_host_schedules(&filter, contains, command, host)
-                .await
-        }
-    };
-    let headings = [
-        "SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST", "COMMAND",
-    ];
-    let row = |s: &Schedule| {
-        let status = s.status.clone().unwrap_or_default();
-        let last = status.last.map_or("", |l| l.state.as_str());
-        vec![
-            s.schedule_id.clone().unwrap_or_default(),
-            state(&status.state),
-            chain::rule(s) + s.each.as_ref().map_or("", |_| " on every host"),
-            s.rule.time_zone.clone().unwrap_or_default(),
-            s.queue.clone().unwrap_or_default(),
-            format_time(status.next.map(|n| n.due_at)),
-            last.to_owned(),
-            status
-                .command_summary
-                .map(|it| it.to_string())
-                .unwrap_or_default(),
-        ]
-    };
-    paging::list(&list.page, output, &headings, fetch, row).await
-}
-
 fn state(state: &punctual_wire::ScheduleState) -> String {
     let value = serde_json::to_value(state).unwrap_or_default();
     value.as_str().unwrap_or_default().to_owned()
@@ -370,6 +313,8 @@ fn show(schedule: &Schedule, output: &Output) {
             "description",
             schedule.description.clone().unwrap_or_default(),
         ),
+        ("group", schedule.schedule_group.clone().unwrap_or_default()),
+        ("key", schedule.schedule_key.clone().unwrap_or_default()),
         ("state", state(&status.state)),
         ("paused", paused.unwrap_or_default()),
         ("muted until", format_time(status.muted_until)),

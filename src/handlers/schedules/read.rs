@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::groups::GroupFilter;
 use crate::words;
 use punctual_api::Api;
 use punctual_api::access::Permission;
@@ -54,6 +55,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     )?;
     let label = query.filter("label").map(label_of);
     let command = command_filter(&call, &query)?;
+    let groups = GroupFilter::of(&query)?;
     let reached = call.rights.queues_of(&api.replica.memory());
     let page = api.long_read(move |api| {
         let no = tenant_no(&api.replica.memory(), &tenant)?;
@@ -81,6 +83,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                     .as_ref()
                     .is_none_or(|part| row.id.as_str().contains(part))
                 && queue.is_none_or(|no| no == Some(row.queue))
+                && groups.accepts(row)
                 && host.is_none_or(|(name, own_queue)| {
                     own_queue == Some(row.queue)
                         || name_in(&template.requires)
@@ -96,7 +99,8 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         };
         let start = query.position.as_deref();
         let beginning = query.filter("prefix").unwrap_or_default();
-        let found = listing.schedules(no, beginning, start, query.size(), keep)?;
+        let found =
+            listing.schedules_in((no, groups.scope()), beginning, start, query.size(), keep)?;
         let items = found.items.iter().map(|(row, status)| {
             let view = view_schedule(api, &call, &tenant, row, status);
             let shown = view.show(status, total_open(status), !query.is_full);

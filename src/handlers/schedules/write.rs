@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::declared::{BodyForm, edit_warning};
 use super::edits::removal_warning;
 use super::history_hint::history_hint;
+use super::time_warnings::{WELL_PAST, time_warning};
 use crate::{precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::schedule_batch::BatchContext;
@@ -13,7 +14,7 @@ use punctual_api::actions::schedules::{PutRequest, ScheduleBody};
 use punctual_api::actions::{self, WriteContext, WriteResult};
 use punctual_api::downgrade_warnings::DowngradeObstacles;
 use punctual_api::http_jobs::{JobTargets, warnings_about_items};
-use punctual_api::reads::{read_schedule_of, tenant_no};
+use punctual_api::reads::{read_schedule_of, schedule_rows, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_base::excerpt::excerpt;
@@ -22,9 +23,9 @@ use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_validate::convert::rule_warnings;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
-use punctual_validate::newer_fields::batch_items;
+use punctual_validate::newer_fields::{IfMissing, batch_items, missing};
 use punctual_validate::problem::{Code, Error};
-use punctual_wire::{self as wire, limits, v1};
+use punctual_wire::{self as wire, Warning, limits, v1};
 
 /// Collects the parameters of a `PUT` or `PATCH`. `of_body` is true if `expect` comes only from the body's `revision`.
 fn put_of(
@@ -55,13 +56,39 @@ fn put_of(
 }
 
 pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: v1::Schedule = call.body()?;
+    let mut body: v1::Schedule = call.body()?;
+    if let (Some(_), Ok(tenant)) = (&body.revision, call.tenant()) {
+        keep_group(
+            &api,
+            &call,
+            (&tenant, call.part("schedule")),
+            &mut body,
+            &call.request.body,
+        );
+    }
     let expect = call.expect(body.revision.as_deref())?;
     let of_body = body.revision.is_some() && call.expect(None)? == Expect::Any;
     let purpose = api.write_context(&call, None)?;
     let body = ScheduleBody::Whole(Box::new(body));
     let put = put_of(&call, body, expect, of_body, purpose)?;
     write(&api, &call, put).await
+}
+
+/// Restores the group that an older client dropped when it read the schedule and wrote it back as `json`.
+fn keep_group(
+    api: &Api,
+    call: &Call,
+    (tenant, name): (&TenantId, &str),
+    body: &mut v1::Schedule,
+    json: &[u8],
+) {
+    if body.revision.is_some()
+        && missing("putSchedule", IfMissing::Keep, json).contains(&"/schedule_group")
+        && let Ok(id) = ScheduleId::new(name)
+        && let Ok((row, _)) = schedule_rows(&api.state(call), tenant, &id)
+    {
+        body.schedule_group = row.spec.group.map(|group| group.to_string());
+    }
 }
 
 pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -109,10 +136,29 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
         }
     }
     if let Some(status) = &mut shown.0.status {
-        let hint = history_hint(api, call, (&tenant, &id), &done);
-        status.warnings.extend(hint);
+        status
+            .warnings
+            .extend(hints(api, call, (&tenant, &id), &done));
     }
     written_reply(&done, &shown)
+}
+
+/// The warnings that only a write that creates or changes the schedule gets.
+fn hints(
+    api: &Api,
+    call: &Call,
+    ids: (&TenantId, &ScheduleId),
+    done: &WriteResult,
+) -> Vec<Warning> {
+    let Outcome::Schedule {
+        written: Written::Created | Written::Updated,
+        ..
+    } = done.outcome
+    else {
+        return Vec::new();
+    };
+    let found = [history_hint(api, call, ids), time_warning(api, call, ids)];
+    found.into_iter().flatten().collect()
 }
 
 /// The schedule to show in the response to a write. A retried request gets the definition that it first wrote, even if
@@ -181,8 +227,9 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, &tenant, &id, &done)?;
     if let Some(status) = &mut shown.0.status {
-        let hint = history_hint(&api, &call, (&tenant, &id), &done);
-        status.warnings.extend(hint);
+        status
+            .warnings
+            .extend(hints(&api, &call, (&tenant, &id), &done));
     }
     if is_drawn && call.dry_run.is_some() {
         // A dry run omits the generated schedule name, because the real write will generate a different one.
@@ -193,15 +240,31 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
 }
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: v1::ScheduleBatch = call.body()?;
+    let mut body: v1::ScheduleBatch = call.body()?;
+    let deleted = body.delete.take().unwrap_or_default();
+    let count = body.items.len() + deleted.len();
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
-    issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
+    let list = if deleted.is_empty() {
+        "items"
+    } else {
+        "delete"
+    };
+    issues.length(&root.key(list), count, &limits::BATCH_ITEMS);
+    let skip_past = body
+        .skip_past
+        .map(|span| issues.span(&root.key("skip_past"), span, &limits::DELAY_MS));
     issues.finish()?;
     let purpose = api.write_context(&call, None)?;
     let tenant = call.tenant()?;
     tenant_no(&api.replica.memory(), &tenant)?;
-    api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
+    api.check_batch(&purpose, tenant.as_str(), count)?;
+    if body.items.iter().any(|item| item.revision.is_some()) {
+        for (item, json) in body.items.iter_mut().zip(batch_items(&call.request.body)) {
+            let name = item.schedule_id.clone().unwrap_or_default();
+            keep_group(&api, &call, (&tenant, &name), item, json);
+        }
+    }
     let mut warnings = warnings_about_items(
         &api,
         body.items.iter().map(|item| {
@@ -221,6 +284,7 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         call: &call,
         tenant,
         purpose: &purpose,
+        skips_before: skip_past.map(|span| now.minus(span)),
     };
     let mut obstacles = DowngradeObstacles::default();
     for item in &body.items {
@@ -228,19 +292,51 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         obstacles.check(name, item.notify.as_ref());
     }
     warnings.extend(obstacles.warning(&api));
-    let items = actions::schedule_batch::put_schedules(&api, &batch, body.items).await?;
-    for (item, json) in items.iter().zip(batch_items(&call.request.body)) {
-        if item.outcome.as_deref() == Some("updated")
-            && let Some(Ok(id)) = item.schedule_id.as_deref().map(ScheduleId::new)
-        {
-            let ids = (&batch.tenant, &id);
-            let edited = edit_warning(&api, &call, ids, None, BodyForm::Named);
-            let removed = removal_warning(&api, &call, ids, None, json);
-            for mut warning in edited.into_iter().chain(removed) {
-                warning.detail = format!("{id}: {}", warning.detail);
-                warnings.push(warning);
-            }
+    // Reading each new schedule again would slow down a large import.
+    let creates_old = skip_past.is_none_or(|span| span > WELL_PAST);
+    let is_old = |at: &String| {
+        !at.parse::<wire::Instant>()
+            .is_ok_and(|at| now.since(at.0) <= WELL_PAST)
+    };
+    let may_be_old = body
+        .items
+        .iter()
+        .map(|it| creates_old && it.rule.at.as_ref().is_some_and(is_old));
+    let may_be_old: Vec<bool> = may_be_old.collect();
+    let items = actions::schedule_batch::put_schedules(&api, &batch, body.items, deleted).await?;
+    warnings.extend(item_warnings(&api, &batch, &items, &may_be_old));
+    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
+}
+
+/// The warnings about the schedules that a batch has changed, and about the new ones that `may_be_old` marks.
+fn item_warnings(
+    api: &Api,
+    batch: &BatchContext<'_>,
+    items: &[wire::ScheduleResult],
+    may_be_old: &[bool],
+) -> Vec<Warning> {
+    let (call, mut warnings, mut texts) = (batch.call, Vec::new(), None);
+    for (position, (item, may_be_old)) in items.iter().zip(may_be_old).enumerate() {
+        let is_edit = match item.outcome.as_deref() {
+            Some("updated") => true,
+            Some("created") if *may_be_old => false,
+            _ => continue,
+        };
+        let Some(Ok(id)) = item.schedule_id.as_deref().map(ScheduleId::new) else {
+            continue;
+        };
+        let ids = (&batch.tenant, &id);
+        let mut found = Vec::from_iter(time_warning(api, call, ids));
+        if is_edit {
+            let texts = texts.get_or_insert_with(|| batch_items(&call.request.body));
+            let json = texts.get(position).copied().unwrap_or_default();
+            found.extend(edit_warning(api, call, ids, None, BodyForm::Named));
+            found.extend(removal_warning(api, call, ids, None, json));
+        }
+        for mut warning in found {
+            warning.detail = format!("{id}: {}", warning.detail);
+            warnings.push(warning);
         }
     }
-    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
+    warnings
 }

@@ -27,7 +27,10 @@ fn example(route: &str) -> (&'static str, Value) {
             "/v1/tenants/default/channels/c",
             json!({"type": "slack", "url": "${url}", "response_body": false}),
         ),
-        "putSchedule" => ("/v1/tenants/default/schedules/s", command_schedule()),
+        "putSchedule" => (
+            "/v1/tenants/default/schedules/s",
+            crate::testing::user::with(command_schedule(), "schedule_group", json!("g")),
+        ),
         _ => panic!("add an example for {route}"),
     }
 }
@@ -111,6 +114,8 @@ async fn every_new_writable_field_has_a_rule() {
         }
     }
     assert!(unknown.contains("putSchedule/command/success_codes"));
+    // Every write keeps the key, which `schedule_groups` tests.
+    assert!(unknown.remove("putSchedule/schedule_key"));
     for row in NEWER_FIELDS {
         for pointer in row.pointers {
             unknown.remove(&format!("{}{pointer}", row.route));

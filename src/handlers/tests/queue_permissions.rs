@@ -35,6 +35,8 @@ const OTHERS: &[&str] = &[
     "listDeadLetters",
     "listExecutions",
     "listSchedules",
+    // Tested in `schedule_groups`.
+    "listScheduleGroups",
     // These routes are tenant-wide. Writes need a token for all queues; reads do not.
     "deleteCalendar",
     "getCalendar",

@@ -107,11 +107,11 @@ impl CreateSchedules {
     }
 }
 
-/// Consecutive new schedules that differ only in their names, payloads and times.
+/// Consecutive new schedules that differ only in their names, keys, payloads and times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SimilarSchedules {
     pub queue: QueueId,
-    /// The shared definition. Its payload is not used.
+    /// The shared definition. Its payload and key are not used.
     pub spec: ScheduleSpec,
     /// See [`PutSchedule::basis`].
     pub basis: Revision,
@@ -128,6 +128,8 @@ pub struct NewSchedule {
     /// The rule's times, if they differ from the shared definition's.
     pub when: Option<When>,
     pub idempotency: Option<Idempotency>,
+    /// See [`ScheduleSpec::key`].
+    pub key: Option<String>,
 }
 
 /// Deletes a schedule. Returns `Superseded` if the same log entry created the schedule, because schedules with the same

@@ -17,6 +17,7 @@ mod prefix_scan;
 mod problem_rows;
 mod provider_steps;
 mod ready_counts;
+mod schedule_groups;
 mod schedule_names;
 mod search;
 mod selector;
@@ -25,6 +26,7 @@ mod succeeded_times;
 pub use audit::{AuditRange, IndexedAuditRecord};
 pub use dead_letters::{ExcessDeadLetters, UngroupedDeadLetters};
 pub use page::{EXAMINED_MAX, ListPage, PageLimits};
+pub use schedule_groups::{GroupSummary, ScheduleScope};
 pub use search::ExecutionSearch;
 pub use selector::{JobSelector, has_label};
 

@@ -473,7 +473,7 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));
             }
-            b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' | b'Q' | b'k' => {}
+            b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' | b'Q' | b'k' | b'g' | b'm' => {}
             b'G' => {
                 let (name, numbers) = key.split_at(key.len() - 16);
                 let (tenant, id) = named(&name[..name.len() - 1]);

@@ -254,6 +254,9 @@ impl Model {
         template.priority = changes.priority.unwrap_or(template.priority);
         template.retry = changes.retry.unwrap_or(template.retry.clone());
         template.timeouts = changes.timeouts.unwrap_or(template.timeouts);
+        if let (Some(group), None) = (changes.group, &row.spec.key) {
+            row.spec.group = Some(group);
+        }
         let (cursor, mut next) = (status.cursor, status.next);
         if let (Some(jitter), true) = (changes.jitter, row.spec.rule.accepts_jitter()) {
             crate::preconditions::expect(command.expect, Some(row.revision))?;

@@ -72,6 +72,7 @@ impl Model {
             for item in group.items.iter().cloned() {
                 let mut spec = group.spec.clone();
                 spec.template.payload = item.payload;
+                spec.key = item.key;
                 spec.rule.when = item.when.unwrap_or(spec.rule.when);
                 let put = PutSchedule {
                     tenant: command.tenant.clone(),

@@ -54,6 +54,7 @@ impl Apply for CreateSchedules {
             for item in &group.items {
                 (put.id, put.plan) = (item.id.clone(), item.plan);
                 put.spec.template.payload.clone_from(&item.payload);
+                put.spec.key.clone_from(&item.key);
                 put.spec.rule.when = item.when.as_ref().unwrap_or(&group.spec.rule.when).clone();
                 let is_new = names.len() < unused && names.insert(&item.id);
                 if !is_new || !create(context, tenant, &put, item.idempotency)? {

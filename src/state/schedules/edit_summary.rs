@@ -34,6 +34,8 @@ pub(crate) fn edit_summary(before: &Schedule, after: &Schedule) -> String {
         ),
         ("each", old.each != new.each),
         ("long_history", old.long_history != new.long_history),
+        ("schedule_group", old.group != new.group),
+        ("schedule_key", old.key != new.key),
     ];
     let changed = fields.into_iter().filter(|(_, differs)| *differs);
     let names: Vec<_> = changed.map(|(name, _)| name).collect();

@@ -74,7 +74,7 @@ impl HotRow for Schedule {
         } = self;
         #[rustfmt::skip]
         let ScheduleSpec {
-            description, template: job, rule, each,
+            description, template: job, rule, each, group, key,
             misfire: _, overlap: _, past: _, keep_for: _, pause_after_failures: _, has_command_field: _, long_history: _,
         } = spec;
         #[rustfmt::skip]
@@ -88,7 +88,13 @@ impl HotRow for Schedule {
             _ => return None,
         };
         let is_plain = each.is_none() && calendars.is_empty() && exclude_dates.is_empty();
-        let texts = texts([Some(id.as_str()), when, time_zone.as_deref()]);
+        let texts = texts([
+            Some(id.as_str()),
+            when,
+            time_zone.as_deref(),
+            group.as_ref().map(punctual_base::ids::Kind::as_str),
+            key.as_deref(),
+        ]);
         is_plain.then_some(template(job)? + texts + description.len())
     }
 }

@@ -139,6 +139,7 @@ pub fn of_batch(
         let mut required = it.requires.iter().flatten();
         let checks_history = it.long_history.is_none()
             && it.command.is_none()
+            && it.schedule_key.is_none()
             && required.all(|(label, _)| label != CRONTAB_LABEL);
         let identity = format!("{tenant}/{name}");
         Some((

@@ -51,7 +51,7 @@ pub fn definition(
     #[rustfmt::skip]
     let wire::Fields::<v1::Schedule> {
         schedule_id, tenant: owner, description, kind, queue, payload, payload_types, http, command, priority,
-        concurrency_key, labels, long_history,
+        concurrency_key, labels, long_history, schedule_group, schedule_key,
         requires, key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
         // These fields were already converted above.
         after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
@@ -88,6 +88,13 @@ pub fn definition(
     let overlap = overlap_policy(issues, at, overlap, has_command_field);
     let keep_for = keep_for(issues, &at.key("on_completed"), on_completed.as_ref());
     let pause_after_failures = failure_limit(issues, at, pause_after_failures);
+    let group = group(
+        issues,
+        at,
+        id,
+        schedule_group.as_deref(),
+        schedule_key.as_deref(),
+    );
     let rule = rule_or_parents(issues, &at.key("rule"), rule, after, context);
     let (rule, compiled) = rule.filter(|_| issues.is_empty())?;
     Some(ValidatedSchedule {
@@ -104,9 +111,39 @@ pub fn definition(
             each,
             has_command_field,
             long_history,
+            group,
+            key: schedule_key,
         },
         compiled,
     })
+}
+
+/// Validates a schedule's group, and that its key leads to its name. So different keys never share a schedule.
+fn group(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    id: &ScheduleId,
+    given: Option<&str>,
+    key: Option<&str>,
+) -> Option<Kind> {
+    let group = given.and_then(|text| super::kind(issues, &at.key("schedule_group"), text));
+    let Some(key) = key else { return group };
+    let place = at.key("schedule_key");
+    let bound = &limits::SCHEDULE_KEY_BYTES;
+    if !(1..=bound.longest()).contains(&key.len()) {
+        issues.length(&place, key.len(), bound);
+    } else if given.is_none() {
+        issues.add(&place, "invalid", "is valid only with schedule_group");
+    } else if let Some(own) = group.as_ref().map(|group| ScheduleId::of_key(group, key))
+        && own != *id
+    {
+        let detail = format!(
+            "belongs to the schedule {own} in this schedule_group; write that schedule, because a schedule cannot change its key or \
+             the group of its key"
+        );
+        issues.add(&place, "invalid", detail);
+    }
+    group
 }
 
 fn checked_description(
@@ -381,6 +418,8 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
         max_parallel: each.and_then(|each| each.max_parallel),
         max_failures: each.and_then(|each| each.max_failures),
         long_history: spec.long_history,
+        schedule_group: spec.group.as_ref().map(ToString::to_string),
+        schedule_key: spec.key.clone(),
         schedule_id: None,
         tenant: None,
         incarnation: None,

@@ -6,6 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::BatchContext;
+use super::needless_writes::is_too_old;
 use crate::Api;
 use crate::actions::schedules::{TenantCalendars, check_queues, define, read_existing};
 use punctual_base::ids::{Revision, ScheduleId, TenantNo};
@@ -64,7 +65,14 @@ pub(super) async fn create(
         no,
     };
     let (now, mut commands) = (api.leader.now().shown(), CommandBuilder::default());
-    for (position, body) in items.into_iter().enumerate() {
+    let mut items: Vec<_> = items.into_iter().enumerate().collect();
+    // Only neighbours share a definition, and the schedules of a task's users mostly differ in their time zones.
+    items.sort_by_cached_key(|(_, it)| {
+        it.schedule_key
+            .as_ref()
+            .and_then(|_| it.rule.time_zone.clone())
+    });
+    for (position, body) in items {
         let Some(Ok(id)) = body.schedule_id.as_deref().map(ScheduleId::new) else {
             continue;
         };
@@ -83,10 +91,21 @@ pub(super) async fn create(
             tenant: batch.tenant.clone(),
             groups: draft.groups,
         };
+        // The command would stop at once, and only add a log entry.
+        if let Some(first) = command.items().next()
+            && read_existing(api, batch.call, &batch.tenant, &first.id)?
+                .1
+                .is_some()
+        {
+            continue;
+        }
         envelopes.push(api.envelope(batch.call, &unkeyed, command.into()));
         positions.push(draft.positions);
     }
     let mut created = Vec::new();
+    if envelopes.is_empty() {
+        return Ok(created);
+    }
     for (result, positions) in api
         .submit_all(batch.call, envelopes)
         .await?
@@ -101,7 +120,7 @@ pub(super) async fn create(
     Ok(created)
 }
 
-/// Checks a new schedule and plans its first run. Moves the payload out of `definition`.
+/// Checks a new schedule and plans its first run. Moves the payload and the key out of `definition`.
 fn plan(
     api: &Api,
     batch: &BatchContext<'_>,
@@ -112,12 +131,14 @@ fn plan(
     crate::http_jobs::check_feature_level(api, &definition.spec.template).ok()?;
     check_queues(batch.call, definition).ok()?;
     let plan = planner::plan_put(None, &definition.spec, &definition.compiled, now);
-    plan.next.map(|_| NewSchedule {
+    let is_wanted = plan.next.is_some() && !is_too_old(batch, &definition.spec);
+    is_wanted.then(|| NewSchedule {
         id,
         payload: mem::take(&mut definition.spec.template.payload),
         plan,
         when: None,
         idempotency: batch.purpose.item(position).key,
+        key: definition.spec.key.take(),
     })
 }
 
@@ -171,8 +192,8 @@ impl CommandBuilder {
             Some(When::Cron(text) | When::Rrule(text) | When::Iso8601(text)) => text.len(),
             _ => 0,
         };
-        let bytes =
-            shared_bytes + rule_bytes + item.id.as_str().len() + item.payload.len() + ITEM_OVERHEAD;
+        let name_bytes = item.id.as_str().len() + item.key.as_ref().map_or(0, String::len);
+        let bytes = shared_bytes + rule_bytes + name_bytes + item.payload.len() + ITEM_OVERHEAD;
         if bytes > ITEM_BYTES_MAX {
             return;
         }

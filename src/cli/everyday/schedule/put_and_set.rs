@@ -129,6 +129,9 @@ struct ScheduleFieldArgs {
     /// default for a command; --long-history=false turns it off.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     long_history: Option<bool>,
+    /// Schedule group. Schedules of one group that fail alike are one problem.
+    #[arg(long, value_name = "GROUP")]
+    schedule_group: Option<String>,
     /// Add a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -159,6 +162,7 @@ impl ScheduleFieldArgs {
         body.set("description", self.description);
         body.set("priority", self.priority);
         body.set("long_history", self.long_history);
+        body.set("schedule_group", self.schedule_group);
         body.set_in("retry", "max_attempts", self.max_attempts);
         body.set_in("misfire", "policy", self.misfire);
         body.set_in("overlap", "policy", self.overlap);

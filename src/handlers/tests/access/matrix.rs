@@ -97,6 +97,7 @@ pub(super) const MATRIX: &[(&str, &str)] = &[
     ("listPausedKinds", "vpoa!"),
     ("listQueues", "vpoa"),
     ("listSchedules", "vpoa"),
+    ("listScheduleGroups", "vpoa"),
     ("listTenants", "vpoa"),
     ("listThrottles", "vpoa!"),
     ("listTokens", "a"),

@@ -168,7 +168,7 @@ pub(super) const SAMPLES: &[(&str, &str, &str, &str)] = &[
     (
         "ScheduleBatch",
         "/v1/tenants/default/schedules:batch",
-        "{}",
+        r#"{"items":[]}"#,
         "",
     ),
     (

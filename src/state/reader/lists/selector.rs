@@ -68,6 +68,8 @@ impl JobSelector {
         let template = &row.spec.template;
         let name = self.selection.schedule.as_ref();
         name.is_none_or(|name| *name == row.id)
+            && (self.selection.schedule_group.is_none()
+                || self.selection.schedule_group == row.spec.group)
             && self
                 .selection
                 .jitter_below

@@ -67,6 +67,7 @@ fn create(dice: &mut TestRng) -> CreateOperation {
                 retry: dice.maybe(|dice| jobs::template(dice).retry),
                 timeouts: dice.maybe(|dice| jobs::template(dice).timeouts),
                 jitter: dice.fork().maybe(|dice| Millis(*dice.pick(&[0, 500]))),
+                group: dice.fork().fork().maybe(schedules::schedule_group),
             }),
         },
         matched: dice.below(9) as u64,

@@ -166,6 +166,9 @@ pub(super) fn spec(dice: &mut TestRng) -> ScheduleSpec {
     };
     let mut rule = RuleSpec::new(when);
     rule.max_occurrences = dice.once_in(4).then(|| 1 + dice.below(3) as u64);
+    let mut extra = dice.fork();
+    let group = extra.once_in(3).then(|| schedule_group(&mut extra));
+    let key = (group.is_some() && extra.once_in(2)).then(|| "user:1".to_owned());
     ScheduleSpec {
         description: dice.word(&["one", "two"]).to_owned(),
         template: super::jobs::template(dice),
@@ -183,7 +186,13 @@ pub(super) fn spec(dice: &mut TestRng) -> ScheduleSpec {
         each: None,
         has_command_field: false,
         long_history: None,
+        group,
+        key,
     }
+}
+
+pub(super) fn schedule_group(dice: &mut TestRng) -> punctual_base::ids::Kind {
+    punctual_base::ids::Kind::new(dice.word(&["digest", "Remind"])).expect("a name")
 }
 
 fn overlap(dice: &mut TestRng) -> Overlap {
@@ -208,6 +217,7 @@ fn create(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
             plan: put.plan,
             when: dice.once_in(2).then_some(put.spec.rule.when),
             idempotency: dice.maybe(super::idempotency),
+            key: put.spec.key,
         }
     };
     let groups = (0..=dice.below(2)).map(|_| {

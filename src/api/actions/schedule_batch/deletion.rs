@@ -1,0 +1,72 @@
+//! Deletes the schedules that a batch request names.
+
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt as _};
+
+use super::{BatchContext, ItemOutcome, ItemResult, REPLACED_AT_ONCE, set};
+use crate::Api;
+use crate::actions::schedule_control::delete_schedule;
+use crate::actions::schedules::read_existing;
+use punctual_base::ids::ScheduleId;
+use punctual_model::command::outcome::Refusal;
+use punctual_validate::convert::schedule_name;
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::problem::batches::BatchErrors;
+use punctual_validate::problem::{Code, Error};
+
+/// Stores a result for each of `names`, from the position `first`.
+pub(super) async fn delete_all(
+    api: &Arc<Api>,
+    batch: &BatchContext<'_>,
+    (first, names): (usize, Vec<String>),
+    results: &mut [Option<ItemResult>],
+) -> Result<(), Error> {
+    // A missing schedule gets its result without a log entry, so the state must be current.
+    api.consensus.read_barrier().await?;
+    let mut errors = BatchErrors::default();
+    let mut done = stream::iter(names.into_iter().enumerate().map(|(i, name)| async move {
+        let result = match id_of(i, &name) {
+            Ok(id) => delete(api, batch, first + i, id).await,
+            Err(error) => Err(error),
+        };
+        (first + i, result)
+    }))
+    .buffered(REPLACED_AT_ONCE);
+    while let Some((position, result)) = done.next().await {
+        set(results, position, result.map_err(|error| errors.fit(error)));
+    }
+    Ok(())
+}
+
+fn id_of(index: usize, name: &str) -> Result<ScheduleId, Error> {
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
+    let id = schedule_name(&mut issues, &root.key("delete").index(index), name);
+    issues.finish()?;
+    Ok(id.ok_or(Refusal::ScheduleNotFound)?)
+}
+
+async fn delete(
+    api: &Arc<Api>,
+    batch: &BatchContext<'_>,
+    position: usize,
+    id: ScheduleId,
+) -> ItemResult {
+    let (call, purpose) = (batch.call, batch.purpose.item(position));
+    // As in a `DELETE`, a schedule in a queue that the token cannot access does not exist.
+    let is_reached = read_existing(api, call, &batch.tenant, &id)?
+        .1
+        .is_some_and(|(row, _)| call.rights.allows_work_in(&api.state(call), row.queue));
+    if !is_reached
+        && api
+            .stored_outcome(purpose.key, batch.tenant.as_str())?
+            .is_none()
+    {
+        return Ok(ItemOutcome::Absent);
+    }
+    match delete_schedule(api, call, (batch.tenant.clone(), id), &purpose).await {
+        Ok(_) => Ok(ItemOutcome::Deleted),
+        Err(error) if error.code == Code::ScheduleNotFound => Ok(ItemOutcome::Absent),
+        Err(error) => Err(error),
+    }
+}
