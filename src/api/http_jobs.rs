@@ -6,6 +6,9 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
 
 use crate::Api;
 use crate::command_warnings::CommandRequest;
@@ -22,6 +25,8 @@ use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 /// Maximum number of items in one batch request or set of manifests whose HTTP requests are checked. Each check may
 /// read secret files.
 const CHECKED_ITEMS_MAX: usize = 100;
+/// How long a check waits for the addresses of a channel's host.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fields of a submission or schedule that describe HTTP requests, and its command.
 #[derive(serde::Deserialize)]
@@ -95,6 +100,15 @@ pub trait HttpWorker: Send + Sync {
     /// Returns the reasons why the worker could not deliver to a tenant's channel.
     fn check_channel(&self, _tenant: &str, _channel: &wire::Channel) -> Vec<Warning> {
         Vec::new()
+    }
+
+    /// Looks up the host of a tenant's channel, and returns the reason why the worker could not connect to it.
+    fn check_channel_address<'a>(
+        &'a self,
+        _tenant: &'a str,
+        _channel: &'a wire::Channel,
+    ) -> BoxFuture<'a, Option<Warning>> {
+        Box::pin(async { None })
     }
 }
 
@@ -326,12 +340,52 @@ pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec
     }
 }
 
+/// Returns the reason why this node could not connect to a channel's host. Unlike [`channel_warnings`], it makes a DNS
+/// lookup, so call it only for a user who has just saved the channel.
+pub async fn channel_address_warning(
+    api: &Api,
+    tenant: &str,
+    channel: &wire::Channel,
+) -> Option<Warning> {
+    let check = enabled_worker(api)?.check_channel_address(tenant, channel);
+    tokio::time::timeout(LOOKUP_TIMEOUT, check).await.ok()?
+}
+
 /// Whether this node is the leader, and knows that no HTTP worker exists to send notifications to channels.
 pub fn lacks_channel_senders(api: &Api) -> bool {
     http_worker_runs(api).is_none() && lacks_http_workers(api)
 }
 
 fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
+    let mut warnings = worker_warnings(api, tenant, field, call);
+    if sends_json_as_text(call) {
+        warnings.push(Warning {
+            code: "json_body_as_text".to_owned(),
+            detail: format!(
+                "{field}.body is a string that contains JSON, so it is sent as text/plain, which JSON parsers may ignore; give the \
+                 body as JSON without the outer quotes, or set a Content-Type header"
+            ),
+        });
+    }
+    warnings
+}
+
+fn sends_json_as_text(call: &HttpCall) -> bool {
+    let string = call
+        .body
+        .as_ref()
+        .filter(|body| body.text().starts_with('"'));
+    let is_json = |text: String| {
+        text.trim_start().starts_with(['{', '['])
+            && serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok()
+    };
+    string.is_some_and(|body| body.parse::<String>().is_ok_and(is_json))
+        && !call
+            .request_headers()
+            .any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
+}
+
+fn worker_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
     match api.http_worker.get().map(|_| enabled_worker(api)) {
         Some(Some(worker)) => {
             let mut warnings = worker.check(tenant, call);

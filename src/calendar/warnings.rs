@@ -80,6 +80,19 @@ impl CompiledRule {
         let first = self.next(start.minus(Millis(1)))?.nominal;
         let is_bound = self.from != i64::MIN && self.from > grid.anchor && first != start;
         let anchor = Timestamp::from_millis(grid.anchor);
+        let is_earlier = self.from != i64::MIN && self.from < grid.anchor;
+        if is_earlier
+            && !self
+                .from
+                .abs_diff(grid.anchor)
+                .is_multiple_of(grid.every.unsigned_abs())
+        {
+            let detail = format!(
+                "the interval is counted from the anchor, {anchor}, not from start_at; to count it from start_at, set the \
+                 anchor to the same time"
+            );
+            return Some(warning("interval_phase", detail));
+        }
         let detail = format!(
             "the first run is at {first}, not at start_at, because the interval is counted from the anchor, {anchor}; to \
              run first at start_at, set the anchor to the same time"
@@ -173,11 +186,9 @@ fn days(rule: &CronRule, e: &CronExpr, out: &mut Vec<Warning>) {
         }
     }
     let bits = rule.matcher.month_day_bits();
-    let plain = e
-        .day_of_month
-        .items
-        .iter()
-        .any(|i| matches!(i, CronItem::Range { .. }));
+    // `1/1` and `1-31` cover the whole month, like `*`.
+    let names_days = |item: &CronItem| matches!(item, CronItem::Range { from, to, .. } if (*from, *to) != (1, 31));
+    let plain = e.day_of_month.items.iter().any(names_days);
     let last = 63 - bits.leading_zeros().min(63);
     let months = (1..=12u8).filter(|m| rule.matcher.month_bits() >> m & 1 == 1);
     // Use a non-leap year, so that 29 February counts as a day that is sometimes missing.

@@ -289,6 +289,8 @@ fn warnings_say_what_might_surprise() {
         (and, vec![]),
         (cron("0 9 31 * *", "UTC"), vec!["short_months"]),
         (cron("0 9 29 2 *", "UTC"), vec!["short_months"]),
+        (cron("0 9 1/1 * *", "UTC"), vec![]),
+        (cron("0 9 1,31 * *", "UTC"), vec!["short_months"]),
         (cron("0 9 31 1,3 *", "UTC"), vec![]),
         (cron("0 9 L * *", "UTC"), vec![]),
         (cron("30 2 * * *", "Europe/Berlin"), vec!["clock_change"]),
@@ -518,6 +520,8 @@ fn an_interval_that_does_not_begin_at_its_start_says_where_it_begins() {
         "{found:?}"
     );
     assert!(begin("2026-01-03T12:48:00Z").is_empty());
+    assert_eq!(begin("2025-12-03T05:17:00Z")[0].code, "interval_phase");
+    assert!(begin("2025-12-03T12:48:00Z").is_empty());
 }
 
 #[test]

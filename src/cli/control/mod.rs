@@ -354,7 +354,13 @@ fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
     // These warnings are common, and scripts parse standard error as JSON after a failure.
     let is_common = |code: &str| {
         punctual_calendar::WARNINGS.contains(&code)
-            || ["declared_schedule", "channel_cannot_send", "short_history"].contains(&code)
+            || [
+                "declared_schedule",
+                "channel_cannot_send",
+                "short_history",
+                "json_body_as_text",
+            ]
+            .contains(&code)
     };
     for warning in warnings {
         if !output.is_json() || !is_common(&warning.code) {

@@ -26,7 +26,7 @@ pub(crate) struct PreviewArgs {
     #[arg(long, value_name = "N", default_value_t = 10)]
     count: u32,
     /// Only list the times at which a program using this cron library would fire differently.
-    #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["file", "start_at", "end_at", "jitter", "calendars", "roll"])]
+    #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["file", "dialect", "start_at", "end_at", "jitter", "calendars", "roll"])]
     compare: Option<CronLibrary>,
 }
 

@@ -26,6 +26,9 @@ pub(crate) struct RuleArgs {
     /// Cron expression with five, six or seven fields, or an alias such as @daily.
     #[arg(long, value_name = "EXPR", group = "kind_of_rule")]
     cron: Option<String>,
+    /// Syntax of the cron expression: unix (default), quartz or eventbridge.
+    #[arg(long, value_name = "DIALECT")]
+    dialect: Option<String>,
     /// Fire at a fixed interval, such as 5m.
     #[arg(long, value_name = "DURATION", group = "kind_of_rule")]
     every: Option<String>,
@@ -98,6 +101,7 @@ impl RuleArgs {
             body.drop_in("rule", name);
         }
         let others = [
+            ("dialect", &self.dialect),
             ("time_zone", &self.time_zone),
             ("start_at", &self.start_at),
             ("end_at", &self.end_at),

@@ -282,3 +282,26 @@ fn directories_and_files_are_one_import() {
         "{out}"
     );
 }
+
+#[test]
+fn the_summary_counts_a_schedule_of_many_lines_once() {
+    let (_dir, path) = crontab(
+        "apiVersion: batch/v1\nkind: CronJob\nmetadata:\n  name: report\nspec:\n  schedule: \"0 2 * * *\"\n  timeZone: UTC\n  jobTemplate:\n    \
+         spec:\n      template:\n        spec:\n          restartPolicy: Never\n          containers:\n            - name: a\n              \
+         image: b\n",
+    );
+    let (_, out, err) = punctual("http://127.0.0.1:1", &["import", "kubernetes", &path]);
+    assert!(
+        out.contains("\n1 accepted; errors: 0, lines: 15"),
+        "{out}{err}"
+    );
+    let (_, out, _) = punctual(
+        "http://127.0.0.1:1",
+        &["import", "kubernetes", &path, "-o", "json"],
+    );
+    let report: serde_json::Value = serde_json::from_str(&out).unwrap();
+    assert!(
+        report["schedules_taken"] == 1 && report["taken"] == 15,
+        "{report}"
+    );
+}

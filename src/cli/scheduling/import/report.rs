@@ -94,6 +94,16 @@ impl<'a> ImportReport<'a> {
         [taken - there, here + there, ignored]
     }
 
+    /// Counts the accepted schedules, and the errors. Outside a crontab, a schedule has many lines, and may have several errors.
+    fn schedule_counts(&self) -> [usize; 2] {
+        let is_refused = |row: &&JobRow<'_>| row.outcome.is_some_and(|o| o.outcome.is_none());
+        let there = self.rows.iter().filter(is_refused).count();
+        [
+            self.rows.len() - there,
+            there + self.sum(|r| r.refusals.len()),
+        ]
+    }
+
     /// Prints the report in human-readable form.
     pub(super) fn table(&self, output: &Output) {
         let many = self.files.len() > 1;
@@ -125,13 +135,15 @@ impl<'a> ImportReport<'a> {
         self.gone(output);
         let [taken, refused, ignored] = self.line_counts();
         let lines = self.sum(|r| r.fates.len());
-        let schedules = match self.files.iter().any(|f| f.plan.is_none()) {
-            true => format!(", schedules: {}", self.rows.len()),
-            false => String::new(),
-        };
-        output.line(&format!(
-            "{taken} accepted, {refused} rejected, {ignored} without a job; lines: {lines}{schedules}"
-        ));
+        output.line(&if self.files.iter().any(|f| f.plan.is_none()) {
+            let [taken, errors] = self.schedule_counts();
+            format!(
+                "{taken} accepted; errors: {errors}, lines: {lines}, schedules: {}",
+                self.rows.len()
+            )
+        } else {
+            format!("{taken} accepted, {refused} rejected, {ignored} without a job; lines: {lines}")
+        });
         if !self.apply {
             let unasked = self.rows.iter().any(|r| r.outcome.is_none());
             let server = if unasked {
@@ -184,6 +196,7 @@ impl<'a> ImportReport<'a> {
             .map(|f| f.plan.as_ref()?.user_column)
             .collect();
         let agree = columns.windows(2).all(|w| matches!(w, [a, b] if a == b));
+        let [schedules_taken, errors] = self.schedule_counts();
         json!({
             "applied": self.apply,
             "files": self.files.iter().map(file_json).collect::<Vec<_>>(),
@@ -193,6 +206,8 @@ impl<'a> ImportReport<'a> {
             "taken": taken,
             "refused": refused,
             "ignored": ignored,
+            "schedules_taken": schedules_taken,
+            "errors": errors,
             "jobs": self.rows.iter().map(JobRow::json).collect::<Vec<_>>(),
             "refusals": refusals.collect::<Vec<_>>(),
             "gone": self.gone.iter().map(|g| json!({

@@ -1,0 +1,128 @@
+//! Tests edits of finished schedules, and the warnings about writes that have a surprising effect.
+
+use serde_json::{Value, json};
+
+use crate::testing::TestNode;
+use crate::testing::user::JOBS;
+use punctual_base::time::Millis;
+
+/// Writes a schedule, and returns the details of its warnings with this code. The clock starts at 2026-03-01T08:00:00Z.
+async fn warned(node: &TestNode, name: &str, body: Value, code: &str) -> String {
+    let saved = node
+        .ask("PUT", &format!("{JOBS}/{name}"), &body.to_string())
+        .await
+        .body;
+    details(&saved["status"]["warnings"], code)
+}
+
+fn details(warnings: &Value, code: &str) -> String {
+    let found = warnings
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|it| it["code"] == code);
+    found.map(|it| it["detail"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_finished_schedule_can_be_edited_if_its_rule_stays() {
+    for rule in [
+        json!({"at": "2026-03-01T09:00:00Z"}),
+        json!({"cron": "0 9 * * *", "end_at": "2026-03-01T10:00:00Z"}),
+        json!({"rrule": "DTSTART:20260301T090000Z\nRRULE:FREQ=DAILY;COUNT=1"}),
+    ] {
+        let (node, path) = (TestNode::leading(), format!("{JOBS}/s"));
+        let put = async |body: Value| node.ask("PUT", &path, &body.to_string()).await;
+        put(json!({"rule": rule, "payload": 1})).await.must(201);
+        node.wait(Millis::hours(1));
+        node.settled().await;
+        node.wait(Millis::hours(3));
+        let edited = put(json!({"rule": rule, "payload": 2}))
+            .await
+            .must(200)
+            .body;
+        assert_eq!(details(&edited["status"]["warnings"], "past_time"), "");
+        node.wait(Millis::minutes(1));
+        let status = node.ask("GET", &path, "").await.body["status"].clone();
+        assert!(
+            status["created_count"] == 1 && status["next"].is_null(),
+            "{rule}: {status}"
+        );
+        let other = json!({"cron": "0 8 * * *", "end_at": "2026-03-01T10:00:00Z"});
+        put(json!({"rule": other})).await.must(422);
+    }
+}
+
+#[tokio::test]
+async fn a_new_time_that_is_well_past_gets_a_warning() {
+    let node = TestNode::leading();
+    let at = |at: &str| json!({"rule": {"at": at}});
+    assert_eq!(
+        warned(&node, "recent", at("2026-03-01T07:30:00Z"), "past_time").await,
+        ""
+    );
+    let detail = warned(&node, "old", at("2020-01-01T00:00:00Z"), "past_time").await;
+    assert!(
+        detail.contains("runs now") && detail.contains("reject"),
+        "{detail}"
+    );
+    let body = json!({"items": [{"schedule_id": "s", "rule": {"at": "2020-01-01T00:00:00", "time_zone": "Asia/Tokyo"}}]});
+    let saved = node
+        .ask("POST", &format!("{JOBS}:batch"), &body.to_string())
+        .await;
+    assert!(details(&saved.body["warnings"], "past_time").starts_with("s: "));
+}
+
+#[tokio::test]
+async fn a_new_time_zone_that_repeats_or_drops_a_run_gets_a_warning() {
+    const CODE: &str = "time_zone_change";
+    let (berlin, new_york) = ("Europe/Berlin", "America/New_York");
+    for (cron, from, to, effect) in [
+        ("0 9 * * *", berlin, new_york, Some("repeats")),
+        ("0 9 * * *", new_york, berlin, Some("drops")),
+        ("0 9 * * *", berlin, "Europe/London", None),
+        ("0 * * * *", berlin, "Asia/Kolkata", None),
+    ] {
+        let node = TestNode::leading();
+        let body = |zone: &str| json!({"rule": {"cron": cron, "time_zone": zone}});
+        assert_eq!(warned(&node, "s", body(from), CODE).await, "");
+        node.wait(Millis::hours(26));
+        let detail = warned(&node, "s", body(to), CODE).await;
+        assert!(
+            effect.map_or(detail.is_empty(), |it| detail.contains(it)),
+            "{to}: {detail}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_string_of_json_as_an_http_body_gets_a_warning() {
+    let node = TestNode::leading();
+    for (body, headers, is_warned) in [
+        (json!(r#"{"a": 1}"#), json!({}), true),
+        (
+            json!(r#"{"a": 1}"#),
+            json!({"Content-Type": "application/json"}),
+            false,
+        ),
+        (json!({"a": 1}), json!({}), false),
+        (json!("[urgent] call me"), json!({}), false),
+    ] {
+        let http = json!({"url": "https://example.com/", "body": body, "headers": headers});
+        let detail = warned(
+            &node,
+            "s",
+            json!({"rule": {"every": "1h"}, "http": http}),
+            "json_body_as_text",
+        )
+        .await;
+        assert_eq!(!detail.is_empty(), is_warned, "{http}");
+    }
+}
+
+#[tokio::test]
+async fn the_hint_at_long_history_names_its_schedule() {
+    let body = json!({"rule": {"cron": "0 9 1 * *"}});
+    let detail = warned(&TestNode::leading(), "rare", body, "short_history").await;
+    assert!(detail.starts_with("rare: "), "{detail}");
+}
