@@ -275,6 +275,27 @@ fn each_missed_run_has_its_cause_and_next_step() {
 }
 
 #[test]
+fn a_run_that_was_left_to_kubernetes_is_not_triggered_again() {
+    let mut miss = single_miss(MissCause::Failed, NOW);
+    miss.error = "CronJobNotSuspended: the CronJob shop/report is not suspended".to_owned();
+    let mut status = ScheduleStatus::new(NOW);
+    status.evidence = Some(Box::new(ScheduleEvidence {
+        miss: Some(miss),
+        ..ScheduleEvidence::default()
+    }));
+    let store = empty_store();
+    let found = Diagnosis::new(&store.read(), NOW)
+        .schedule(&schedule(), &status)
+        .unwrap()
+        .unwrap();
+    let advice = text::next_step(&found.next_step, &found.description.symptom, "shop");
+    assert!(
+        advice.starts_with("suspend the CronJob") && !advice.contains("schedule trigger"),
+        "{advice}"
+    );
+}
+
+#[test]
 fn the_first_line_keeps_what_explains_an_error() {
     for (stored, shown) in [
         ("Exit: exit status 1: tar: no space", "tar: no space"),

@@ -237,6 +237,11 @@ impl Diagnosis<'_> {
         }
         let (count, at) = (miss.count, miss.due_at);
         let (cause, what, next_step) = match &miss.cause {
+            MissCause::Failed if miss.error.starts_with("CronJobNotSuspended") => (
+                ProblemCause::Failed,
+                Symptom::Failed { count },
+                NextStep::SuspendCronJob,
+            ),
             MissCause::Failed => (
                 ProblemCause::Failed,
                 Symptom::Failed { count },
