@@ -24,6 +24,7 @@ impl ServeConfig {
         let mut found = Vec::new();
         self.check_dev(&mut found);
         self.check_tls(&mut found);
+        found.extend(self.console_tls_mistake());
         self.check_peer_port(&mut found);
         self.check_peers(&mut found);
         self.check_peer_addr(&mut found);
@@ -76,6 +77,70 @@ impl ServeConfig {
             let what = "turns on TLS for both ports; remove [tls], [peer_tls] and dev, and write https:// in api_url";
             found.push(BadSetting::of_key("authority_file", what));
         }
+    }
+
+    fn console_tls_mistake(&self) -> Option<BadSetting> {
+        const CERTIFICATE: &str = "console_tls.certificate_file";
+        let wrong = |key: &str, what: &str| Some(BadSetting::of_key(key, what.to_owned()));
+        match (
+            &self.console_tls.certificate_file,
+            &self.console_tls.key_file,
+        ) {
+            (None, None) => return None,
+            (Some(_), Some(_)) => {}
+            (Some(_), None) => {
+                return wrong(
+                    "console_tls.key_file",
+                    "is missing; [console_tls] needs both files",
+                );
+            }
+            (None, Some(_)) => {
+                return wrong(CERTIFICATE, "is missing; [console_tls] needs both files");
+            }
+        }
+        if self.authority_file.is_none() {
+            return wrong(
+                CERTIFICATE,
+                "is only for a node from `punctual init` or `punctual join`; use [tls] instead",
+            );
+        }
+        let Some(name) = self
+            .console_tls_name()
+            .filter(|it| it.parse::<std::net::IpAddr>().is_err())
+        else {
+            return wrong(
+                "console_url",
+                "must have the DNS name of the certificate in [console_tls], as in \"https://console.example.com:7070\"",
+            );
+        };
+        let (own_url, own_peer) = (
+            self.own_api_url(),
+            self.peer_addr.as_deref().unwrap_or_default(),
+        );
+        let peers = self
+            .peers
+            .iter()
+            .flat_map(|it| [it.api_url.as_str(), it.peer_addr.as_str()]);
+        let used = [
+            ("a name of this machine", "localhost"),
+            ("in api_url", own_url.as_str()),
+            ("in peer_addr", own_peer),
+        ];
+        let mut used = used
+            .into_iter()
+            .chain(
+                self.api_hosts
+                    .iter()
+                    .map(|it| ("in api_hosts", it.as_str())),
+            )
+            .chain(peers.map(|it| ("in [[peers]]", it)));
+        let (place, _) =
+            used.find(|(_, address)| crate::host_of(address).eq_ignore_ascii_case(name))?;
+        let what = format!(
+            "{name} is also {place}, so hosts and applications use it. They trust only the cluster's authority, and would \
+             reject the certificate in [console_tls]; give the console a DNS name of its own"
+        );
+        wrong("console_url", &what)
     }
 
     /// The keys of `[peer_tls]`, each with its file.

@@ -241,7 +241,8 @@ const TOP: &[Key] = &[
         ..key(
             "console_url",
             &[
-                "The URL at which people reach the console, for links in notifications. Default: api_url.",
+                "The URL at which people reach the console, for links in notifications and invitations.",
+                "Default: api_url.",
             ],
         )
     },

@@ -83,6 +83,8 @@ pub struct ServeConfig {
     pub api_hosts: Vec<String>,
     /// The API's certificate. Without one, the API uses plain HTTP.
     pub tls: TlsConfig,
+    /// With `authority_file`: an additional certificate for the API port, for the name in `console_url`.
+    pub console_tls: TlsConfig,
     /// The certificate for connections between nodes. Without one, they use plain TCP.
     pub peer_tls: TlsConfig,
     /// The authorities that sign the certificates of nodes.
@@ -166,6 +168,16 @@ impl ClockMode {
             Self::Manual => "manual",
         }
     }
+}
+
+/// The host in `host` or `host:port`, which may have a scheme.
+fn host_of(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = match address.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => address.split(':').next(),
+    };
+    host.unwrap_or(address).trim_end_matches('.')
 }
 
 /// The PEM files of a certificate and its key. Set both or neither.
@@ -311,6 +323,7 @@ impl Default for ServeConfig {
             console_url: None,
             api_hosts: Vec::new(),
             tls: TlsConfig::default(),
+            console_tls: TlsConfig::default(),
             peer_tls: TlsConfig::default(),
             peer_ca_file: None,
             authority_file: None,
@@ -487,6 +500,15 @@ impl ServeConfig {
         }
         let own = self.peers.iter().find(|p| p.id == self.node_id);
         own.map_or_else(|| self.listen_url(), |p| p.api_url.clone())
+    }
+
+    /// The name for which the node presents `[console_tls]`, if that is set.
+    #[must_use]
+    pub fn console_tls_name(&self) -> Option<&str> {
+        self.console_tls.certificate_file.as_ref()?;
+        Some(host_of(
+            self.console_url.as_ref()?.strip_prefix("https://")?,
+        ))
     }
 
     #[must_use]

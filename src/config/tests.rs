@@ -246,6 +246,36 @@ fn nodes_on_several_machines_need_a_secret() {
 }
 
 #[test]
+fn the_consoles_certificate_needs_a_name_that_no_host_or_application_uses() {
+    let node = "authority_file = 'a'\napi_url = 'https://jobs-1.example:7070'\napi_hosts = ['jobs.example']\n\
+                peer_listen = '0.0.0.0:7170'\npeer_addr = 'peer-1.example:7170'\n";
+    let files = "console_tls = { certificate_file = 'c', key_file = 'k' }\n";
+    let with = |url: &str| problems(&format!("{node}{files}console_url = '{url}'")).join("\n");
+    assert_eq!(with("https://console.example:7070"), "");
+    for (url, why) in [
+        ("https://JOBS-1.example", "is also in api_url"),
+        ("https://jobs.example.:7070", "is also in api_hosts"),
+        ("https://peer-1.example", "is also in peer_addr"),
+        ("https://localhost:7070", "is also a name of this machine"),
+        ("https://10.0.0.1:7070", "must have the DNS name"),
+        ("https://[::1]:7070", "must have the DNS name"),
+        ("http://console.example", "must have the DNS name"),
+    ] {
+        assert!(with(url).contains(why), "{url}: {}", with(url));
+    }
+    for (text, why) in [
+        (format!("{node}{files}"), "must have the DNS name"),
+        (
+            format!("{node}console_tls.key_file = 'k'"),
+            "needs both files",
+        ),
+        (files.to_owned(), "use [tls] instead"),
+    ] {
+        assert!(problems(&text).join("").contains(why), "{text}");
+    }
+}
+
+#[test]
 fn a_secret_comes_from_the_file_named_or_the_environment_and_is_never_shown() {
     let dir = tempfile::tempdir().unwrap();
     let (path, secret) = (dir.path().join("p.toml"), dir.path().join("peer-secret"));

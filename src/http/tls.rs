@@ -13,13 +13,15 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{Acceptor, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 
 use punctual_base::rt::{self, Runtime};
 use punctual_base::time::{Millis, Timestamp};
@@ -120,6 +122,21 @@ fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>
     Ok(all)
 }
 
+/// Checks that the certificate in `texts` is valid for `name`.
+fn check_name(files: &CertificateFiles, texts: &PemContents, name: &str) -> Result<(), String> {
+    let chain = certificates(&files.certificate, &texts.certificate)?;
+    let parsed = chain
+        .first()
+        .and_then(|own| ParsedCertificate::try_from(own).ok());
+    match parsed.zip(ServerName::try_from(name).ok()) {
+        Some((parsed, name)) if verify_server_name(&parsed, &name).is_ok() => Ok(()),
+        _ => Err(format!(
+            "the certificate in {} is not valid for {name}; use one that is, or correct console_url",
+            files.certificate.display()
+        )),
+    }
+}
+
 fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
@@ -147,6 +164,10 @@ pub struct Tls {
     seen: Mutex<Result<PemContents, String>>,
     /// When the last expiry warning was logged.
     reminded: Mutex<Option<Timestamp>>,
+    /// If set, the certificate must be valid for this name.
+    name: Option<String>,
+    /// Another certificate, for the clients that ask for its `name`.
+    additional: Option<Arc<Self>>,
 }
 
 impl Tls {
@@ -155,14 +176,31 @@ impl Tls {
     /// # Errors
     /// A message that describes the problem with the files.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
+        Self::open_for(files, None)
+    }
+
+    /// Like [`Self::open`]. With a `name`, it accepts only certificates for that name, also when it reloads.
+    ///
+    /// # Errors
+    /// A message that describes the problem with the files.
+    pub fn open_for(files: CertificateFiles, name: Option<&str>) -> Result<Self, String> {
         let texts = files.read()?;
+        name.map_or(Ok(()), |name| check_name(&files, &texts, name))?;
         Ok(Self {
             loaded: RwLock::new(files.load(&texts)?),
             files,
             signer: None,
             seen: Mutex::new(Ok(texts)),
             reminded: Mutex::new(None),
+            name: name.map(str::to_owned),
+            additional: None,
         })
+    }
+
+    /// Presents `additional`, from [`Self::open_for`], to the clients that ask for its name.
+    #[must_use]
+    pub fn with_additional(self, additional: Option<Arc<Self>>) -> Self {
+        Self { additional, ..self }
     }
 
     /// The earliest expiry time in the certificate chain.
@@ -226,7 +264,11 @@ impl Tls {
             return;
         }
         let loaded = match &now {
-            Ok(texts) => self.files.load(texts),
+            Ok(texts) => {
+                let check = |name| check_name(&self.files, texts, name);
+                let checked = self.name.as_deref().map_or(Ok(()), check);
+                checked.and_then(|()| self.files.load(texts))
+            }
             Err(why) => Err(why.clone()),
         };
         *seen = now;
@@ -246,8 +288,24 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let accepting = self.loaded.read().acceptor.accept(stream);
-        let stream = accepting.await?;
+        let stream = if let Some(additional) = &self.additional {
+            let start = Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream)).await?;
+            let is_named = |name: &String| {
+                start
+                    .client_hello()
+                    .server_name()
+                    .is_some_and(|it| it.eq_ignore_ascii_case(name))
+            };
+            let chosen: &Self = match additional.name.as_ref().is_some_and(is_named) {
+                true => additional,
+                false => self,
+            };
+            let config = Arc::clone(chosen.loaded.read().acceptor.config());
+            Box::pin(start.into_stream(config)).await?
+        } else {
+            let accepting = self.loaded.read().acceptor.accept(stream);
+            accepting.await?
+        };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
         Ok((stream, is_http2))
     }
@@ -255,7 +313,6 @@ impl Tls {
 
 #[cfg(test)]
 pub(crate) mod testing {
-    use rustls::pki_types::ServerName;
     use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
     use tokio_rustls::client;
 
@@ -355,6 +412,42 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[tokio::test]
+    async fn an_additional_certificate_is_only_for_its_name_and_reloads() {
+        let (own, other) = (TestCertificate::new(), TestCertificate::new());
+        let (own_trust, old) = (own.renew(), other.renew());
+        let why = Tls::open_for(other.files.clone(), Some("console.example"))
+            .err()
+            .unwrap();
+        assert!(why.contains("is not valid for console.example"), "{why}");
+        let additional = Arc::new(Tls::open_for(other.files.clone(), Some("LocalHost")).unwrap());
+        let with = |additional| {
+            Tls::open(own.files.clone())
+                .unwrap()
+                .with_additional(Some(additional))
+        };
+        let tls = with(Arc::clone(&additional));
+        assert!(is_trusted(&tls, &old).await && !is_trusted(&tls, &own_trust).await);
+        let new = other.renew();
+        additional.reload();
+        assert!(is_trusted(&tls, &new).await && !is_trusted(&tls, &old).await);
+
+        let wildcard = rcgen::generate_simple_self_signed(vec![
+            "*.jobs.example".to_owned(),
+            "jobs.example".to_owned(),
+        ])
+        .unwrap();
+        std::fs::write(&other.files.certificate, wildcard.cert.pem()).unwrap();
+        std::fs::write(&other.files.key, wildcard.signing_key.serialize_pem()).unwrap();
+        additional.reload();
+        assert!(
+            is_trusted(&tls, &new).await,
+            "a certificate for another name was loaded"
+        );
+        let elsewhere = Tls::open_for(other.files.clone(), Some("console.jobs.example")).unwrap();
+        assert!(is_trusted(&with(Arc::new(elsewhere)), &own_trust).await);
     }
 
     #[test]

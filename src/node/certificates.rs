@@ -13,24 +13,39 @@ use punctual_http::tls::{CertificateFiles, Tls};
 pub(super) struct Certificates {
     pub(super) clients: Option<Arc<Tls>>,
     pub(super) peers: Option<Arc<Tls>>,
+    /// The additional certificate that `clients` presents for the console's name.
+    console: Option<Arc<Tls>>,
     pub(super) authority: Option<Arc<Authority>>,
 }
 
 impl Certificates {
     pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
         if let Some(path) = &config.authority_file {
-            return Self::sign(config, path)
+            let name = config.console_tls_name();
+            let console = open(
+                "console_tls.certificate_file",
+                &config.console_tls,
+                None,
+                name,
+            )?;
+            return Self::sign(config, path, console)
                 .map_err(|why| BadSetting::of_key("authority_file", why));
         }
         let authority = config.peer_ca_file.clone();
         Ok(Self {
-            clients: open("tls.certificate_file", &config.tls, None)?,
-            peers: open("peer_tls.certificate_file", &config.peer_tls, authority)?,
+            clients: open("tls.certificate_file", &config.tls, None, None)?,
+            peers: open(
+                "peer_tls.certificate_file",
+                &config.peer_tls,
+                authority,
+                None,
+            )?,
+            console: None,
             authority: None,
         })
     }
 
-    fn sign(config: &ServeConfig, path: &Path) -> Result<Self, String> {
+    fn sign(config: &ServeConfig, path: &Path, console: Option<Arc<Tls>>) -> Result<Self, String> {
         let signer = Signer {
             authority: Arc::new(Authority::read(path)?),
             names: crate::settings::certificate_names(config),
@@ -38,14 +53,16 @@ impl Certificates {
         let sign =
             |is_for_peers| Tls::signed_by(signer.clone(), path, is_for_peers, SystemClock.wall());
         Ok(Self {
-            clients: Some(Arc::new(sign(false)?)),
+            clients: Some(Arc::new(sign(false)?.with_additional(console.clone()))),
             peers: Some(Arc::new(sign(true)?)),
+            console,
             authority: Some(signer.authority),
         })
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Tls>> {
-        self.clients.iter().chain(&self.peers).cloned().collect()
+        let all = [&self.clients, &self.peers, &self.console];
+        all.into_iter().flatten().cloned().collect()
     }
 
     /// Returns a function that gives the earliest expiry of the current certificates, including reloaded ones.
@@ -69,15 +86,19 @@ fn open(
     name: &str,
     own: &TlsConfig,
     authority: Option<PathBuf>,
+    host: Option<&str>,
 ) -> Result<Option<Arc<Tls>>, BadSetting> {
     let Some((certificate, key)) = own.certificate_file.clone().zip(own.key_file.clone()) else {
         return Ok(None);
     };
-    let opened = Tls::open(CertificateFiles {
-        certificate,
-        key,
-        authority,
-    });
+    let opened = Tls::open_for(
+        CertificateFiles {
+            certificate,
+            key,
+            authority,
+        },
+        host,
+    );
     let tls = opened.map_err(|why| BadSetting::of_key(name, why))?;
     Ok(Some(Arc::new(tls)))
 }

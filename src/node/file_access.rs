@@ -23,6 +23,8 @@ pub fn unreadable_files(config: &ServeConfig, file: Option<&Path>) -> Vec<String
         &config.peer_secret_file,
         &config.tls.certificate_file,
         &config.tls.key_file,
+        &config.console_tls.certificate_file,
+        &config.console_tls.key_file,
         &config.peer_ca_file,
         &config.peer_tls.certificate_file,
         &config.peer_tls.key_file,

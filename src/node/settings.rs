@@ -114,7 +114,10 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
     ApiConfig {
         node: config.node_id,
         version: env!("CARGO_PKG_VERSION"),
-        hosts: hosts(config),
+        hosts: hosts(config)
+            .into_iter()
+            .chain(config.console_tls_name().map(str::to_owned))
+            .collect(),
         login: match (config.dev, config.insecure_no_auth) {
             (true, _) => AuthMode::Off,
             (_, true) => AuthMode::Optional,
@@ -127,7 +130,7 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
     }
 }
 
-/// Returns the host names that the API accepts.
+/// Returns the host names that the API accepts, apart from that of `[console_tls]`.
 fn hosts(config: &ServeConfig) -> Vec<String> {
     let url = config.own_api_url();
     let host = url.split_once("://").map_or("", |(_, host)| host);

@@ -53,6 +53,34 @@ pub(super) const KEYS: &[Key] = &[
         )
     },
     Key {
+        example: "\"fullchain.pem\"",
+        range: "a file, relative to the working directory; needs console_tls.key_file, console_url and authority_file",
+        since: "0.6.0",
+        set: |c, v| text(v).map(|t| c.console_tls.certificate_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.console_tls.certificate_file.as_deref()),
+        ..key(
+            "console_tls.certificate_file",
+            &[
+                "An additional certificate for the API port in PEM, followed by any intermediate certificates.",
+                "The node presents it only to clients that ask for the name in console_url, which hosts and",
+                "applications must not use. The certificate and key are reloaded when they change.",
+            ],
+        )
+    },
+    Key {
+        example: "\"privkey.pem\"",
+        range: "a file, relative to the working directory; together with console_tls.certificate_file",
+        since: "0.6.0",
+        set: |c, v| text(v).map(|t| c.console_tls.key_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.console_tls.key_file.as_deref()),
+        ..key(
+            "console_tls.key_file",
+            &[
+                "The private key of the console's certificate, in PEM. Only the node should be able to read it.",
+            ],
+        )
+    },
+    Key {
         example: "\"peer-ca.pem\"",
         range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
         set: |c, v| text(v).map(|t| c.peer_ca_file = Some(PathBuf::from(t))),

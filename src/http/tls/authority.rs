@@ -209,6 +209,8 @@ impl Tls {
             signer: Some(signer),
             seen: Mutex::new(Ok(texts)),
             reminded: Mutex::new(None),
+            name: None,
+            additional: None,
         })
     }
 

@@ -14,7 +14,7 @@ use punctual_terminal::output::Output;
 
 /// The keys that describe the old node itself. A backup may also date from the minutes in which `insecure_no_auth` was set
 /// to replace a lost token, when only the old `listen` kept the node safe.
-const NOT_RESTORED: [&str; 15] = [
+const NOT_RESTORED: [&str; 16] = [
     "node_id",
     "node_id_from_hostname",
     "cluster_name",
@@ -28,6 +28,7 @@ const NOT_RESTORED: [&str; 15] = [
     "join",
     "auto_join",
     "authority_file",
+    "console_tls",
     "admin_token_file",
     "insecure_no_auth",
 ];
@@ -84,6 +85,11 @@ pub(crate) fn settings(
         "restored the certificate authority, and the settings of the old node {}",
         old.node_id
     ));
+    if let Some(name) = old.console_tls_name() {
+        output.note(&format!(
+            "warning: [console_tls] was not restored; install a certificate for {name}, and add that section again"
+        ));
+    }
     if old.insecure_no_auth {
         output.note("warning: insecure_no_auth was not restored, so every request needs a token");
     }
