@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::machine::{Access, CONFIG, Machine};
 use punctual_config::{BACKUP_DEFAULTS, BackupConfig, PACKAGED_BACKUPS, ServeConfig};
+use punctual_node::platform::can_run;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 use punctual_wire::JoinSettings;
@@ -74,18 +75,16 @@ fn prepare_for_backups(machine: &Machine, backup: &BackupConfig) -> Vec<String> 
             ));
         }
     }
-    if let Some(program) = backup.command.first().filter(|it| !is_installed(it)) {
+    if let Some(program) = backup
+        .command
+        .first()
+        .filter(|it| !can_run(it, Path::new(".")))
+    {
         warnings.push(format!(
-            "backup.command needs {program}, which this machine lacks; install it"
+            "backup.command needs {program}, which this machine lacks or cannot execute; install it"
         ));
     }
     warnings
-}
-
-fn is_installed(program: &str) -> bool {
-    let search = std::env::var_os("PATH").unwrap_or_default();
-    Path::new(program).is_file()
-        || std::env::split_paths(&search).any(|it| it.join(program).is_file())
 }
 
 pub(crate) fn name_left_out(machine: &Machine, settings: &JoinSettings, output: &Output) {

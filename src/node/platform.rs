@@ -24,6 +24,17 @@ pub(crate) fn bytes_of(blocks: impl Into<u64>, disk: &Statvfs) -> u64 {
     blocks.into().saturating_mul(disk.fragment_size())
 }
 
+/// Whether a command that starts in `directory` would find this program.
+#[must_use]
+pub fn can_run(program: &str, directory: &Path) -> bool {
+    let is_program = |path: PathBuf| path.is_file() && access(&path, AccessFlags::X_OK).is_ok();
+    if program.contains('/') {
+        return is_program(directory.join(program));
+    }
+    let search = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    std::env::split_paths(&search).any(|folder| is_program(directory.join(folder).join(program)))
+}
+
 /// A command that starts this program again. With `/proc`, it still works after an upgrade has replaced the program's file,
 /// unless the dynamic loader started it.
 ///

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use nix::unistd::{AccessFlags, access};
 
 use crate::args::{Connection, pair, span};
 use crate::exit::Code;
@@ -187,16 +186,6 @@ fn mail_program(text: &str) -> Result<String, &'static str> {
         .ok_or("give the absolute path of an existing program, such as /usr/sbin/sendmail")
 }
 
-/// Whether a command that starts in `directory` would find this program.
-fn can_run(program: &str, directory: &Path) -> bool {
-    let is_program = |path: PathBuf| path.is_file() && access(&path, AccessFlags::X_OK).is_ok();
-    if program.contains('/') {
-        return is_program(directory.join(program));
-    }
-    let search = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-    std::env::split_paths(&search).any(|folder| is_program(directory.join(folder).join(program)))
-}
-
 /// Returns the command that runs this binary's `exec-as`.
 pub(crate) fn switch_with() -> Vec<String> {
     use punctual_node::platform::{running_command, words_of};
@@ -305,7 +294,10 @@ impl RunWorkerArgs {
             }
         }
         if let Some(program) = self.command.first().filter(|_| !self.shell)
-            && !can_run(program, self.directory.as_deref().unwrap_or(Path::new(".")))
+            && !punctual_node::platform::can_run(
+                program,
+                self.directory.as_deref().unwrap_or(Path::new(".")),
+            )
         {
             warnings.push(format!(
                 "the program {program:?} was not found or is not executable, so every job will fail; correct its path, or add --shell for a shell line"
