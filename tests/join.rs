@@ -105,6 +105,39 @@ async fn until(is_done: impl Fn() -> bool) {
     }
 }
 
+#[test]
+fn a_link_sets_up_one_laptop_until_its_person_is_revoked() {
+    let [server, laptop, other] = [(); 3].map(|()| Machine::new());
+    let _node = server.start(INIT);
+    let link = |words: &str| format!("join {}", server.run(&format!("invite person {words}")));
+    let first = link("ada --role operator --for-tenant default");
+    server.fails(&first, "a node or a host");
+    laptop.interrupt(&first, &["ca.pem"]);
+    laptop.run(&first);
+    assert!(
+        laptop
+            .run(&format!("{first} -o json"))
+            .contains("\"changed\":false")
+    );
+    other.fails(&first, "already been used");
+    laptop.run("schedule put nightly --every 1d");
+    laptop.fails("invite node", "admin");
+    assert!(
+        !laptop.has("authority.pem") && !laptop.has("admin-token") && !laptop.has("punctual.toml")
+    );
+    let file = fs::metadata(laptop.home.path().join("person-token")).expect("a token");
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+
+    let bob = link("bob --role viewer");
+    laptop.fails(&bob, "signed in as ada");
+    laptop.run(&link("ada"));
+    assert_eq!(server.run("token list").matches("ada.").count(), 1);
+    server.run("token revoke ada");
+    laptop.fails("schedule list", "ask an admin for a new link");
+    laptop.run(&bob);
+    laptop.run("schedule get nightly");
+}
+
 const INIT: &str = "init --address 127.0.0.1";
 const NODE_FILES: &[&str] = &["authority.pem", "admin-token", "ca.pem"];
 

@@ -7,8 +7,12 @@ use sha2::{Digest as _, Sha256};
 
 use punctual_base::command_job::host_queue;
 use punctual_base::ids::QueueId;
+use punctual_base::time::Millis;
 
-const PREFIX: &str = "punctual_invitation_";
+/// Begins the text of every invitation.
+pub const PREFIX: &str = "punctual_invitation_";
+/// How long a browser stays signed in with a person's link.
+pub const SESSION_LIFE: Millis = Millis::days(30);
 /// Begins the line of an authority's file that holds the public half of the recovery key. PEM parsers skip it.
 pub const RECIPIENT_LINE: &str = "# recovery recipient: ";
 const TEXT_BYTES_MAX: usize = 16 * 1024;
@@ -31,43 +35,70 @@ pub struct Inviter {
 /// The argument of `punctual join`.
 pub struct InvitationText {
     pub servers: Vec<String>,
-    /// The [`fingerprint`] of the authority's certificate.
+    /// The [`fingerprint`] of the authority's certificate. Empty if the cluster has no authority of its own.
     pub fingerprint: String,
     pub secret: String,
-    /// The name of the invited host, or `None` for a node.
+    /// The name of the invited host. With neither this nor `person`, a node is invited.
     pub host: Option<String>,
     pub tenant: Option<String>,
+    pub person: Option<String>,
 }
 
 impl InvitationText {
     /// Returns one word that needs no quotes in a shell.
     #[must_use]
     pub fn encode(&self) -> String {
-        let fields = serde_json::json!([
+        let mut fields = serde_json::json!([
             self.servers,
             self.fingerprint,
             self.secret,
             self.host,
             self.tenant
         ]);
+        // A release that knows only five fields rejects a sixth, so it cannot mistake a person's invitation for a node's.
+        if let (Some(person), Some(fields)) = (&self.person, fields.as_array_mut()) {
+            fields.push(person.as_str().into());
+        }
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(fields.to_string()))
     }
 
-    /// Ignores white space, which terminals and mail programs add to long lines.
+    /// Returns the link that signs a person in at the `console` with this URL.
+    #[must_use]
+    pub fn link(&self, console: &str) -> String {
+        format!("{console}/sign-in/{}", self.encode())
+    }
+
+    /// Returns the token with which a device uses this invitation. The device keeps its random `seed`, so that the cluster
+    /// recognises it after an interruption.
+    #[must_use]
+    pub fn token(&self, seed: &str) -> String {
+        let digits = crate::access::hash(&format!("{seed} {}", self.secret))
+            .map(|byte| format!("{byte:02x}"));
+        format!("{}{}", crate::access::PREFIX, digits.concat())
+    }
+
+    /// Parses an invitation or its link. Ignores white space, which terminals and mail programs add to long lines.
     #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
         }
         let word: String = text.split_whitespace().collect();
-        let json = URL_SAFE_NO_PAD.decode(word.strip_prefix(PREFIX)?).ok()?;
-        let (servers, fingerprint, secret, host, tenant) = serde_json::from_slice(&json).ok()?;
+        let encoded = word.rsplit('/').next()?.strip_prefix(PREFIX)?;
+        let json = URL_SAFE_NO_PAD.decode(encoded).ok()?;
+        let mut fields: Vec<serde_json::Value> = serde_json::from_slice(&json).ok()?;
+        if fields.len() == 5 {
+            fields.push(serde_json::Value::Null);
+        }
+        let (servers, fingerprint, secret, host, tenant, person) =
+            serde_json::from_value(fields.into()).ok()?;
         Some(Self {
             servers,
             fingerprint,
             secret,
             host,
             tenant,
+            person,
         })
     }
 }

@@ -33,6 +33,7 @@ pub struct NodeSettings {
     pub left_out: Vec<String>,
     /// The files that settings outside `[backup]` refer to.
     pub files: Vec<String>,
+    pub console_url: Option<String>,
 }
 
 /// The backup settings for a joining node.
@@ -79,6 +80,13 @@ impl KnownSettings {
     pub fn backup_of_another_member(&self, api: &Api) -> Option<InheritedBackup> {
         self.of_members(api, |_, it| it.backup.clone().filter(|it| it.has_schedule))
             .pop()
+    }
+
+    /// This node's `console_url`, or else another member's. So a link does not depend on which node leads.
+    #[must_use]
+    pub fn console_url(&self, api: &Api) -> Option<String> {
+        let own = self.own.lock().console_url.clone();
+        own.or_else(|| self.of_members(api, |_, it| it.console_url.clone()).pop())
     }
 
     /// The members whose settings differ from this node's. A key that only one of two releases knows does not count.

@@ -287,10 +287,10 @@ pub(super) enum CliCommand {
     Problem(crate::everyday::problem::ProblemCommand),
     /// Set up the first node of a cluster, with TLS. With the package, also start it.
     Init(punctual_join::InitArgs),
-    /// Invite a node or a host to the cluster.
+    /// Invite a person, a node or a host to the cluster.
     #[command(subcommand)]
-    Invite(punctual_join::InviteCommand),
-    /// Set up this machine as a node or a host, with an invitation.
+    Invite(crate::access::invite::InviteCommand),
+    /// Set up this machine as a node, a host or a person's laptop, with an invitation.
     Join(punctual_join::JoinArgs),
     /// Run a server node.
     Serve(Box<crate::servers::serve::ServeArgs>),

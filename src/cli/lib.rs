@@ -39,7 +39,7 @@ mod scheduling;
 mod servers;
 mod worker;
 
-use access::{audit, feed, login, tenant, token};
+use access::{audit, feed, invite, login, tenant, token};
 pub use args::Arguments;
 use args::{CliCommand, Connection};
 use display::newer_server;
@@ -274,7 +274,7 @@ async fn run_with_client(
             bench::run(&bench, &client.with_epoch_directory(None), output).await
         }
         CliCommand::Invite(verb) => {
-            punctual_join::invite(verb, &client, output).await?;
+            invite::run(verb, &client, output).await?;
             if let Some(saved) = connection.saved() {
                 saved.refresh(&client).await;
             }

@@ -1,8 +1,9 @@
 //! Signs visitors in and out.
 //!
-//! A session is a derived token, either from the visitor's own token or from single sign-on. It is stored in a cookie
-//! that scripts and other sites cannot read.
+//! A session is a derived token, from the visitor's own token, a person's link or single sign-on. It is stored in a
+//! cookie that scripts and other sites cannot read.
 
+pub(crate) mod link;
 pub(crate) mod sso;
 
 use askama::Template;

@@ -3,6 +3,7 @@
 //! An invitation is stored as a token without roles or secrets. So it expires, is revoked and is audited like a token,
 //! but authenticates no request.
 
+mod person;
 mod redeem;
 
 use std::sync::Arc;
@@ -27,6 +28,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 const LIFE: Millis = Millis::secs(3_600);
+/// A colleague may read the link only the next morning.
+const LINK_LIFE: Millis = Millis::days(1);
 
 pub(super) fn routes() -> Vec<Route> {
     let mut redeem = Route::new(
@@ -53,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
     redeem.params.clear();
     vec![
         Route::new("POST", "/v1/invitations", "createInvitation", handler!(create, Token))
-            .summary("cluster", "Invites one node or host for an hour. An invitation for a node grants full control of the cluster.")
+            .summary("cluster", "Invites one node or host for an hour, or a person for a day. An invitation for a node grants full control of the cluster.")
             .asks_leader()
             .repeated_early(EarlyRepeat::Secret)
             .request::<wire::CreateInvitation>()
@@ -90,9 +93,25 @@ fn servers(api: &Api) -> Vec<String> {
 }
 
 /// Identifies the cluster and its authority. A restore changes the first, so it cannot revive a used invitation.
-fn issuer(api: &Api) -> Result<SecretHash, Error> {
+fn issuer(api: &Api) -> SecretHash {
     let cluster = api.replica.memory().cluster.id;
-    Ok(hash(&format!("{cluster} {}", inviter(api)?.fingerprint)))
+    hash(&format!("{cluster} {}", authority_fingerprint(api)))
+}
+
+/// Empty in a cluster without an authority of its own, which can only invite people.
+fn authority_fingerprint(api: &Api) -> &str {
+    api.inviter.get().map_or("", |it| &it.fingerprint)
+}
+
+fn console_url(api: &Api) -> String {
+    let own = || {
+        let mut status = api.consensus.status();
+        Some(status.members.voters.remove(&status.id)?.api)
+    };
+    api.settings
+        .console_url(api)
+        .or_else(own)
+        .unwrap_or_default()
 }
 
 fn token_id(name: &str) -> Result<TokenId, Error> {
@@ -125,15 +144,14 @@ fn describe(api: &Api, row: &Token) -> Option<wire::Invitation> {
     let creator = api.rights_of(&invitation.creator)?;
     // A cluster without an admin creates a new token with the secret in `admin_token_file`.
     let is_same_creator = creator.token.as_ref()?.created_at <= row.created_at;
-    if !is_same_creator
-        || !row.is_valid_at(api.leader.now())
-        || invitation.issuer != issuer(api).ok()?
-    {
+    if !is_same_creator || !row.is_valid_at(api.leader.now()) || invitation.issuer != issuer(api) {
         return None;
     }
     let (mut shown, host) = (wire::Invitation::default(), invitation.host.as_ref());
     shown.id = row.id.to_string();
-    shown.purpose = host.map_or("node", |_| "host").to_owned();
+    shown.person = invitation.person.as_ref().map(ToString::to_string);
+    let purpose = shown.person.as_ref().map_or("node", |_| "person");
+    shown.purpose = host.map_or(purpose, |_| "host").to_owned();
     shown.host = host
         .and_then(|it| host_of(it.queue.as_str()))
         .map(str::to_owned);
@@ -150,6 +168,18 @@ fn requested_host(body: &wire::CreateInvitation) -> Result<Option<InvitedHost>, 
         |pointer: &str, detail: String| issues.add_at(pointer.into(), "invalid", detail);
     let mut host = None;
     match body.purpose.as_str() {
+        "person" if body.person.is_none() => {
+            reject("/person", "is required: the person's name and roles".into())
+        }
+        "person" if body.host.is_none() && body.tenant.is_none() => {}
+        "person" => reject(
+            "/purpose",
+            "a person takes neither host nor tenant; set person.tenants instead".into(),
+        ),
+        _ if body.person.is_some() => reject(
+            "/purpose",
+            "must be person, because the field person is set".into(),
+        ),
         "node" if body.host.is_none() && body.tenant.is_none() => {}
         "node" => reject(
             "/purpose",
@@ -169,7 +199,7 @@ fn requested_host(body: &wire::CreateInvitation) -> Result<Option<InvitedHost>, 
             (Err(why), _) => reject("/host", why),
             (_, Err(why)) => reject("/tenant", why.to_string()),
         },
-        _ => reject("/purpose", "must be node or host".into()),
+        _ => reject("/purpose", "must be node, host or person".into()),
     }
     issues.finish().map(|()| host)
 }
@@ -230,14 +260,14 @@ async fn restrict_queue(
 }
 
 /// Returns an invitation's secret. Only its hash is stored, so a request with an idempotency key derives it from the
-/// authority's private key, and any node can compute it again for a repeat.
+/// authority's private key, and any node can compute it again for a repeat. Without an authority, a repeat fails.
 fn secret_for(
     api: &Api,
     purpose: &WriteContext,
     creator: &SecretHash,
     expires_at: Timestamp,
 ) -> Result<String, Error> {
-    let Some(key) = purpose.key else {
+    let (Some(key), Some(inviter)) = (purpose.key, api.inviter.get()) else {
         let failed = || {
             Error::new(
                 Code::Internal,
@@ -247,7 +277,7 @@ fn secret_for(
         return Ok(fingerprint(&api.runtime.secret().ok_or_else(failed)?));
     };
     let end = expires_at.millis().to_be_bytes();
-    let parts: [&[u8]; 4] = [&hash(&inviter(api)?.authority), creator, &key.hash, &end];
+    let parts: [&[u8]; 4] = [&hash(&inviter.authority), creator, &key.hash, &end];
     Ok(fingerprint(&parts.concat()))
 }
 
@@ -273,8 +303,10 @@ fn created_again(
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreateInvitation = call.body()?;
     let host = requested_host(&body)?;
-    let issuer = issuer(&api)?;
-    let (Credential::Token(creator), Some(_)) = (call.request.credential, &call.rights.token)
+    if body.person.is_none() {
+        inviter(&api)?;
+    }
+    let (Credential::Token(creator), Some(own)) = (call.request.credential, &call.rights.token)
     else {
         return Err(unauthenticated(
             "an invitation needs an admin's token, even with insecure_no_auth",
@@ -293,20 +325,30 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             host.queue, host.tenant
         );
     }
+    let (mut person, mut expires_at) = (None, api.leader.now().plus(LIFE));
+    if let Some(requested) = body.person {
+        let name = person::find_or_create(&api, &call, requested).await?;
+        reason = format!("invites the person {name}");
+        let own_end = stored(&api, &call, name.as_str()).and_then(|it| it.spec.expires_at);
+        let ends = own_end.into_iter().chain(own.spec.expires_at);
+        expires_at = ends.fold(api.leader.now().plus(LINK_LIFE), Ord::min);
+        person = Some(name);
+    }
     purpose.reason = Some(reason);
-    let expires_at = api.leader.now().plus(LIFE);
     let secret = secret_for(&api, &purpose, &creator, expires_at)?;
     let invitation = Invitation {
         secret: hash(&secret),
         creator,
-        issuer,
+        issuer: issuer(&api),
         host,
         used_by: None,
         node: None,
         has_issued_token: false,
+        person: person.clone(),
     };
     let id = id_of(&invitation.secret)?;
     let spec = TokenSpec {
+        parent: person,
         expires_at: Some(expires_at),
         invitation: Some(Box::new(invitation)),
         ..TokenSpec::default()
@@ -334,12 +376,14 @@ fn created(api: &Api, call: &Call, secret: String) -> Result<Reply, Error> {
     if call.dry_run.is_none() {
         let text = InvitationText {
             servers: servers(api),
-            fingerprint: inviter(api)?.fingerprint.clone(),
+            fingerprint: authority_fingerprint(api).to_owned(),
             secret,
             host: created.invitation.host.clone(),
             tenant: created.invitation.tenant.clone(),
+            person: created.invitation.person.clone(),
         };
         created.secret = text.encode();
+        created.link = text.person.is_some().then(|| text.link(&console_url(api)));
     }
     Ok(Reply::json(201, &created)?.with("cache-control", "no-store"))
 }

@@ -205,6 +205,7 @@ pub(crate) async fn start_session(
         providers: grant.providers,
         grants: grants_of(api, groups),
         invitation: None,
+        is_person: false,
         created_by: None,
         parent: Some(name.clone()),
         expires_at: Some(now.plus(lifetime.into())),

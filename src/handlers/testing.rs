@@ -422,6 +422,7 @@ impl TestNode {
             providers: Vec::new(),
             grants: Vec::new(),
             invitation: None,
+            is_person: false,
             created_by: None,
             parent: None,
             expires_at: None,

@@ -69,6 +69,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row("GET", "/v1/tokens", "listTokens", handler!(list, List), "Lists tokens by name.")
             .needs(Permission::Administer)
             .reads()
+            .param("contains", "string", "Only tokens whose name contains this text.")
+            .param("derived", "boolean", "With `false`, leaves out sessions and other derived tokens. With `true`, lists only those.")
+            .param("parent", "string", "Only the tokens that are derived from this one.")
+            .param("created_by", "string", "Only the tokens that this token or person created.")
             .page_response::<v1::Token>("A page.")
             .errors(&[Code::InvalidCursor]),
         row("GET", "/v1/tokens:self", "getOwnToken", handler!(own, Small), "The token that the caller sent.")
@@ -91,7 +95,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn shown(row: &Token) -> v1::Token {
+pub(super) fn shown(row: &Token) -> v1::Token {
     let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
     let creator = row.spec.created_by.as_ref().or(row.spec.parent.as_ref());
     wire::Fields::<v1::Token> {
@@ -109,6 +113,7 @@ fn shown(row: &Token) -> v1::Token {
         grants: (!row.spec.grants.is_empty())
             .then(|| row.spec.grants.iter().cloned().map(grant_out).collect()),
         created_by: creator.map(ToString::to_string),
+        person: row.spec.is_person.then_some(true),
     }
     .into()
 }
@@ -126,11 +131,8 @@ fn grant_out(grant: TokenGrant) -> v1::TokenGrant {
 }
 
 /// Rejects a token's `collections` and `providers` permissions if its other settings would leave them without effect.
-fn check_grants(issues: &mut ValidationErrors, spec: &TokenSpec) {
-    let (collections, providers) = (
-        FieldPath::Root.key("collections"),
-        FieldPath::Root.key("providers"),
-    );
+fn check_grants(issues: &mut ValidationErrors, root: &FieldPath<'_>, spec: &TokenSpec) {
+    let (collections, providers) = (root.key("collections"), root.key("providers"));
     if !spec.collections.is_empty() && spec.tenants.is_none() {
         issues.add(
             &collections,
@@ -169,12 +171,12 @@ fn names(
 }
 
 /// Validates the requested permissions, without comparing them with a parent token's.
-fn requested_spec(
+pub(super) fn requested_spec(
     issues: &mut ValidationErrors,
+    root: &FieldPath<'_>,
     body: v1::CreateToken,
     now: Timestamp,
 ) -> TokenSpec {
-    let root = FieldPath::Root;
     let place = root.key("roles");
     let mut roles = body.roles.unwrap_or_default();
     roles.sort_unstable();
@@ -201,16 +203,21 @@ fn requested_spec(
         providers: names(issues, &root.key("providers"), body.providers).unwrap_or_default(),
         grants: Vec::new(),
         invitation: None,
+        is_person: false,
         created_by: None,
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
     };
-    check_grants(issues, &spec);
+    check_grants(issues, root, &spec);
     spec
 }
 
-fn name_of(issues: &mut ValidationErrors, text: Option<&str>) -> Option<TokenId> {
-    let (root, text) = (FieldPath::Root, text.unwrap_or_default());
+pub(super) fn name_of(
+    issues: &mut ValidationErrors,
+    root: &FieldPath<'_>,
+    text: Option<&str>,
+) -> Option<TokenId> {
+    let text = text.unwrap_or_default();
     match TokenId::new(text) {
         Ok(name) => Some(name),
         Err(_) if text.is_empty() => {
@@ -231,8 +238,8 @@ fn name_of(issues: &mut ValidationErrors, text: Option<&str>) -> Option<TokenId>
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::CreateToken = call.body()?;
     let mut issues = ValidationErrors::default();
-    let name = name_of(&mut issues, body.token.as_deref());
-    let mut spec = requested_spec(&mut issues, body, api.leader.now());
+    let name = name_of(&mut issues, &FieldPath::Root, body.token.as_deref());
+    let mut spec = requested_spec(&mut issues, &FieldPath::Root, body, api.leader.now());
     let name = issues.finish_with(name)?;
     spec.created_by = creator(&api, &call.rights);
     write(&api, &call, name, spec, Expect::Absent).await
@@ -268,8 +275,8 @@ async fn derive_token(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let drawn = || format!("{}.{:08x}", parent.id, api.runtime.random_u64() >> 32);
     let name = body.token.take().unwrap_or_else(drawn);
     let mut issues = ValidationErrors::default();
-    let name = name_of(&mut issues, Some(&name));
-    let mut spec = requested_spec(&mut issues, body, api.leader.now());
+    let name = name_of(&mut issues, &FieldPath::Root, Some(&name));
+    let mut spec = requested_spec(&mut issues, &FieldPath::Root, body, api.leader.now());
     let name = issues.finish_with(name)?;
     if !is_within(&spec, given) {
         let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
@@ -538,12 +545,23 @@ fn not_found() -> Error {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
+    call.flag("derived")?;
+    let [contains, derived, parent, creator] =
+        ["contains", "derived", "parent", "created_by"].map(|name| query.filter(name));
+    let is_wanted = |row: &Token| {
+        let own_parent = row.spec.parent.as_ref().map(TokenId::as_str);
+        let own_creator = row.spec.created_by.as_ref().map(TokenId::as_str);
+        contains.is_none_or(|text| row.id.as_str().contains(text))
+            && derived.is_none_or(|it| (it != "false") == own_parent.is_some())
+            && parent.is_none_or(|it| own_parent == Some(it))
+            && creator.is_none_or(|it| own_creator.or(own_parent) == Some(it))
+    };
     let now = api.leader.now();
     let memory = api.replica.memory();
     let live = memory
         .tokens
         .values()
-        .filter(|row| row.is_valid_at(now) && row.spec.invitation.is_none());
+        .filter(|row| row.is_valid_at(now) && row.spec.invitation.is_none() && is_wanted(row));
     page_of(&query, live.map(|row| (row.id.as_str(), shown(row))))
 }
 

@@ -54,12 +54,13 @@ fn new_environment(
 }
 
 /// The token of an earlier `join` and a client that uses it, if the cluster still accepts it.
-async fn current_token(
+pub(crate) async fn current_token(
     machine: &Machine,
+    file: &str,
     cluster: &VerifiedCluster,
 ) -> Result<Option<(Token, Client)>, Failure> {
     // A token that was set up by hand may belong to another cluster, so it is not sent.
-    let saved = ApiToken::from_file(machine.path(HOST_TOKEN)).ok();
+    let saved = ApiToken::from_file(machine.path(file)).ok();
     let Some(token) = saved.filter(|_| machine.path(SERVERS).exists()) else {
         return Ok(None);
     };
@@ -72,7 +73,7 @@ async fn current_token(
 }
 
 /// Falls back on the saved servers, because the nodes of a repeated invitation may be gone.
-async fn verify_cluster(
+pub(crate) async fn verify_cluster(
     machine: &Machine,
     text: &InvitationText,
     output: &Output,
@@ -101,7 +102,7 @@ pub(crate) async fn join(
     };
     let cluster = verify_cluster(machine, text, output).await?;
     let current = match machine.is_in_other_cluster(&cluster.certificate)? {
-        false => current_token(machine, &cluster).await?,
+        false => current_token(machine, HOST_TOKEN, &cluster).await?,
         true if machine.path(AUTHORITY).exists() => {
             return Err(Failure::usage(
                 "this machine is a node of another cluster; set PUNCTUAL_HOME to a separate directory for the host",

@@ -6,7 +6,6 @@ use std::path::Path;
 use crate::address::server_list;
 use crate::machine::{Access, Machine, PENDING, file_error};
 use crate::pinning::{CLOCK_FIX, verify_server};
-use punctual_api::access::{PREFIX, hash};
 use punctual_api::invitations::InvitationText;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock as _, Millis, Timestamp};
@@ -70,11 +69,10 @@ impl Redemption {
     ) -> Result<Self, Failure> {
         let seed = machine.read(PENDING)?.map_or_else(crate::new_token, Ok)?;
         machine.write(PENDING, &seed, Access::Private)?;
-        let digits = hash(&format!("{seed} {}", text.secret)).map(|byte| format!("{byte:02x}"));
         Ok(Self {
             client: crate::connect(&cluster.servers, &cluster.certificate, None)?,
             invitation: text.encode(),
-            token: format!("{PREFIX}{}", digits.concat()),
+            token: text.token(&seed),
         })
     }
 

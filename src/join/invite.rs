@@ -9,7 +9,7 @@ use punctual_wire::{ClusterConnection, CreateInvitation, Invitation, NewInvitati
 
 const PATH: &str = "/v1/invitations";
 
-/// The subcommands of `punctual invite`.
+/// The subcommands of `punctual invite`, apart from `person`, which shares its flags with `token create`.
 #[derive(Debug, Subcommand)]
 pub enum InviteCommand {
     /// Invite a node. The invitation grants full control of the cluster and its hosts.
@@ -24,7 +24,7 @@ pub enum InviteCommand {
     },
     /// List the invitations that have not ended.
     List,
-    /// Revoke an invitation. A machine that has already used it keeps its token.
+    /// Revoke an invitation. A machine or browser that has already used it keeps its token.
     Revoke {
         /// Id of the invitation, as shown by `invite list`.
         #[arg(value_name = "ID")]
@@ -90,7 +90,10 @@ async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
         return Ok(());
     }
     let row = |it: Invitation| {
-        let purpose = it.host.map_or(it.purpose, |host| format!("host {host}"));
+        let purpose = match it.host.or(it.person) {
+            Some(name) => format!("{} {name}", it.purpose),
+            None => it.purpose,
+        };
         let expires = it.expires_at.map(|at| at.0.to_string()).unwrap_or_default();
         let state = if it.used { "used" } else { "open" };
         vec![

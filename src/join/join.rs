@@ -32,7 +32,7 @@ pub struct JoinArgs {
     address: Option<Address>,
     #[command(flatten)]
     ports: Ports,
-    /// For a host that has joined before: replace its token, and accept another certificate authority, name or tenant.
+    /// For a host or a laptop that has joined before: replace its token, and accept another certificate authority, name or tenant.
     #[arg(long)]
     replace: bool,
 }
@@ -46,9 +46,12 @@ pub async fn join(args: &JoinArgs, output: &Output) -> Result<(), Failure> {
             .map_err(|error| Failure::usage(format!("cannot read the invitation: {error}")))?,
     };
     let text = InvitationText::decode(text::trim(&given)).ok_or_else(|| {
-        Failure::usage("this is not a complete invitation; copy the whole word that `punctual invite` prints, which begins with punctual_invitation_")
+        Failure::usage("this is not a complete invitation; copy the whole word that `punctual invite` prints, which is a link or begins with punctual_invitation_")
     })?;
     server_list(&text.servers)?;
+    if let Some(person) = &text.person {
+        return crate::person::join(&text, person, args.replace, output).await;
+    }
     let machine = Machine::open()?;
     if let Some(host) = &text.host {
         return crate::host::join(&machine, &text, host, args.replace, output).await;

@@ -1,4 +1,4 @@
-//! Sets up a machine as a node or a host: `punctual init`, `punctual invite` and `punctual join`.
+//! Sets up a machine as a node, a host or a person's laptop: `punctual init`, `punctual invite` and `punctual join`.
 //!
 //! Invariants:
 //! 1. An invitation's secret is sent only to a server whose authority has the invitation's fingerprint.
@@ -18,6 +18,7 @@ mod invite;
 mod join;
 mod machine;
 mod node;
+mod person;
 mod pinning;
 mod restore;
 mod saved;

@@ -16,6 +16,7 @@ pub(crate) const CONFIG: &str = "punctual.toml";
 pub(crate) const AUTHORITY: &str = "authority.pem";
 pub(crate) const ADMIN_TOKEN: &str = "admin-token";
 pub(crate) const HOST_TOKEN: &str = "cron-token";
+pub(crate) const PERSON_TOKEN: &str = "person-token";
 pub(crate) const CERTIFICATE: &str = "ca.pem";
 pub(crate) const SERVERS: &str = "servers";
 /// Exists until `join` has finished.
@@ -89,7 +90,15 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn open() -> Result<Self, Failure> {
-        let is_installed = UNITS.iter().any(|unit| Path::new(unit).exists());
+        Self::open_in(UNITS.iter().any(|unit| Path::new(unit).exists()))
+    }
+
+    /// Opens the user's own directory, even if the package is installed.
+    pub(crate) fn of_user() -> Result<Self, Failure> {
+        Self::open_in(false)
+    }
+
+    fn open_in(is_installed: bool) -> Result<Self, Failure> {
         let (directory, data_dir, service_user) = match named_home() {
             Some(home) if !is_installed || home != Path::new(SYSTEM_DIRECTORY) => (home.clone(), home.join("data"), None),
             _ if is_installed => (SYSTEM_DIRECTORY.into(), "/var/lib/punctual".into(), Some(service_user()?)),

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::address::server_list;
 use crate::invite::connection;
-use crate::machine::{self, ADMIN_TOKEN, AUTHORITY, CERTIFICATE, HOST_TOKEN, SERVERS};
+use crate::machine::{
+    self, ADMIN_TOKEN, AUTHORITY, CERTIFICATE, HOST_TOKEN, PERSON_TOKEN, SERVERS,
+};
 use punctual_base::text;
 use punctual_client::{ApiToken, Client, Error};
 
@@ -65,9 +67,12 @@ impl SavedSettings {
     /// The package also creates an `admin-token` on hosts, where it is not valid.
     #[must_use]
     pub fn token_file(&self) -> PathBuf {
-        let is_node = self.directory.join(AUTHORITY).exists();
-        self.directory
-            .join(if is_node { ADMIN_TOKEN } else { HOST_TOKEN })
+        let has = |name: &str| self.directory.join(name).exists();
+        self.directory.join(match has(AUTHORITY) {
+            true => ADMIN_TOKEN,
+            false if has(PERSON_TOKEN) && !has(HOST_TOKEN) => PERSON_TOKEN,
+            false => HOST_TOKEN,
+        })
     }
 
     /// Updates the servers of `client`, its clones and the saved file whenever the cluster's nodes change.
@@ -135,6 +140,9 @@ impl SavedSettings {
         let saved = Self::find()?;
         let token = saved.token_file();
         match error.status() {
+            Some(401) if were_used && token.ends_with(PERSON_TOKEN) => {
+                Some("if your access has ended, ask an admin for a new link, and pass it to `punctual join`".into())
+            }
             Some(401) if were_used => Some(format!(
                 "use sudo or a token of your own, because {}",
                 ApiToken::from_file(token).err()?

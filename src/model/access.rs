@@ -56,6 +56,8 @@ pub struct TokenSpec {
     pub invitation: Option<Box<Invitation>>,
     /// The [holder](Token::holder) who created the token, or the invitation that it came from.
     pub created_by: Option<TokenId>,
+    /// Whether this token stands for an invited person. It needs no secret, because the person uses tokens derived from it.
+    pub is_person: bool,
 }
 
 impl TokenSpec {
@@ -71,7 +73,7 @@ impl TokenSpec {
     }
 }
 
-/// The permission for one machine to join the cluster.
+/// The permission for one machine to join the cluster, or for a person to sign in on one device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub secret: SecretHash,
@@ -79,13 +81,23 @@ pub struct Invitation {
     pub creator: SecretHash,
     /// A hash of the cluster's id and its certificate authority. The invitation ends when either changes.
     pub issuer: SecretHash,
-    /// `None` invites a node.
+    /// If neither this nor `person` is set, a node is invited.
     pub host: Option<InvitedHost>,
     /// The secret of the token of the machine that uses the invitation.
     pub used_by: Option<SecretHash>,
     /// The `node_id` that was reserved for that machine.
     pub node: Option<u64>,
     pub has_issued_token: bool,
+    /// The token of the invited person. It is also the parent of the invitation's row, so they are revoked together.
+    pub person: Option<TokenId>,
+}
+
+impl Invitation {
+    /// Whether this invites a node, which gets the authority's key.
+    #[must_use]
+    pub const fn is_for_node(&self) -> bool {
+        self.host.is_none() && self.person.is_none()
+    }
 }
 
 /// The scope of an invited host's token.

@@ -65,6 +65,8 @@ fn summarise(config: &ServeConfig) -> NodeSettings {
         &config.oidc.client_secret_file,
         &config.oidc.ca_file,
         &config.peer_secret_file,
+        &config.console_tls.certificate_file,
+        &config.console_tls.key_file,
     ];
     NodeSettings {
         shared: shared
@@ -76,6 +78,7 @@ fn summarise(config: &ServeConfig) -> NodeSettings {
             .map(|key| key.path.to_owned())
             .collect(),
         files: names(files.into_iter().flatten().cloned()),
+        console_url: config.console_url.clone(),
     }
 }
 

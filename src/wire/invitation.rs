@@ -1,16 +1,17 @@
-//! Defines the API types for inviting nodes and hosts. Types that hold a secret do not implement `Debug`.
+//! Defines the API types for inviting nodes, hosts and people. Types that hold a secret do not implement `Debug`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Instant;
+use crate::token::{CreateToken, Token};
 
 /// Request body of `POST /v1/invitations`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct CreateInvitation {
-    /// `node` or `host`. An invitation for a node grants full control of the cluster.
+    /// `node`, `host` or `person`. An invitation for a node grants full control of the cluster.
     pub purpose: String,
     /// For a host: its name.
     pub host: Option<String>,
@@ -18,6 +19,9 @@ pub struct CreateInvitation {
     pub tenant: Option<String>,
     /// For a host: invites it even if existing jobs or schedules would run there.
     pub accept_existing_jobs: Option<bool>,
+    /// For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub person: Option<CreateToken>,
 }
 
 /// An invitation, without its secret.
@@ -27,7 +31,7 @@ pub struct CreateInvitation {
 pub struct Invitation {
     /// The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation.
     pub id: String,
-    /// `node` or `host`.
+    /// `node`, `host` or `person`.
     pub purpose: String,
     /// The name of the invited host.
     pub host: Option<String>,
@@ -37,8 +41,11 @@ pub struct Invitation {
     pub created_by: String,
     /// When the invitation expires.
     pub expires_at: Option<Instant>,
-    /// Whether a machine has used the invitation.
+    /// Whether the invitation has been used.
     pub used: bool,
+    /// The name of the invited person.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
 }
 
 /// An invitation with its secret, which is shown only once.
@@ -49,6 +56,9 @@ pub struct NewInvitation {
     pub secret: String,
     /// The invitation's name and purpose.
     pub invitation: Invitation,
+    /// For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
 }
 
 /// Request body of `POST /v1/invitations:redeem`.
@@ -65,6 +75,9 @@ pub struct RedeemInvitation {
     pub check_only: Option<bool>,
     /// For a node's check: its API port and its peer port, as `host:port`. The leader connects to both.
     pub addresses: Option<Vec<String>>,
+    /// For a person: makes the token a browser's session, which ends after 30 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<bool>,
 }
 
 /// The settings of a machine that joins.
@@ -93,6 +106,9 @@ pub struct JoinSettings {
     pub left_out_settings: Vec<String>,
     /// With `node`: the files that the settings refer to, which must be copied by hand.
     pub left_out_files: Vec<String>,
+    /// For a person: the name and permissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub person: Option<Token>,
 }
 
 /// The settings that a client needs to connect, besides a token.

@@ -43,6 +43,9 @@ object! {
         /// The token or person who created this token, or its invitation. Absent if that is not known.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub created_by: Option<String>,
+        /// `true` if the token stands for an invited person, whose sessions are derived from it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub person: Option<bool>,
     }
 }
 

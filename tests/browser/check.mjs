@@ -8,9 +8,11 @@ import { chromium } from 'playwright-core';
 import { chainsAndBatches } from './batches.mjs';
 import { commands } from './commands.mjs';
 import { dailyWork } from './daily.mjs';
+import { scheduleForm } from './forms.mjs';
 import { addHost } from './hosts.mjs';
 import { startIncident } from './incident.mjs';
 import { onCall } from './on-call.mjs';
+import { people } from './people.mjs';
 import { plansAndDrift } from './plans.mjs';
 import { tenants } from './tenants.mjs';
 
@@ -124,10 +126,15 @@ async function tabTo(page, target) {
 const says = (page, text) => page.locator('main').filter({ hasText: text }).waitFor();
 const press = (page, name) => Promise.all([page.waitForEvent('load'), page.getByRole('button', { name, exact: true }).click()]);
 
-await addHost({ base, browser, says, press, async inspect(page, title) {
+async function inspect(page, title) {
+  const viewport = page.viewportSize();
   await page.evaluate(axe);
-  for (const name of ['phone', 'light']) assert.deepEqual(await violationsIn(page, title, name, views[name]), []);
-} });
+  for (const name of ['phone', 'dark', 'light']) assert.deepEqual(await violationsIn(page, title, name, views[name]), []);
+  await page.setViewportSize(viewport);
+}
+
+await addHost({ base, browser, says, press, inspect });
+await people({ base, says, press, inspect });
 
 for (const way of ['by mouse', 'without scripts', 'by keyboard']) {
   const how = { way, page: await visitor({ javaScriptEnabled: way !== 'without scripts' }) };
@@ -215,7 +222,7 @@ foreign.close();
 console.log('a form from another port is refused');
 
 async function edit(page, label, text) {
-  await page.getByText('Advanced').click();
+  await page.locator('summary', { hasText: 'Advanced' }).click();
   await page.getByLabel(label, { exact: true }).fill(text);
   await press(page, 'Preview');
 }
@@ -263,6 +270,7 @@ const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--ro
 await dailyWork({ base, visitor, says, press, token });
 const teamPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
 Object.assign(teamPages, await onCall({ base, api, punctual, visitor, says, press, token }));
+await scheduleForm({ base, headers, api, visitor, says, press, inspect, token });
 await commands({ base, headers, api, visitor, says, press, pictures });
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;

@@ -20,7 +20,7 @@ use crate::routes::Route;
 use crate::{Api, forward};
 use punctual_base::ids::TokenId;
 use punctual_base::limits::TOKENS_MAX;
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_model::command::{Actor, Command, Envelope};
 use punctual_validate::problem::{Code, Error};
@@ -107,23 +107,28 @@ impl PendingAccessRecords {
     }
 }
 
-pub(super) fn note_use(api: &Api, rights: &CallerPermissions) {
+pub(super) fn note_use(api: &Api, rights: &CallerPermissions, now: Timestamp) {
     let Some(token) = &rights.token else { return };
-    let now = api.leader.now();
     if token
         .last_used_at
         .is_some_and(|at| now.since(at) < USE_STEP)
     {
         return;
     }
-    let add = |used: &mut BTreeSet<TokenId>| {
-        if used.len() < TOKENS_MAX.longest() {
-            used.insert(token.id.clone());
+    // People only use sessions, and their last use must outlast those.
+    let parent = token.spec.parent.as_ref();
+    let parent = parent.and_then(|id| api.replica.published().tokens.get(id).cloned());
+    let person = parent.filter(|it| it.spec.is_person || it.id.is_identity());
+    for token in [token].into_iter().chain(&person) {
+        let add = |used: &mut BTreeSet<TokenId>| {
+            if used.len() < TOKENS_MAX.longest() {
+                used.insert(token.id.clone());
+            }
+        };
+        match token.manual_expiry() {
+            Some(_) => add(&mut api.access.expiring.lock()),
+            None => add(&mut api.access.pending.lock().used),
         }
-    };
-    match token.manual_expiry() {
-        Some(_) => add(&mut api.access.expiring.lock()),
-        None => add(&mut api.access.pending.lock().used),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod feed;
+pub(crate) mod invite;
 pub(crate) mod login;
 pub(crate) mod tenant;
 pub(crate) mod token;

@@ -55,6 +55,17 @@ pub(crate) struct CreateTokenArgs {
     /// Role: viewer, producer, worker, operator or admin. Repeatable.
     #[arg(long = "role", value_name = "ROLE", value_parser = role, required_unless_present = "mint")]
     roles: Vec<Role>,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Derive the token from the one that this command uses. It has at most the same permissions, ends when that token
+    /// ends, and expires after 12 hours by default.
+    #[arg(long)]
+    mint: bool,
+}
+
+/// The flags that `token create` and `invite person` share.
+#[derive(Debug, Args)]
+pub(crate) struct ScopeArgs {
     /// Limit the token to this tenant, or to a prefix ending in * (default: all tenants). Repeatable.
     #[arg(long = "for-tenant", value_name = "NAME")]
     tenants: Vec<String>,
@@ -74,13 +85,25 @@ pub(crate) struct CreateTokenArgs {
     /// Expire after this duration (default: valid until revoked).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     expires_in: Option<Duration>,
-    /// Derive the token from the one that this command uses. It has at most the same permissions, ends when that token
-    /// ends, and expires after 12 hours by default.
-    #[arg(long)]
-    mint: bool,
 }
 
-fn role(word: &str) -> Result<Role, String> {
+impl ScopeArgs {
+    pub(super) fn request(self, token: Option<String>, roles: Vec<Role>) -> CreateToken {
+        Fields::<CreateToken> {
+            token,
+            roles: some(roles),
+            tenants: some(self.tenants),
+            queues: some(self.queues),
+            payloads: self.payloads.then_some(true),
+            expires_in: self.expires_in.map(|d| Span(d.into())),
+            collections: some(self.collections),
+            providers: some(self.providers),
+        }
+        .into()
+    }
+}
+
+pub(super) fn role(word: &str) -> Result<Role, String> {
     Role::from_word(word).ok_or_else(|| format!("one of {}", Role::words()))
 }
 
@@ -96,17 +119,7 @@ pub(crate) async fn run(
     match verb {
         TokenCommand::Create(create) => {
             let is_derived = create.mint;
-            let body: CreateToken = Fields::<CreateToken> {
-                token: create.token,
-                roles: some(create.roles),
-                tenants: some(create.tenants),
-                queues: some(create.queues),
-                payloads: create.payloads.then_some(true),
-                expires_in: create.expires_in.map(|d| Span(d.into())),
-                collections: some(create.collections),
-                providers: some(create.providers),
-            }
-            .into();
+            let body = create.scope.request(create.token, create.roles);
             let answer = match is_derived {
                 true => client.v1().mint_token(&body).await?,
                 false => client.v1().create_token(&body).await?,

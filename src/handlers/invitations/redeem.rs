@@ -1,4 +1,4 @@
-//! Gives an invited machine its token and settings.
+//! Gives an invited machine, or a person's device, its token and settings.
 //!
 //! Invariants:
 //! 1. Only the stored invitation decides what the machine gets.
@@ -13,8 +13,9 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-use super::{check_token_name, describe, id_of, inviter, servers, stored, token_id};
+use super::{check_token_name, describe, id_of, inviter, person, servers, stored, token_id};
 use crate::cluster::members;
+use crate::tokens::{lock_children, shown};
 use punctual_api::Api;
 use punctual_api::access::recorder::note_denial;
 use punctual_api::access::{Credential, hash, unauthenticated};
@@ -23,6 +24,7 @@ use punctual_api::expected_backups::are_expected;
 use punctual_api::invitations::{InvitationText, greeting};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
+use punctual_base::ids::TokenId;
 use punctual_model::access::{Invitation, Role, SecretHash, Token, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
 use punctual_model::command::{Actor, Expect};
@@ -39,12 +41,17 @@ struct Redemption<'a> {
     text: InvitationText,
     /// The hash of the machine's new token.
     machine: SecretHash,
+    /// Whether a person's token is for a browser.
+    is_session: bool,
 }
 
 pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
     let body: wire::RedeemInvitation = call.body()?;
     let (text, machine) = validate(&body)?;
-    let (inviter, id) = (inviter(&api)?, id_of(&hash(&text.secret))?);
+    if text.person.is_none() {
+        inviter(&api)?;
+    }
+    let id = id_of(&hash(&text.secret))?;
     // Callers must not be able to put names of their choice into the audit log.
     if stored(&api, &call, id.as_str()).is_some() {
         call.actor = Actor::Named(id.to_string());
@@ -56,9 +63,12 @@ pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
         call: &call,
         text,
         machine,
+        is_session: body.session == Some(true),
     };
-    let is_node = redemption.find()?.1.host.is_none();
+    let (_, invitation) = redemption.find()?;
+    let is_node = invitation.is_for_node();
     let mut settings = wire::JoinSettings::default();
+    settings.person = redemption.person(&invitation)?.map(|row| shown(&row));
     if body.check_only != Some(true) {
         settings.node = redemption.grant().await?;
     } else if is_node {
@@ -74,6 +84,7 @@ pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
             .collect();
     }
     if is_node && settings.node.is_some() {
+        let inviter = inviter(&api)?;
         settings.cluster_name = Some(api.config.cluster.clone());
         settings.authority = Some(inviter.authority.clone());
         settings.http_calls = Some(inviter.http_calls.lock().clone());
@@ -157,17 +168,24 @@ impl Redemption<'_> {
     fn find(&self) -> Result<(Arc<Token>, Invitation), Error> {
         let (api, secret) = (self.api, hash(&self.text.secret));
         let found = stored(api, self.call, id_of(&secret)?.as_str())
-            .filter(|row| describe(api, row).is_some_and(|it| it.host == self.text.host))
+            .filter(|row| {
+                describe(api, row)
+                    .is_some_and(|it| it.host == self.text.host && it.person == self.text.person)
+            })
             .and_then(|row| Some((*row.spec.invitation.clone()?, row)))
             .filter(|(invitation, _)| invitation.secret == secret);
         let Some((invitation, row)) = found else {
-            return Err(self.deny(
-                "is not valid: it is over an hour old, it or its creator's token was revoked, or the cluster was restored",
-            ));
+            return Err(self.deny(match self.text.person {
+                Some(_) => "has expired or was revoked, or its creator has signed out",
+                None => "is not valid: it is over an hour old, it or its creator's token was revoked, or the cluster was restored",
+            }));
         };
         let is_revoked = invitation.has_issued_token && api.rights_of(&self.machine).is_none();
         if is_revoked || invitation.used_by.is_some_and(|it| it != self.machine) {
-            return Err(self.deny("has already been used, and works for only one machine"));
+            return Err(self.deny(match invitation.person {
+                Some(_) => "has already been used, and works for only one browser or laptop",
+                None => "has already been used, and works for only one machine",
+            }));
         }
         if let Some(host) = &invitation.host {
             let is_restricted =
@@ -182,24 +200,41 @@ impl Redemption<'_> {
         Ok((row, invitation))
     }
 
+    /// Returns the token of the invited person, or `None` if a machine is invited.
+    fn person(&self, invitation: &Invitation) -> Result<Option<Arc<Token>>, Error> {
+        let find = |name: &TokenId| {
+            let row = stored(self.api, self.call, name.as_str()).filter(|it| it.spec.is_person);
+            row.ok_or_else(|| self.deny("has ended with the person's access"))
+        };
+        invitation.person.as_ref().map(find).transpose()
+    }
+
     fn deny(&self, cause: &str) -> Error {
         let request = &self.call.request;
         if let Some(route) = self.api.routes.route(&request.method, &request.path) {
             note_denial(self.api, route, &self.call.actor, Code::Unauthenticated);
         }
-        unauthenticated(&format!(
-            "the invitation {cause}; create a new one with `punctual invite`"
-        ))
+        let fix = match self.text.person {
+            Some(_) => "ask an admin for a new link",
+            None => "create a new one with `punctual invite`",
+        };
+        unauthenticated(&format!("the invitation {cause}; {fix}"))
     }
 
     /// Creates the machine's token, and returns its node id if it is a node. A repeat continues after the last write.
     async fn grant(&self) -> Result<Option<u64>, Error> {
         let _one_node_id_at_a_time = self.api.locks.hold("invitations".to_owned()).await;
+        // A rotation must either end the invitation, or see the new session.
+        let person = self.find()?.1.person;
+        let _no_rotation = match &person {
+            Some(person) => Some(lock_children(self.api, person).await),
+            None => None,
+        };
         let (row, mut invitation) = self.find()?;
         if invitation.used_by.is_none() {
             invitation.used_by = Some(self.machine);
             invitation.has_issued_token = self.api.rights_of(&self.machine).is_some();
-            let is_new_node = invitation.host.is_none() && !invitation.has_issued_token;
+            let is_new_node = invitation.is_for_node() && !invitation.has_issued_token;
             invitation.node = is_new_node.then(|| self.unused_node_id());
             self.update(&row, invitation, "a machine uses the invitation")
                 .await?;
@@ -234,6 +269,9 @@ impl Redemption<'_> {
 
     async fn issue_token(&self, invitation: &Invitation) -> Result<(), Error> {
         let (api, call) = (self.api, self.call);
+        if let Some(row) = self.person(invitation)? {
+            return person::add_device(api, call, &row, self.machine, self.is_session).await;
+        }
         let (name, mut spec) = match &invitation.host {
             None => (
                 node_token(invitation.node.unwrap_or(0)),

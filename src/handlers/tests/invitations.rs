@@ -1,5 +1,7 @@
 //! Tests what an invitation grants, and when it ends.
 
+mod people;
+
 use serde_json::{Value, json};
 
 use crate::testing::user::{ask, created, guarded};

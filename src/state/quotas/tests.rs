@@ -176,6 +176,7 @@ fn token_spec(tenant: &str, parent: Option<TokenId>) -> TokenSpec {
         providers: Vec::new(),
         grants: Vec::new(),
         invitation: None,
+        is_person: false,
         parent,
         expires_at: None,
         created_by: None,

@@ -27,6 +27,7 @@ fn spec(secret: u8) -> TokenSpec {
         providers: Vec::new(),
         grants: Vec::new(),
         invitation: None,
+        is_person: false,
         created_by: None,
         parent: None,
         expires_at: None,

@@ -35,6 +35,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
                 until: dice.maybe(later),
             });
             let secrets = secrets.collect();
+            let is_person = model.cluster.has(feature::TOKEN_RECORDS) && dice.once_in(4);
             let spec = TokenSpec {
                 secrets,
                 roles: vec![*dice.pick(Role::ALL)],
@@ -45,7 +46,8 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
                 providers: Vec::new(),
                 grants: Vec::new(),
                 invitation: (model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(2))
-                    .then(|| invitation(dice)),
+                    .then(|| invitation(is_person, dice)),
+                is_person,
                 created_by: (model.cluster.has(feature::TOKEN_RECORDS) && dice.once_in(2))
                     .then(ops),
                 parent: token.as_str().starts_with("ops.").then(ops),
@@ -61,7 +63,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
     }
 }
 
-fn invitation(dice: &mut TestRng) -> Box<Invitation> {
+fn invitation(is_person: bool, dice: &mut TestRng) -> Box<Invitation> {
     Box::new(Invitation {
         secret: [1; 32],
         creator: [2; 32],
@@ -73,6 +75,7 @@ fn invitation(dice: &mut TestRng) -> Box<Invitation> {
         used_by: dice.maybe(|_| [4; 32]),
         node: dice.maybe(|_| 2),
         has_issued_token: dice.once_in(2),
+        person: is_person.then(ops),
     })
 }
 

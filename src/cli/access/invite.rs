@@ -1,0 +1,61 @@
+//! Implements `punctual invite person`. The invitations for machines are in the crate `join`.
+
+use clap::{Args, Subcommand};
+
+use super::token::{ScopeArgs, role};
+use crate::failure::Failure;
+use crate::flags::rules_and_times::format_time;
+use crate::output::Output;
+use punctual_client::{Answer, Call, Client, Method};
+use punctual_wire::{CreateInvitation, NewInvitation, Role};
+
+/// The subcommands of `punctual invite`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum InviteCommand {
+    /// Print a link that signs a person in, in one browser for 30 days or in one laptop's CLI.
+    Person(Box<PersonArgs>),
+    #[command(flatten)]
+    Other(punctual_join::InviteCommand),
+}
+
+/// The arguments of `punctual invite person`.
+#[derive(Debug, Args)]
+pub(crate) struct PersonArgs {
+    /// The person's name, shown in the audit log. For another link to somebody who was invited before, the name is enough.
+    name: String,
+    /// Role: viewer, producer, worker, operator or admin. Repeatable.
+    #[arg(long = "role", value_name = "ROLE", value_parser = role)]
+    roles: Vec<Role>,
+    #[command(flatten)]
+    scope: ScopeArgs,
+}
+
+pub(crate) async fn run(
+    verb: InviteCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let PersonArgs { name, roles, scope } = match verb {
+        InviteCommand::Person(args) => *args,
+        InviteCommand::Other(verb) => return punctual_join::invite(verb, client, output).await,
+    };
+    let person = scope.request(Some(name.clone()), roles);
+    let lacks_payloads = person.roles.is_some() && person.payloads.is_none();
+    let mut body = CreateInvitation::default();
+    (body.purpose, body.person) = ("person".into(), Some(person));
+    let call = Call::new(Method::Post, "/v1/invitations").json(&body)?;
+    let created: Answer<NewInvitation> = client.call(call).await?;
+    output.response(&created, |it| {
+        if lacks_payloads {
+            output.note(&format!(
+                "warning: without --payloads, {name} cannot read commands and logs, or add channels; to allow that, run `punctual token revoke {name}` and invite again"
+            ));
+        }
+        output.note(&format!(
+            "Send this link to {name} alone. It works once, until {}, in a browser or with `punctual join`:",
+            format_time(it.invitation.expires_at)
+        ));
+        output.line(it.link.as_deref().unwrap_or(&it.secret));
+    });
+    Ok(())
+}
