@@ -14,6 +14,8 @@ const PREPARATIONS: &[&str] = &[
     "cd", "test", "[", "command", "export", "set", "umask", "sleep", "source", ".", "trap", "true",
     "for",
 ];
+/// Commands that only report on the others, or end the script.
+const REPORTS: &[&str] = &["echo", "printf", "date", "logger", "exit"];
 /// Programs that run another one: the name, the options without a value, those with a value, and the number of operands.
 const WRAPPERS: &[(&str, &[&str], &[&str], usize)] = &[
     ("chronic", &[], &[], 0),
@@ -81,8 +83,15 @@ pub fn quotes_crontab_line(description: &str) -> bool {
 
 fn main_program(commands: &[Vec<String>]) -> &str {
     let programs = || commands.iter().filter_map(|words| program(words));
-    let main = programs().find(|name| !PREPARATIONS.contains(name));
-    main.or_else(|| programs().next()).unwrap_or("sh")
+    let main = programs().find(|name| !PREPARATIONS.contains(name) && !REPORTS.contains(name));
+    let first = programs().find(|name| !PREPARATIONS.contains(name));
+    // A script that starts with a message is not that message.
+    let is_script = programs()
+        .filter(|name| !PREPARATIONS.contains(name))
+        .count()
+        > 1;
+    let only = first.map(|name| if is_script { "sh" } else { name });
+    main.or(only).or_else(|| programs().next()).unwrap_or("sh")
 }
 
 /// The file name of the program that a simple command runs.
@@ -92,7 +101,7 @@ fn program(words: &[String]) -> Option<&str> {
     loop {
         let is_syntax = |word: &str| {
             [
-                "{", "}", "!", "if", "then", "fi", "while", "until", "do", "done",
+                "{", "}", "!", "if", "then", "elif", "else", "fi", "while", "until", "do", "done",
             ]
             .contains(&word)
         };
@@ -159,7 +168,13 @@ fn simple_commands(line: &str) -> Vec<Vec<String>> {
             _ => word.push(c),
         }
     }
+    let is_report = program(&words).is_some_and(|name| REPORTS.contains(&name));
     commands.push(words);
+    // The part that was not read can hold the script's real work.
+    let rest: String = chars.collect();
+    if is_report && rest.trim_end().contains([';', '\n', '&', '|']) {
+        commands.push(vec!["sh".to_owned()]);
+    }
     commands
 }
 
@@ -194,6 +209,12 @@ mod tests {
             ("sudo -p secret job", "sudo"),
             (">/tmp/secret job", "sh"),
             ("sleep 60", "sleep"),
+            ("echo hello > /tmp/out", "echo"),
+            ("cd /tmp && echo $(date)", "echo"),
+            ("echo starting; date\npg_dump shop; echo done", "pg_dump"),
+            ("echo exporting; exit 3", "sh"),
+            ("echo \"started $(date)\"; job secret", "sh"),
+            ("if test -e x; then echo secret; else job; fi", "job"),
             ("trap 'a; b' TERM; for x in secret; do job $x; done", "job"),
             ("timeout 9 sleep 1; true", "sleep"),
         ] {
