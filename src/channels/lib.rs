@@ -427,6 +427,28 @@ fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
     outcome
 }
 
+/// Resolves the channel's host, and returns a warning if this node may connect to none of its addresses. It sends nothing.
+pub async fn check_address(
+    handler: &HttpHandler,
+    tenant: &str,
+    channel: &Channel,
+) -> Option<Warning> {
+    let mut delivery = handler.delivery(tenant);
+    let url = service_formats::url(&with_secrets(&mut delivery, channel.clone()).ok()?);
+    let authority = url.split(['/', '?', '#']).nth(2)?;
+    let with_port = authority
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = with_port.map_or(authority, |(host, _)| host);
+    let Err(Outcome::Failure { error, .. }) = delivery.resolve(host, 0).await else {
+        return None;
+    };
+    Some(Warning {
+        code: "undeliverable".to_owned(),
+        detail: delivery.hide(&error.message?),
+    })
+}
+
 /// Returns warnings if this node could not deliver to the channel. It sends nothing and makes no DNS lookup.
 pub fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
     let warning = |code: &str, why: &str| Warning {

@@ -103,6 +103,10 @@ pub(crate) enum FieldKind {
     Events,
     /// One of the known hosts, or unset.
     Host,
+    /// Names of channels: checkboxes, and a text input if there are many.
+    Channels,
+    /// A time zone, or unset.
+    Zone,
     /// True, false, or unset.
     Boolean,
     /// One of the listed values, or unset.

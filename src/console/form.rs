@@ -3,60 +3,53 @@
 //! Each input is named after its JSON pointer or query parameter in that request, so the API's errors can be shown next
 //! to the right input.
 
+mod channel;
 mod copy;
+mod input;
 mod job_type;
 pub(crate) mod new_host;
 mod outdated_runs;
+pub(crate) mod people;
+mod preview;
 mod redirect;
 mod request;
+mod rule;
 mod selection;
 pub(crate) mod size;
 pub(crate) mod subscription;
 
-use std::collections::BTreeSet;
-
 use askama::Template;
 
+use self::input::FormInput;
+use self::preview::{DryRunPreview, RulePreview};
+use self::rule::RuleControls;
 use crate::actions::{Action, FieldKind, FormField, InitialValues};
-use crate::formatting::{encoded, is_local};
+use crate::formatting::is_local;
 use crate::json_pointers::{at, event_list};
 use crate::layout::Layout;
 use crate::pages::{redirect_to, render};
 use crate::session;
-use crate::visitor::{ActionEndpoint, PageError, RequestContext, read};
+use crate::visitor::{ActionEndpoint, PageError, RequestContext};
 use punctual_api::reply::Reply;
 use punctual_base::excerpt::excerpt;
 use punctual_validate::declared;
 use punctual_validate::query::parse_query;
 use punctual_wire::limits::JSON_DEPTH;
-use punctual_wire::v1::{Operation, Schedule};
-use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
+use punctual_wire::{FieldError, Json, Page, Problem};
 
 /// The names of the inputs that control how a form is submitted: the expected revision, the idempotency key, and the
 /// request for a preview.
 const REVISION: &str = "if-match";
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
+/// The value of [`TRY`] with which the page's script asks for only the preview of the rule.
+const ONLY_RULE: &str = "rule";
 /// The name prefix of the hidden input that holds a field's stored value as of when the form was rendered.
 const BEFORE: &str = "before:";
 /// The name prefix of a query parameter that suggests an initial value for a number field.
 const OFFERED: &str = "offered:";
 /// The page size for searching a schedule's earlier definitions.
 const GENERATIONS: &str = "100";
-
-/// The notification events that have a checkbox.
-const EVENTS: [&str; 8] = [
-    "problem",
-    "failed",
-    "recovered",
-    "attempt_failed",
-    "dead_lettered",
-    "skipped",
-    "paused_itself",
-    "succeeded",
-];
-/// Maximum number of queues, channels or hosts that an input suggests.
-const SUGGESTIONS: &str = "1000";
 
 /// The names and values of a submitted form.
 pub(crate) struct FormValues(Vec<(String, String)>);
@@ -70,11 +63,28 @@ impl FormValues {
     /// The submitted text of a field.
     fn text(&self, field: &FormField) -> Option<String> {
         let first = self.get(field.place)?;
-        let all = self.0.iter().filter(|(name, _)| name == field.place);
+        let all = self.all(field.place);
         Some(match field.kind {
-            FieldKind::Events => event_list(all.map(|(_, value)| value.as_str())),
+            FieldKind::Events => event_list(all),
+            FieldKind::Channels => {
+                Vec::from_iter(all.map(plain).filter(|name| !name.is_empty())).join(", ")
+            }
             _ => plain(first),
         })
+    }
+
+    fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let found = self.0.iter().filter(move |(n, _)| n == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.all(name).any(|value| !value.trim().is_empty())
+    }
+
+    fn set(&mut self, name: &str, value: String) {
+        self.0.retain(|(n, _)| n != name);
+        self.0.push((name.to_owned(), value));
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
@@ -97,98 +107,14 @@ impl FormField {
     }
 }
 
-/// A form field with the values needed to render it.
-struct FormInput {
-    field: &'static FormField,
-    value: String,
-    /// The field's value in the stored object.
-    before: String,
-    /// Whether to show the stored value, because it differs from the input's value.
-    is_news: bool,
-    /// Values that the input offers. It accepts others too.
-    suggestions: Option<Vec<String>>,
-    error: String,
-}
-
-impl FormInput {
-    /// Each event's checkbox, and whether it is checked.
-    fn checkboxes(&self) -> [(&'static str, bool); EVENTS.len()] {
-        EVENTS.map(|event| (event, self.value.split(", ").any(|word| word == event)))
-    }
-
-    fn is_events(&self) -> bool {
-        self.field.kind == FieldKind::Events
-    }
-
-    /// The text input's value, without the events that have a checkbox.
-    fn text(&self) -> String {
-        match self.is_events() {
-            true => event_list(self.value.split(", ").filter(|word| !EVENTS.contains(word))),
-            false => self.value.clone(),
-        }
-    }
-
-    fn choices(&self) -> &'static [&'static str] {
-        match self.field.kind {
-            FieldKind::Choice(words) => words,
-            FieldKind::Boolean => &["true", "false"],
-            _ => &[],
-        }
-    }
-
-    /// The entries of a menu of hosts, including the current value. Empty if no host is known, so that a name can be typed.
-    fn hosts(&self) -> BTreeSet<String> {
-        let known = self
-            .suggestions
-            .iter()
-            .flatten()
-            .filter(|_| self.field.kind == FieldKind::Host);
-        let mut hosts: BTreeSet<_> = known.map(|name| name.to_ascii_lowercase()).collect();
-        if !hosts.is_empty() && !self.value.is_empty() {
-            hosts.insert(self.value.clone());
-        }
-        hosts
-    }
-
-    fn has_lines(&self) -> bool {
-        matches!(
-            self.field.kind,
-            FieldKind::Lines | FieldKind::Json | FieldKind::Pairs(_)
-        )
-    }
-}
-
-/// The result of a dry run: a schedule's next times, or the items that a bulk operation would affect.
-#[derive(Default)]
-struct DryRunPreview {
-    upcoming: Vec<NextOccurrence>,
-    /// For a schedule that runs after other schedules, a description of when it would run.
-    after: Option<String>,
-    warnings: Vec<Warning>,
-    operation: Option<Operation>,
-}
-
-impl DryRunPreview {
-    fn read(reply: &Reply) -> Result<Self, PageError> {
-        if let Ok(operation) = read::<Operation>(reply) {
-            let warnings = at(&read::<Json>(reply)?, "/warnings").and_then(|it| it.parse().ok());
-            return Ok(Self {
-                operation: Some(operation),
-                warnings: warnings.unwrap_or_default(),
-                ..Self::default()
-            });
-        }
-        let schedule: Schedule = read(reply)?;
-        let status = schedule.status.unwrap_or_default();
-        Ok(Self {
-            after: schedule
-                .after_schedules
-                .map(|parents| crate::words::after(&parents, schedule.run_if)),
-            upcoming: status.upcoming,
-            warnings: status.warnings,
-            operation: None,
-        })
-    }
+/// Why a form is shown.
+enum Outcome {
+    /// Nothing has been saved or checked.
+    Unchanged,
+    Tried(Box<DryRunPreview>),
+    Rejected(Box<Problem>),
+    /// A channel was saved, but has this fault.
+    ChannelFault(String),
 }
 
 #[derive(Template)]
@@ -212,6 +138,18 @@ struct FormPage<'a> {
     key: &'a str,
     problem: Option<Problem>,
     tried: Option<DryRunPreview>,
+    /// Whether the form is for a new object, and has not been submitted yet.
+    is_blank: bool,
+    /// The controls and the preview of a schedule's rule.
+    rule: Option<RuleControls>,
+    preview: Option<RulePreview>,
+    /// The channels that the tenant's own settings notify about this schedule.
+    tenant_channels: Option<String>,
+    may_add_host: bool,
+    is_channel: bool,
+    /// The name of the channel that this form has saved, and what is wrong with it.
+    saved: &'a str,
+    channel_fault: Option<String>,
 }
 
 impl FormPage<'_> {
@@ -219,33 +157,50 @@ impl FormPage<'_> {
         self.inputs.iter().any(|it| it.field.starts_advanced)
     }
 
-    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or the schedule's rule or program.
+    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or a part of the schedule's command.
     fn opens_advanced(&self) -> bool {
         let inputs = self
             .inputs
             .iter()
             .skip_while(|it| !it.field.starts_advanced);
         inputs.filter(|it| it.field.place != "reason").any(|it| {
-            let is_essential = it.field.is_rule()
-                || ["/after_schedules", "/command/argv"].contains(&it.field.place);
+            let is_essential = it.field.place.starts_with("/command/");
             !it.error.is_empty() || it.value != it.before || (is_essential && !it.value.is_empty())
         })
     }
 
-    /// Whether the form shows the preview of a schedule, so that its confirm button will save that schedule.
-    fn saves(&self) -> bool {
-        let is_known = |tried: &DryRunPreview| tried.operation.is_none();
-        self.action.is_tried && self.tried.as_ref().is_some_and(is_known)
+    fn needs_host(&self) -> bool {
+        self.tried.as_ref().is_some_and(|tried| tried.needs_host)
+    }
+
+    /// The number in the id of the host's input.
+    fn host_number(&self) -> usize {
+        let mut inputs = self.inputs.iter();
+        let place = inputs.position(|it| it.field.kind == FieldKind::Host);
+        place.unwrap_or_default() + 1
+    }
+
+    fn rule_error(&self) -> Option<String> {
+        Some(self.rule.as_ref()?.error()?.detail)
+    }
+
+    /// After a conflict, the rule that somebody else may have saved. Its own input can be hidden.
+    fn overwritten_rule(&self) -> Option<String> {
+        self.problem.as_ref().filter(|it| it.status == 412)?;
+        let mut rules = self.inputs.iter().filter(|it| it.field.is_rule());
+        let stored = rules.find(|it| it.is_news && !it.before.is_empty())?;
+        Some(stored.before.clone())
     }
 
     fn has_wrong_inputs(&self) -> bool {
-        self.inputs.iter().any(|input| !input.error.is_empty())
+        self.rule_error().is_some() || self.inputs.iter().any(|input| !input.error.is_empty())
     }
 
     /// The errors that belong to none of the form's fields.
     fn elsewhere(&self) -> Vec<&FieldError> {
         let errors = self.problem.iter().flat_map(|problem| &problem.errors);
         errors
+            .filter(|error| error.pointer != rule::WHEN)
             .filter(|error| {
                 self.inputs
                     .iter()
@@ -378,7 +333,11 @@ impl<'a> ActionContext<'a> {
                 .visitor
                 .param(&format!("{OFFERED}{}", field.place))
                 .filter(|_| field.kind == FieldKind::Number);
-            let begin = offered.map_or_else(|| field.text_of(&self.begin), str::to_owned);
+            let is_new = self.begin.is_null();
+            let initial = rule::initial(field.place).filter(|_| is_new && sent.is_none());
+            let begin = offered
+                .or(initial)
+                .map_or_else(|| field.text_of(&self.begin), str::to_owned);
             let typed = sent.and_then(|sent| sent.text(field));
             let before = sent
                 .and_then(|sent| sent.get(&format!("{BEFORE}{}", field.place)))
@@ -395,6 +354,7 @@ impl<'a> ActionContext<'a> {
                 value,
                 before: now,
                 is_news,
+                is_new,
                 suggestions: None,
                 error: String::new(),
             };
@@ -420,49 +380,17 @@ impl<'a> ActionContext<'a> {
         }
     }
 
-    async fn suggestions(&self, field: &FormField) -> Option<Vec<String>> {
-        let (call, path, name) = match field.place {
-            // The page's script adds the browser's time zones.
-            "/rule/time_zone" => return Some(vec!["UTC".to_owned()]),
-            "/duration" => return Some(["1h", "8h", "1d", "7d"].map(str::to_owned).into()),
-            "/queue" => ("listQueues", "/v1/queues".to_owned(), "/queue"),
-            "/command/host" => {
-                let tenant = encoded(self.visitor.param("tenant")?);
-                ("listHosts", format!("/v1/tenants/{tenant}/hosts"), "/host")
-            }
-            "/notify/channels" => {
-                let tenant = encoded(self.visitor.param("tenant")?);
-                (
-                    "listChannels",
-                    format!("/v1/tenants/{tenant}/channels"),
-                    "/channel",
-                )
-            }
-            _ => return None,
-        };
-        if !self.visitor.may(call) {
-            return None;
-        }
-        let page: Page<Json> = self
-            .visitor
-            .try_get(&path, &[("page_size", SUGGESTIONS)])
-            .await?;
-        let names = page
-            .items
-            .iter()
-            .filter_map(|it| at(it, name)?.parse::<String>().ok());
-        Some(names.filter(|name| !name.starts_with("sys.")).collect())
-    }
-
     async fn draw(
         &self,
         f: &Layout,
         sent: Option<&FormValues>,
-        told: Result<Option<DryRunPreview>, Problem>,
+        outcome: Outcome,
     ) -> Result<Reply, PageError> {
-        let (tried, problem) = match told {
-            Ok(tried) => (tried, None),
-            Err(problem) => (None, Some(problem)),
+        let (mut tried, problem, channel_fault) = match outcome {
+            Outcome::Unchanged => (None, None, None),
+            Outcome::Tried(tried) => (Some(*tried), None, None),
+            Outcome::Rejected(problem) => (None, Some(*problem), None),
+            Outcome::ChannelFault(fault) => (None, None, Some(fault)),
         };
         let revision =
             at(&self.present, "/revision").and_then(|json| serde_json::from_str(json.text()).ok());
@@ -470,12 +398,30 @@ impl<'a> ActionContext<'a> {
         for input in &mut inputs {
             input.suggestions = self.suggestions(input.field).await;
         }
+        let rule = self.has_rule().then(|| self.controls(&inputs, sent));
+        let mut preview = None;
+        if let Some(controls) = &rule {
+            let values = inputs.iter();
+            let values = values.map(|it| (it.field.place.to_owned(), it.value.clone()));
+            let values = FormValues(values.collect());
+            let shown = self.preview_rule(&values, controls).await;
+            if let Some(tried) = &mut tried {
+                tried.warnings.retain(|it| !shown.warnings.contains(it));
+            }
+            // A rejected form shows each error at its input.
+            preview = Some(shown).filter(|it| it.error.is_empty() || problem.is_none());
+        }
+        let saved = match channel_fault {
+            Some(_) => "/channel",
+            None => channel::SAVED,
+        };
         let chosen = sent.and_then(|sent| sent.get(job_type::JOB_TYPE));
         let has_choice = inputs.iter().any(|it| it.field.kind == FieldKind::Host);
         let deleted = match self.action.call {
             "deleteSchedule" => self.visitor.try_get(&self.target.path, &[]).await,
             _ => None,
         };
+        let tenant_channels = self.tenant_channels().await;
         let deletion_warning = deleted.as_ref().and_then(declared::deletion_warning);
         render(&FormPage {
             f,
@@ -497,6 +443,14 @@ impl<'a> ActionContext<'a> {
             key: self.visitor.name(),
             problem,
             tried,
+            is_blank: sent.is_none() && self.begin.is_null(),
+            rule,
+            preview,
+            tenant_channels,
+            may_add_host: self.visitor.may("createInvitation"),
+            is_channel: self.is_channel(),
+            saved: sent.and_then(|sent| sent.get(saved)).unwrap_or_default(),
+            channel_fault,
         })
     }
 }
@@ -527,31 +481,57 @@ async fn earlier(visitor: &RequestContext, schedule: &str) -> Result<Json, PageE
 pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let doing = ActionContext::new(visitor).await?;
     let f = Layout::new(visitor, "", doing.verb()).await.every(0);
-    doing.draw(&f, None, Ok(None)).await
+    doing.draw(&f, None, Outcome::Unchanged).await
 }
 
 /// Handles a submitted form.
 pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError> {
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
+        "/sign-in/link" => return session::link::confirm(visitor).await,
+        path if path.starts_with("/people/") => return people::page(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,
         "/do/subscription" => return subscription::posted(visitor).await,
         "/hosts/new" => return new_host::page(visitor).await,
         "/do/selected" => return selection::posted(visitor).await,
         _ => {}
     }
+    Box::pin(submit(visitor)).await
+}
+
+/// Handles the submitted form of an action.
+async fn submit(visitor: &RequestContext) -> Result<Reply, PageError> {
     let doing = ActionContext::new(visitor).await?;
-    let sent = FormValues::of(visitor.body());
+    let mut sent = FormValues::of(visitor.body());
     doing.check_entered(&sent)?;
+    doing.translate_rule(&mut sent);
+    doing.keep_own_fields(&mut sent);
+    if sent.get(TRY) == Some(ONLY_RULE)
+        && let Some(controls) = RuleControls::sent(&sent)
+    {
+        return render(&doing.preview_rule(&sent, &controls).await);
+    }
     let is_trial = sent.get(TRY).is_some();
-    let told = match doing.send(&sent, is_trial).await {
-        Ok(reply) if !is_trial => return Ok(redirect_to(&doing.next(&reply))),
-        Ok(_) if !doing.action.is_tried => Ok(None),
-        Ok(reply) => Ok(Some(DryRunPreview::read(&reply)?)),
-        Err(problem) if problem.status == 401 => return Err(PageError::Problem(Box::new(problem))),
-        Err(problem) => Err(problem),
+    let question = match is_trial {
+        true => None,
+        false => doing.ask_for_host(&sent).await,
+    };
+    let outcome = match question {
+        Some(tried) => Outcome::Tried(Box::new(tried)),
+        None => match doing.send(&sent, is_trial).await {
+            Ok(reply) if !is_trial => match doing.check_channel(&sent, &reply).await {
+                Some(fault) => Outcome::ChannelFault(fault),
+                None => return Ok(redirect_to(&doing.next(&sent, &reply))),
+            },
+            Ok(_) if !doing.action.is_tried => Outcome::Unchanged,
+            Ok(reply) => Outcome::Tried(Box::new(DryRunPreview::read(&reply)?)),
+            Err(problem) if problem.status == 401 => {
+                return Err(PageError::Problem(Box::new(problem)));
+            }
+            Err(problem) => Outcome::Rejected(Box::new(problem)),
+        },
     };
     let f = Layout::new(visitor, "", doing.verb()).await.every(0);
     // Show the form again with the submitted values.
-    doing.draw(&f, Some(&sent), told).await
+    doing.draw(&f, Some(&sent), outcome).await
 }

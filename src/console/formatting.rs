@@ -29,7 +29,18 @@ pub(crate) fn is_local(address: &str) -> bool {
     address.starts_with('/') && !address.starts_with("//") && address.bytes().all(is_plain)
 }
 
-/// Displays a timestamp as the time of day plus a relative time, or as date and time if it is at least a day away.
+/// Formats a time in UTC like `2027-03-01 09:00:00`, which is the console's only format for a date and time.
+pub(crate) fn utc(at: Timestamp) -> String {
+    let text = at.to_rfc3339();
+    text.get(..19).unwrap_or_default().replace('T', " ")
+}
+
+/// An element that the page's script shows in the chosen time zone.
+pub(crate) fn time_element(at: Timestamp) -> String {
+    format!("<time datetime=\"{}\">{}</time>", at.to_rfc3339(), utc(at))
+}
+
+/// Displays a timestamp, and also a relative time if it is less than a day away.
 pub(crate) struct TimeDisplay {
     pub(crate) at: Timestamp,
     pub(crate) now: Timestamp,
@@ -39,25 +50,16 @@ impl HtmlSafe for TimeDisplay {}
 
 impl fmt::Display for TimeDisplay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.at.to_rfc3339();
-        let (date, time) = text.split_at(text.len().min(10));
-        let time = time.get(1..9).unwrap_or_default();
         let (distance, is_past) = match self.at <= self.now {
             true => (self.now.since(self.at), true),
             false => (self.at.since(self.now), false),
         };
-        write!(f, "<time datetime=\"{text}\" title=\"{date} {time} UTC\">")?;
-        match distance >= Millis::days(1) {
-            true => write!(f, "{date} {}</time>", time.get(..5).unwrap_or_default()),
-            false => {
-                let ms = self.at.millis();
-                write!(
-                    f,
-                    "{time}</time> <small data-at=\"{ms}\">{}</small>",
-                    RelativeTime(distance, is_past)
-                )
-            }
+        f.write_str(&time_element(self.at))?;
+        if distance >= Millis::days(1) {
+            return Ok(());
         }
+        let (ms, relative) = (self.at.millis(), RelativeTime(distance, is_past));
+        write!(f, " <small data-at=\"{ms}\">{relative}</small>")
     }
 }
 
@@ -87,21 +89,62 @@ pub(crate) fn split_commands(mut text: &str) -> Vec<&str> {
     parts
 }
 
-/// Rewrites timestamps into the console's format. Do not use it for a message that can quote users, such as an error or
-/// the reason for a pause.
-pub(crate) fn prose(text: &str) -> String {
-    let word = |word: &str| {
-        let (timestamp, rest) = word.split_at(word.find('Z')? + 1);
-        Timestamp::parse_rfc3339(timestamp)?;
-        Some(format!(
-            "{} UTC{rest}",
-            timestamp.get(..19)?.replace('T', " ")
-        ))
-    };
-    let words = text.split_inclusive(' ');
-    words
-        .map(|it| word(it).unwrap_or_else(|| it.to_owned()))
-        .collect()
+/// Displays a text from the API with its timestamps in the console's format.
+pub(crate) struct Prose(String);
+
+impl Prose {
+    /// Use this only for a text that quotes no user.
+    pub(crate) fn of(text: &str) -> Self {
+        let instant = |word: &str| {
+            let (timestamp, rest) = word.split_at(word.find('Z')? + 1);
+            let time = time_element(Timestamp::parse_rfc3339(timestamp)?);
+            Some(format!("{time}{}", HtmlEscaped(rest)))
+        };
+        let local = |word: &str| {
+            let (time, rest) = word.split_at_checked(19)?;
+            let time = utc(Timestamp::parse_rfc3339(&format!("{time}Z"))?);
+            let rest = rest.split_once(']').map_or(rest, |(_, end)| end);
+            Some(format!("{time}{}", HtmlEscaped(rest)))
+        };
+        let word = |word: &str| {
+            let time = instant(word).or_else(|| local(word));
+            time.unwrap_or_else(|| HtmlEscaped(word).to_string())
+        };
+        Self(text.split_inclusive([' ', '\n']).map(word).collect())
+    }
+
+    /// For a message that can quote an error or the reason for a pause. These follow a colon, and stay as they were written.
+    pub(crate) fn of_message(text: &str) -> Self {
+        let (own, quoted) = text.split_at(text.find(": ").unwrap_or(text.len()));
+        Self(format!("{}{}", Self::of(own), HtmlEscaped(quoted)))
+    }
+
+    pub(crate) fn verbatim(text: &str) -> Self {
+        Self(HtmlEscaped(text).to_string())
+    }
+
+    /// Also shows `punctual` commands as code.
+    pub(crate) fn of_advice(text: &str) -> Self {
+        let part = |(place, part): (usize, &str)| match place % 2 {
+            0 => Self::of(part).0,
+            _ => format!("<code>{}</code>", HtmlEscaped(part)),
+        };
+        Self(
+            split_commands(text)
+                .into_iter()
+                .enumerate()
+                .map(part)
+                .collect(),
+        )
+    }
+}
+
+impl HtmlSafe for Prose {}
+
+impl fmt::Display for Prose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
 }
 
 /// Displays a relative time, such as `in 20 s` or `3 m ago`. The flag is true for the past.

@@ -66,6 +66,13 @@ impl JobReport {
         report.0.insert(0, ("", ReportSection::Headline(headline)));
         report
     }
+
+    /// Keeps only the headline and the texts.
+    pub(crate) fn without_json(mut self) -> Self {
+        self.0
+            .retain(|(_, it)| !matches!(it, ReportSection::Json(_)));
+        self
+    }
 }
 
 impl HtmlSafe for JobReport {}

@@ -85,7 +85,7 @@ impl FormField {
             let events: Vec<String> = json.parse().unwrap_or_default();
             return event_list(events.iter().map(String::as_str));
         }
-        if self.kind == FieldKind::List {
+        if matches!(self.kind, FieldKind::List | FieldKind::Channels) {
             let items: Vec<Json> = json.parse().unwrap_or_default();
             let items = items.iter().map(|item| item.text().trim_matches('"'));
             return items.collect::<Vec<_>>().join(", ");
@@ -104,7 +104,10 @@ impl FormField {
         if let FieldKind::Pairs(separator) = self.kind {
             return pairs(text, separator, self.place == VARIABLES);
         }
-        if matches!(self.kind, FieldKind::List | FieldKind::Events) {
+        if matches!(
+            self.kind,
+            FieldKind::List | FieldKind::Events | FieldKind::Channels
+        ) {
             let words = text.split([',', ' ']).filter(|word| !word.is_empty());
             let is_status = self.place.starts_with("/http/");
             let item = |word: &str| match word.parse::<u16>() {

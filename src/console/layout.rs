@@ -10,9 +10,9 @@ use punctual_wire::v1::Token;
 use punctual_wire::{ExecutionState, Instant, Json};
 
 use crate::actions::{self, Action};
-use crate::formatting::{self, HtmlEscaped, StatusBadge, TimeDisplay, encoded};
+use crate::formatting::{self, HtmlEscaped, Prose, StatusBadge, TimeDisplay, encoded};
 use crate::job_report::JobReport;
-use crate::navigation::{Tenants, allowed_pages, list_address};
+use crate::navigation::{Tenants, allowed_pages, list_address, unused_pages};
 use crate::visitor::RequestContext;
 
 /// The data for a page's header, menu and footer, with formatting helpers for its template.
@@ -25,6 +25,8 @@ pub(crate) struct Layout {
     pub(crate) tenants: Tenants,
     /// The paths of the pages that the menu offers.
     pub(crate) pages: Vec<&'static str>,
+    /// The paths of the pages that the menu folds away, because they have no content.
+    pub(crate) unused: Vec<&'static str>,
     /// The current URL's filters, as a query string for links to other tenants' lists.
     pub(crate) filters: String,
     pub(crate) cluster: String,
@@ -62,9 +64,12 @@ impl Layout {
             false => Tenants::of(visitor).await,
         };
         let bare = Self::bare(visitor, title);
+        let tenant = tenants.select(&bare.tenant);
+        let unused = Box::pin(unused_pages(visitor, &tenants, &tenant)).await;
         Self {
             place,
-            tenant: tenants.select(&bare.tenant),
+            tenant,
+            unused,
             tenants,
             pages: allowed_pages(visitor),
             who: own.map(|token| token.parent.unwrap_or(token.token)),
@@ -89,6 +94,7 @@ impl Layout {
                 .to_owned(),
             tenants: Tenants::default(),
             pages: Vec::new(),
+            unused: Vec::new(),
             filters: visitor.filters(),
             cluster: visitor.cluster().to_owned(),
             version: visitor.version(),
@@ -159,8 +165,12 @@ impl Layout {
         formatting::local(text)
     }
 
-    pub(crate) fn prose(&self, text: &str) -> String {
-        formatting::prose(text)
+    pub(crate) fn prose(&self, text: &str) -> Prose {
+        Prose::of(text)
+    }
+
+    pub(crate) fn message(&self, text: &str) -> Prose {
+        Prose::of_message(text)
     }
 
     pub(crate) fn number(&self, number: &u64) -> String {

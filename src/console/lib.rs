@@ -43,11 +43,14 @@ use crate::visitor::{PageError, RequestContext};
 const STYLE: &str = concat!(
     include_str!("assets/console.css"),
     include_str!("assets/batches.css"),
+    include_str!("assets/forms.css"),
     include_str!("assets/timeline.css"),
     include_str!("assets/icons.css")
 );
 const SCRIPT: &str = concat!(
+    include_str!("assets/times.js"),
     include_str!("assets/console.js"),
+    include_str!("assets/forms.js"),
     include_str!("assets/sign-in.js"),
     include_str!("assets/execution.js")
 );
@@ -68,6 +71,7 @@ const PATH_PREFIXES: &[&str] = &[
     "forecast",
     "hosts",
     "operations",
+    "people",
     "plans",
     "problems",
     "queues",
@@ -126,9 +130,14 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
     if visitor.method() == "HEAD" {
         reply.body = bytes::Bytes::new();
     }
+    // A sign-in link's secret must be in no `Referer`. With `no-referrer`, the browser would also hide its form's `Origin`.
+    let referrers = match visitor.path().contains(punctual_api::invitations::PREFIX) {
+        true => "strict-origin",
+        false => "same-origin",
+    };
     reply
         .with("content-security-policy", POLICY)
-        .with("referrer-policy", "same-origin")
+        .with("referrer-policy", referrers)
         .with("cache-control", "private, no-store")
 }
 

@@ -5,7 +5,7 @@
 //! tenants.
 
 use bytes::Bytes;
-use punctual_wire::{Page, Tenant};
+use punctual_wire::{Json, Page, Tenant};
 
 use crate::formatting::encoded;
 use crate::layout::Layout;
@@ -54,6 +54,7 @@ const MENU: &[(&str, &[MenuEntry])] = &[
     (
         "Admin",
         &[
+            ("people", "People", "listTokens"),
             ("tenants", "Tenants", "listTenants"),
             ("channels", "Channels", "listChannels"),
             ("cluster", "Cluster", "getCluster"),
@@ -62,6 +63,16 @@ const MENU: &[(&str, &[MenuEntry])] = &[
         ],
     ),
 ];
+/// The pages that fold away while they are empty, each with the id of the API route that lists its content.
+const FOLDING: [(&str, &str); 5] = [
+    ("batches", "listBatches"),
+    ("dead-letters", "listDeadLetters"),
+    ("operations", "listOperations"),
+    ("plans", "listPlans"),
+    ("drift", "listDrift"),
+];
+/// Maximum number of tenants that are searched for a page's content. With more, the page does not fold away.
+const FOLDING_TENANTS: usize = 3;
 /// Maximum number of tenants in the selector, and on one page of a list across tenants.
 pub(crate) const TENANTS: &str = "50";
 
@@ -117,19 +128,80 @@ pub(crate) fn allowed_pages(visitor: &RequestContext) -> Vec<&'static str> {
     allowed.map(|(path, ..)| *path).collect()
 }
 
+/// The paths of the menu's pages that have no content in `tenant` or, if that is empty, in any of `tenants`.
+pub(crate) async fn unused_pages(
+    visitor: &RequestContext,
+    tenants: &Tenants,
+    tenant: &str,
+) -> Vec<&'static str> {
+    let mut unused = vec!["docs"];
+    if visitor.is_refresh() {
+        return unused;
+    }
+    if tenants.names.len() == 1 {
+        unused.push("tenants");
+    }
+    let shown = match tenant {
+        "" => tenants.names.clone(),
+        _ => vec![tenant.to_owned()],
+    };
+    'pages: for (page, call) in FOLDING {
+        let mut paths = vec![format!("/v1/{page}")];
+        if LISTS.contains(&page) {
+            let is_allowed = |it: &String| visitor.may_in(call, Some(it.as_str()));
+            if shown.len() > FOLDING_TENANTS || !shown.iter().all(is_allowed) {
+                continue;
+            }
+            let path = |it: &String| format!("/v1/tenants/{}/{page}", encoded(it));
+            paths = shown.iter().map(path).collect();
+        } else if !visitor.may(call) {
+            continue;
+        }
+        for path in &paths {
+            if !is_empty(visitor, path).await {
+                continue 'pages;
+            }
+        }
+        unused.push(page);
+    }
+    unused
+}
+
+/// Whether the list at `path` is known to be empty. The read is stale, so that the menu also works without a leader.
+async fn is_empty(visitor: &RequestContext, path: &str) -> bool {
+    let query = [("page_size", "1"), ("consistency", "stale")];
+    let reply = visitor.call("GET", path, &query, &[], Bytes::new()).await;
+    read::<Page<Json>>(&reply).is_ok_and(|page| page.items.is_empty() && page.next_cursor.is_none())
+}
+
 impl Layout {
-    pub(crate) fn menu(&self) -> Vec<(&'static str, Vec<Link>)> {
+    /// The links to those of `pages` that are folded away, or to those that are not. The current page never is.
+    fn links(&self, pages: &[MenuEntry], is_folded: bool) -> Vec<Link> {
+        let is_wanted = |(path, title, _): &&MenuEntry| {
+            let folds = self.unused.contains(path) && *title != self.place;
+            self.pages.contains(path) && folds == is_folded
+        };
         let link = |(path, title, _): &MenuEntry| Link {
             address: self.address_in(&self.tenant, path),
             title: (*title).to_owned(),
             is_current: *title == self.place,
         };
+        pages.iter().filter(is_wanted).map(link).collect()
+    }
+
+    pub(crate) fn menu(&self) -> Vec<(&'static str, Vec<Link>)> {
         let group = |(heading, pages): &(&'static str, &[MenuEntry])| {
-            let allowed = pages.iter().filter(|(path, ..)| self.pages.contains(path));
-            let links: Vec<_> = allowed.map(link).collect();
+            let links = self.links(pages, false);
             (!links.is_empty()).then_some((*heading, links))
         };
         MENU.iter().filter_map(group).collect()
+    }
+
+    pub(crate) fn folded_menu(&self) -> Vec<Link> {
+        let groups = MENU.iter();
+        groups
+            .flat_map(|(_, pages)| self.links(pages, true))
+            .collect()
     }
 
     /// The tenant selector's links. They lead to the same overview or filtered list in each tenant, or from other pages

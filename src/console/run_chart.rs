@@ -8,7 +8,7 @@ use punctual_base::width;
 use punctual_wire::LastOutcome;
 use punctual_wire::v1::{Execution, OccurrenceRecord};
 
-use crate::formatting::{StatusBadge, encoded, measured};
+use crate::formatting::{StatusBadge, encoded, measured, time_element, utc};
 
 /// Maximum number of runs in a chart.
 pub(crate) const RUNS: usize = 50;
@@ -121,12 +121,6 @@ impl RunChart {
     }
 }
 
-/// Formats a time like `2027-03-01 09:00:00`.
-fn label(at: Timestamp) -> String {
-    let text = at.to_rfc3339();
-    text.get(..19).unwrap_or_default().replace('T', " ")
-}
-
 impl HtmlSafe for RunChart {}
 
 impl fmt::Display for RunChart {
@@ -170,7 +164,7 @@ impl fmt::Display for RunChart {
                 .map(|address| format!(" href=\"{address}\" tabindex=\"-1\""));
             let (link, at, y) = (
                 link.unwrap_or_default(),
-                label(run.finished_at),
+                utc(run.finished_at),
                 BASELINE - height,
             );
             write!(
@@ -192,9 +186,9 @@ impl fmt::Display for RunChart {
         };
         write!(
             f,
-            "</svg><figcaption><span>{legend}</span><span>{} to {} UTC</span></figcaption></figure>",
-            label(first.finished_at),
-            label(last.finished_at)
+            "</svg><figcaption><span>{legend}</span><span>{} to {}</span></figcaption></figure>",
+            time_element(first.finished_at),
+            time_element(last.finished_at)
         )
     }
 }

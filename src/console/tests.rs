@@ -8,7 +8,7 @@ use punctual_validate::problem::Code;
 use punctual_wire::Json;
 
 use crate::actions::{Action, FieldKind, InitialValues};
-use crate::formatting::{self, StatusBadge, TimeDisplay};
+use crate::formatting::{self, Prose, StatusBadge, TimeDisplay};
 use crate::visitor::is_leaderless;
 
 fn json(text: &str) -> Json {
@@ -33,23 +33,30 @@ fn json_keeps_numbers_texts_and_order_on_several_lines() {
 }
 
 #[test]
-fn nearby_times_are_relative_and_others_show_the_date() {
+fn times_have_one_format_and_nearby_ones_are_also_relative() {
     let now = Timestamp::from_millis(1_797_955_200_000);
     let shown = |at| TimeDisplay { at, now }.to_string();
     let soon = shown(now.plus(Millis::secs(75)));
     assert!(
-        soon.contains("16:01:15</time>") && soon.contains("in 1 m"),
+        soon.contains(">2026-12-22 16:01:15</time>") && soon.contains("in 1 m"),
         "{soon}"
     );
     assert!(shown(now.minus(Millis::hours(3))).contains("3 h ago"));
-    assert!(shown(now.plus(Millis::days(2))).contains(">2026-12-24 16:00</time>"));
+    assert!(shown(now.plus(Millis::days(2))).contains(">2026-12-24 16:00:00</time>"));
     assert_eq!(
         formatting::local("2026-12-23T02:30:00+01:00[Europe/Berlin]"),
         "Wed 2026-12-23 02:30:00"
     );
     assert_eq!(
-        formatting::prose("Zoë's since 2026-12-26T11:57:00.047Z, as attempt 3"),
-        "Zoë's since 2026-12-26 11:57:00 UTC, as attempt 3"
+        Prose::of_message(
+            "<Zoë> since 2026-12-26T11:57:00.047Z, it said: 2026-12-26T11:57:00.047Z"
+        )
+        .to_string(),
+        "&lt;Zoë&gt; since <time datetime=\"2026-12-26T11:57:00.047Z\">2026-12-26 11:57:00</time>, it said: 2026-12-26T11:57:00.047Z"
+    );
+    assert_eq!(
+        Prose::of("at 2027-03-28T03:00:00+02:00[Europe/Zurich].").to_string(),
+        "at 2027-03-28 03:00:00."
     );
     let lengths = [7, 1_940, 200_000, 7_260_000].map(formatting::measured);
     assert_eq!(lengths, ["7 ms", "1.9 s", "3 m 20 s", "2 h 1 m"]);

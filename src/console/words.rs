@@ -1,6 +1,60 @@
 //! Translates the API's identifiers for reasons, policies, actions and health checks into plain English.
 
-use punctual_wire::RunIf;
+use punctual_wire::{RunIf, Warning};
+
+use crate::formatting::Prose;
+
+/// How the API's warning about a command without any worker starts its advice.
+const NAME_A_HOST: &str = "name a host with --host";
+/// The phrases of the API's warnings that name flags or JSON fields, and the same advice for the schedule's form.
+const CONTROLS: [(&str, &str); 15] = [
+    (NAME_A_HOST, "edit the schedule and choose a Host"),
+    ("add --user", "fill in User"),
+    (
+        "choose a shell with --env SHELL=/bin/bash",
+        "add SHELL=/bin/bash to Variables, under Advanced",
+    ),
+    (
+        "write the job with --command, or set --kind command",
+        "choose Command under “What to run”",
+    ),
+    (
+        "raise --start-timeout",
+        "raise “Start timeout”, under Advanced",
+    ),
+    (
+        "long_history (--long-history)",
+        "“Long history”, under Advanced,",
+    ),
+    ("lower retry.max_attempts", "lower “Maximum attempts”"),
+    ("parents_within", "“Parents within”"),
+    (
+        "every month, write L",
+        "every month, choose “Every month” and “Last day”",
+    ),
+    ("use an `every` rule", "choose Interval"),
+    (" (dst_gap)", ""),
+    ("; dst_overlap chooses when the rule fires", ""),
+    ("notify.channels: ", ""),
+    ("notify.http.url: ", "Notification URL: "),
+    ("http.url: ", "URL: "),
+];
+
+/// A warning about a schedule, with the form's controls in place of flags and JSON fields.
+pub(crate) fn warning(warning: &Warning) -> Prose {
+    let replaced = |text: String, (flag, control): &(&str, &str)| text.replace(flag, control);
+    Prose::of_advice(&CONTROLS.iter().fold(warning.detail.clone(), replaced))
+}
+
+/// Whether a warning says that choosing a host would let a command run.
+pub(crate) fn asks_for_host(warning: &Warning) -> bool {
+    warning.code == "no_command_worker" && warning.detail.contains(NAME_A_HOST)
+}
+
+/// A rule's description already names its time zone, so the warning that it has the default one adds nothing.
+pub(crate) fn is_worth_showing(warning: &Warning) -> bool {
+    warning.code != "no_time_zone"
+}
 
 /// Why an execution finished, or why a run was skipped.
 pub(crate) fn reason(id: &str) -> String {

@@ -114,6 +114,15 @@ impl HttpWorker for HttpJobRunner {
     fn check_channel(&self, tenant: &str, channel: &Channel) -> Vec<Warning> {
         channels::check(&self.handler(), tenant, channel)
     }
+
+    fn check_channel_address<'a>(
+        &'a self,
+        tenant: &'a str,
+        channel: &'a Channel,
+    ) -> BoxFuture<'a, Option<Warning>> {
+        let handler = self.handler();
+        Box::pin(async move { channels::check_address(&handler, tenant, channel).await })
+    }
 }
 
 impl HttpJobRunner {

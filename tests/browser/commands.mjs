@@ -16,6 +16,8 @@ export async function commands({ base, headers, api, visitor, says, press, pictu
 
   await page.goto(`${base}/do/createSchedule?tenant=default`);
   assert(!await field('Payload').isVisible() && !await field('URL').isVisible());
+  await field('Cron').check();
+  await page.locator('summary', { hasText: 'Advanced' }).click();
   const typed = { Name: 'dump', 'Cron expression': '0 2 1 1 *', 'Shell command': 'pg_dump shop', User: 'postgres', Variables: 'A=1\nB=2' };
   for (const [label, text] of Object.entries(typed)) await field(label).fill(text);
   await field('Host').selectOption('db1');

@@ -47,6 +47,7 @@ if (pictures) {
   await picture('execution', `/t/default/executions/${failed}`);
   await picture('schedule', '/t/default/schedules/invoices');
   await picture('chain', '/t/default/schedules/rotate-logs');
+  await picture('form', '/do/patchSchedule?tenant=default&schedule=db-backup', { height: 1000 });
   await picture('schedules', '/schedules?order=failing');
 }
 

@@ -32,12 +32,14 @@ export async function onCall({ base, api, punctual, visitor, says, press, token 
   assert.deepEqual([menu.length, menu.filter(([, status]) => status !== 200)], [14, []]);
 
   const mail = await smtpServer();
-  for (const result of ['The channel was created', 'a channel with this name exists']) {
+  for (const result of ['The test message was delivered', 'a channel with this name exists']) {
     await follow('Channels');
     await follow('New channel');
+    await field('Type').selectOption('slack');
+    assert(await field('URL').isVisible() && !await field('From').isVisible() && !await field('Key').isVisible());
     await field('Type').selectOption('email');
     await fill({ Name: 'night', URL: mail.url, From: 'punctual@example.com', To: 'night@example.com' });
-    await press(page, 'New channel');
+    await press(page, 'Save and test');
     await says(page, result);
   }
   await follow('Back');
@@ -51,12 +53,12 @@ export async function onCall({ base, api, punctual, visitor, says, press, token 
   await page.goto(base + form);
   await field('Job for my workers').check();
   assert(!await field('Maximum attempts').isVisible());
-  for (const [label, offered] of [['Queue', 'invoices'], ['Time zone', 'Europe/Berlin'], ['Notification channels', 'night']]) {
-    assert((await field(label).evaluate(it => [...it.list.options].map(option => option.value))).includes(offered), label);
-  }
-  await page.getByText('Advanced').click();
+  assert((await field('Queue').evaluate(it => [...it.list.options].map(option => option.value))).includes('invoices'));
+  await field('Time zone').selectOption('UTC');
+  for (const label of ['Cron', 'night']) await field(label).check();
+  await page.locator('summary', { hasText: 'Advanced' }).click();
   await fill({
-    Name: 'ledger.sync', 'Cron expression': '0 3 1 1 *', 'Time zone': 'UTC', Queue: 'ledger', 'Notification channels': 'night', 'Other events': 'running_longer_than:1h',
+    Name: 'ledger.sync', 'Cron expression': '0 3 1 1 *', Queue: 'ledger', 'Other events': 'running_longer_than:1h',
     'Maximum attempts': '1', 'Notify after failures': '2', Description: 'Copies the ledger.\nOwned by billing.',
   });
   for (const event of ['problem', 'attempt failed']) await field(event).check();

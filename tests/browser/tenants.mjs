@@ -11,6 +11,7 @@ export async function tenants({ punctual, visitor, says, press, pictures }) {
 
   const token = punctual('token', 'create', 'team', '--role', 'operator', '--role', 'producer', '--for-tenant', 'billing', '--payloads');
   const team = await visitor({ javaScriptEnabled: false }, token);
+  await team.locator('nav summary').click();
   for (const [name, text] of [['Dead letters', 'No dead letters'], ['Executions', 'charge-42'], ['Schedules', 'invoice-customer-42']]) {
     await follow(team, name);
     await says(team, text);
@@ -18,7 +19,8 @@ export async function tenants({ punctual, visitor, says, press, pictures }) {
   }
   await follow(team, 'New schedule');
   await team.getByLabel('Job for my workers').check();
-  for (const [label, text] of [['Cron expression', '61 * * * *'], ['Time zone', 'Europe/Nowhere'], ['Payload', '{']]) {
+  await team.getByLabel('Cron', { exact: true }).check();
+  for (const [label, text] of [['Cron expression', '61 * * * *'], ['Name', 'Not a name'], ['Payload', '{']]) {
     await team.getByLabel(label, { exact: true }).fill(text);
   }
   await press(team, 'Preview');

@@ -26,7 +26,7 @@ impl Browser {
 
     /// Submits a form that must succeed, and returns the address that it leads to.
     #[track_caller]
-    fn submits(&self, form: &str, fields: &[(&str, &str)]) -> String {
+    pub(super) fn submits(&self, form: &str, fields: &[(&str, &str)]) -> String {
         let page = self.post(form, fields);
         let next = page.header("location");
         next.unwrap_or_else(|| panic!("{form}: {}", page.body))

@@ -16,17 +16,9 @@ const TYPES: &[&str] = &[
 const CHANNEL: &[FormField] = &[
     text("/channel", "Name", "For example ops."),
     field("/type", "Type", "", FieldKind::Choice(TYPES)),
-    text(
-        "/url",
-        "URL",
-        "The webhook, ntfy topic or mail server (smtps://HOST). PagerDuty needs none. ${NAME} inserts a secret.",
-    ),
-    text(
-        "/key",
-        "Key",
-        "PagerDuty's integration key, or an access token for ntfy.",
-    ),
-    text("/from", "From", "").starts("Only for email"),
+    text("/key", "Key", ""),
+    text("/url", "URL", ""),
+    text("/from", "From", "").starts("Email"),
     field(
         "/to",
         "To",
@@ -54,7 +46,7 @@ const CHANNEL: &[FormField] = &[
         "One name: value per line.",
         FieldKind::Pairs(": "),
     )
-    .starts("Only for webhooks"),
+    .starts("Webhook request"),
     field(
         "/body",
         "Body",

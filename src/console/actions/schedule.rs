@@ -74,21 +74,6 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "For example billing.close. Generated if empty.",
     ),
     text(
-        "/rule/cron",
-        "Cron expression",
-        "For example 30 9 * * MON-FRI.",
-    ),
-    text(
-        "/rule/every",
-        "Interval",
-        "For example 15m, instead of a cron expression.",
-    ),
-    text(
-        "/rule/time_zone",
-        "Time zone",
-        "For example Europe/Berlin. UTC if empty.",
-    ),
-    text(
         "/queue",
         "Queue",
         "Optional. A command with a host uses that host's queue.",
@@ -97,13 +82,10 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
     field(
         "/command/host",
         "Host",
-        "A host appears here once its worker runs.",
+        "Without a host, a command worker of the queue runs it.",
         FieldKind::Host,
     ),
     USER,
-    DIRECTORY,
-    VARIABLES,
-    SECRETS,
     text(
         "/http/url",
         "URL",
@@ -135,27 +117,12 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
     )
     .starts("Job for my workers"),
     PAYLOAD,
-    field(
-        "/notify/channels",
-        "Notification channels",
-        "Names separated by commas.",
-        FieldKind::List,
-    )
-    .starts("Notifications"),
-    field(
-        "/notify/on",
-        "Other events",
-        "For example not_succeeded_within:26h, running_longer_than:1h. With no events at all, channels get \"failed\" and \"recovered\".",
-        FieldKind::Events,
-    ),
-    field("/description", "Description", "", FieldKind::Lines).advanced("About the job"),
-    LABELS,
+    text("/rule/cron", "Cron expression", "For example 30 9 * * MON-FRI.").starts("When"),
     text(
         "/rule/at",
         "One time only",
         "A timestamp, or a local time such as 2027-03-01T09:00:00.",
-    )
-    .starts("Other rules, instead of a cron expression or interval"),
+    ),
     text(
         "/rule/after_end",
         "Delay after the previous run",
@@ -167,13 +134,14 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "For example FREQ=MONTHLY;BYDAY=-1FR.",
         FieldKind::Lines,
     ),
+    text("/rule/iso8601", "Repeating interval (ISO 8601)", "For example R5/2027-01-31T09:00:00Z/P1M."),
+    text("/rule/every", "Exact interval", "For example 1h30m."),
     field(
         "/after_schedules",
         "Parent schedules",
-        "Names separated by commas. Leave the rule and time zone above empty.",
+        "Runs after these schedules. Names separated by commas.",
         FieldKind::List,
-    )
-    .starts("Or run after other schedules"),
+    ),
     field(
         "/run_if",
         "Run if",
@@ -190,6 +158,39 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Include upstream",
         "If true, \"failed\" and \"ended\" count all schedules upstream, and a skipped parent does not prevent the run.",
         FieldKind::Boolean,
+    ),
+    field("/rule/time_zone", "Time zone", "", FieldKind::Zone),
+    field(
+        "/notify/channels",
+        "Channels",
+        "The chosen channels are notified when a run fails and when it recovers, unless you choose events under Advanced.",
+        FieldKind::Channels,
+    )
+    .starts("Alerts"),
+    DIRECTORY.advanced("More command settings"),
+    VARIABLES,
+    SECRETS,
+    STDIN,
+    ARGV,
+    field("/description", "Description", "", FieldKind::Lines).starts("About the job"),
+    LABELS,
+    field(
+        "/notify/on",
+        "Events",
+        "For example not_succeeded_within:26h, running_longer_than:1h.",
+        FieldKind::Events,
+    )
+    .starts("More alert settings"),
+    field(
+        "/notify/after_failures",
+        "Notify after failures",
+        "Notify only after this many failures in a row. 1 if empty.",
+        FieldKind::Number,
+    ),
+    text(
+        "/notify/http/url",
+        "Notification URL",
+        "Receives a POST when a run fails.",
     ),
     field(
         "/requires",
@@ -246,25 +247,13 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "If true, a response that breaks off or outlasts the timeout fails the attempt.",
         FieldKind::Boolean,
     ),
-    STDIN.starts("More command settings"),
-    ARGV,
     ATTEMPTS.starts("Failures"),
     text(
         "/timeouts/attempt",
         "Attempt timeout",
         "For example 5m. No limit if empty.",
     ),
-    field(
-        "/notify/after_failures",
-        "Notify after failures",
-        "Notify only after this many failures in a row. 1 if empty.",
-        FieldKind::Number,
-    ),
-    text(
-        "/notify/http/url",
-        "Notification URL",
-        "Receives a POST when a run fails.",
-    ),
+    text("/timeouts/start", "Start timeout", "A run expires if no worker starts it within this time. No limit if empty."),
     field(
         "/pause_after_failures",
         "Pause after failures",

@@ -1,5 +1,4 @@
 // What pages do without being asked: news, ages that go on, and keys. Everything works without it.
-'use strict';
 const every = Number(document.body.dataset.every) * 1000;
 const fresh = document.getElementById('fresh');
 const ahead = Number(document.body.dataset.now) - Date.now();
@@ -19,26 +18,6 @@ function ages() {
   if (every && fresh) fresh.textContent = `· updated ${rough(Math.round((Date.now() - shownAt) / 1000))} ago`;
 }
 setInterval(ages, 1000);
-
-// The server writes times in UTC. The button in the header switches them to the browser's time zone.
-const zone = document.getElementById('zone') ?? {};
-function showTimes(root) {
-  const isLocal = localStorage.zone === 'local';
-  zone.textContent = isLocal ? 'Local' : 'UTC';
-  for (const it of root.querySelectorAll('time[datetime]')) {
-    const at = new Date(it.dateTime);
-    const text = new Date(at - (isLocal ? at.getTimezoneOffset() * 60000 : 0)).toJSON();
-    if (text) it.textContent = it.textContent.includes(' ') ? text.slice(0, 16).replace('T', ' ') : text.slice(11, 11 + it.textContent.length);
-  }
-}
-zone.disabled = false;
-zone.onclick = () => {
-  localStorage.zone = zone.textContent === 'UTC' ? 'local' : '';
-  showTimes(document);
-};
-addEventListener('storage', () => showTimes(document));
-showTimes(document);
-document.querySelector('input[name="/rule/time_zone"]')?.list.append(...Intl.supportedValuesOf('timeZone').map(name => new Option('', name)));
 
 // News: the same address once more; parts that are in use stay as they are until the next time.
 const isInUse = part => part.contains(document.activeElement) || part.querySelector('tr:hover, li:hover, details[open]:hover, input:checked')

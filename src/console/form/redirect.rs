@@ -3,12 +3,12 @@
 use punctual_api::reply::Reply;
 use serde::Deserialize;
 
-use super::ActionContext;
+use super::{ActionContext, FormValues, channel};
 use crate::actions::RedirectTarget;
 use crate::formatting::encoded;
 
 impl ActionContext<'_> {
-    pub(super) fn next(&self, reply: &Reply) -> String {
+    pub(super) fn next(&self, sent: &FormValues, reply: &Reply) -> String {
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct CreatedIds {
@@ -46,6 +46,10 @@ impl ActionContext<'_> {
         };
         let next = next.unwrap_or_else(|| self.back().to_owned());
         let joint = if next.contains('?') { '&' } else { '?' };
-        format!("{next}{joint}done={}", self.action.call)
+        let done = match self.is_channel() && sent.is_set(channel::TEST) {
+            true => "testChannel",
+            false => self.action.call,
+        };
+        format!("{next}{joint}done={done}")
     }
 }

@@ -8,7 +8,8 @@ use punctual_base::ids::ChannelId;
 use punctual_wire::{FieldError, Json, Problem};
 
 use super::job_type::{self, JOB_TYPE};
-use super::{ActionContext, FormValues, KEY, REVISION};
+use super::rule::{self, RuleControls};
+use super::{ActionContext, FormValues, KEY, REVISION, channel};
 use crate::actions::{FormField, RedirectTarget};
 use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
@@ -25,7 +26,7 @@ struct FormRequest {
     errors: Vec<FieldError>,
 }
 
-fn invalid(place: &str, detail: String) -> FieldError {
+pub(super) fn invalid(place: &str, detail: String) -> FieldError {
     FieldError {
         pointer: place.to_owned(),
         code: "invalid".to_owned(),
@@ -36,7 +37,9 @@ fn invalid(place: &str, detail: String) -> FieldError {
 impl ActionContext<'_> {
     pub(super) async fn send(&self, sent: &FormValues, is_trial: bool) -> Result<Reply, Problem> {
         let mut request = self.request(sent, &[]);
-        let is_channel = self.action.call == "putChannel";
+        let controls = RuleControls::sent(sent).filter(|_| self.has_rule());
+        request.errors.extend(controls.and_then(|it| it.error()));
+        let is_channel = self.is_channel();
         if is_channel
             && let Err(why) = ChannelId::new(sent.get("/channel").unwrap_or_default().trim())
         {
@@ -127,6 +130,12 @@ impl ActionContext<'_> {
         if removed.contains(&"/after_schedules") {
             removed.extend(["/run_if", "/parents_within", "/include_upstream"]);
         }
+        let settings = removed.iter().flat_map(|it| rule::hidden_settings(it));
+        let settings = Vec::from_iter(settings);
+        removed.extend(settings);
+        if self.has_other_dialect() && RuleControls::sent(sent).is_some_and(|it| it.builds_cron()) {
+            removed.push("/rule/dialect");
+        }
         // Remove inner fields first. Otherwise they would recreate a removed parent object.
         removed.sort_unstable_by(|a, b| b.cmp(a));
         for place in removed {
@@ -159,16 +168,12 @@ impl ActionContext<'_> {
     /// Returns the JSON pointer to remove when the user clears the field at `place`. That can be a parent object,
     /// because `http` is invalid without a URL, and `notify` without a recipient.
     fn cleared(&self, place: &'static str, sent: &FormValues) -> &'static str {
-        let is_set = |place| !sent.get(place).unwrap_or_default().trim().is_empty();
+        let is_set = |place| sent.is_set(place);
         // The notifications may have a recipient that the form does not show: a worker, or a URL that this user may not
         // read.
         let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
         let may_have_other = has("/notify/kind") || has("/view");
-        let has_rule = self
-            .action
-            .fields
-            .iter()
-            .any(|field| field.is_rule() && is_set(field.place));
+        let has_rule = self.sends_rule(sent);
         match place {
             // A schedule that runs after other schedules must have no `rule`. Remove all of it, including the settings
             // that the form does not show.
@@ -226,7 +231,8 @@ impl ActionContext<'_> {
             query.push(("payload", "replace".to_owned()));
         }
         let mut headers = Vec::new();
-        if self.action.call == "putChannel" {
+        let saved = sent.get(channel::SAVED);
+        if self.is_channel() && (saved.is_none() || saved != sent.get("/channel")) {
             headers.push(("if-none-match", "*".to_owned()));
         }
         let revision = sent.get(REVISION).filter(|revision| !revision.is_empty());

@@ -9,7 +9,7 @@ use punctual_wire::v1::{OccurrenceRecord, Schedule};
 use punctual_wire::{Chain, ChainedSchedule, Instant, Page};
 
 use super::of_tenant;
-use crate::formatting::{encoded, prose};
+use crate::formatting::{encoded, utc};
 use crate::visitor::RequestContext;
 use crate::words;
 
@@ -110,7 +110,7 @@ fn root<'a>(chain: &'a Chain, name: &'a str) -> &'a str {
 }
 
 fn timed_run(at: Instant) -> (String, String) {
-    (at.0.to_rfc3339(), prose(&at.0.to_rfc3339()))
+    (at.0.to_rfc3339(), format!("{} UTC", utc(at.0)))
 }
 
 fn run_of(record: &OccurrenceRecord) -> Option<(String, String)> {

@@ -3,12 +3,13 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::v1::Execution;
-use punctual_wire::{Attempt, ExecutionState, Explanation, Json};
+use punctual_wire::{Attempt, CommandJob, ExecutionState, Explanation, Json};
 use serde_json::Value;
 
 use super::log::LogFragment;
 use super::{of_tenant, render};
 use crate::formatting::{StatusBadge, encoded, measured};
+use crate::job_report::JobReport;
 use crate::layout::{Button, Layout};
 use crate::visitor::{PageError, RequestContext};
 
@@ -106,6 +107,64 @@ impl ExecutionPage<'_> {
         self.it.attempts.last().filter(|last| !last.error.is_null())
     }
 
+    fn command(&self) -> Option<CommandJob> {
+        self.it.command_summary.as_ref()?;
+        self.it.payload.as_ref()?.parse().ok()
+    }
+
+    /// The whole command, if the user may read it.
+    fn command_line(&self) -> Option<String> {
+        let command = self.command()?;
+        let words = |argv: Vec<String>| Vec::from_iter(argv.iter().map(|it| quoted(it))).join(" ");
+        command.shell.or(command.argv.map(words))
+    }
+
+    /// Where and how a command ran, and how it ended.
+    fn command_facts(&self) -> Vec<(&'static str, String)> {
+        let (it, command) = (&self.it, self.command().unwrap_or_default());
+        let summary = it.command_summary.clone().unwrap_or_default();
+        let ending: Value = match self.failure() {
+            Some(attempt) => attempt.error.parse::<Value>().unwrap_or_default()["details"].clone(),
+            None => it.result.parse().unwrap_or_default(),
+        };
+        let number = |name: &str| ending[name].as_i64().map(|it| it.to_string());
+        let signal = ending["signal"].as_str().map(str::to_owned);
+        let host = it.host.clone().or(summary.host);
+        let worker = it.attempts.last().filter(|_| host.is_none());
+        let worker = worker.map(|attempt| attempt.worker_id.clone());
+        let program = Some(summary.program).filter(|_| self.command_line().is_none());
+        let facts = [
+            ("Program", program),
+            ("Host", host),
+            ("Worker", worker),
+            ("User", command.user),
+            ("Directory", command.directory),
+            ("Exit code", number("exit_code")),
+            ("Signal", signal.or_else(|| number("signal"))),
+        ];
+        let known = facts
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)));
+        known.collect()
+    }
+
+    /// A report about the run. For a command, its JSON is under "Technical details" instead.
+    fn in_words(&self, report: JobReport) -> JobReport {
+        match self.it.command_summary {
+            Some(_) => report.without_json(),
+            None => report,
+        }
+    }
+
+    fn error(&self, attempt: &Attempt) -> JobReport {
+        self.in_words(JobReport::of_error(&attempt.error))
+    }
+
+    /// The result as HTML; empty if there is nothing to show.
+    fn result(&self) -> String {
+        self.in_words(JobReport::of(&self.it.result)).to_string()
+    }
+
     /// The warning that the worker added to the result.
     fn warning(&self) -> Option<String> {
         let result: Value = self.it.result.parse().ok()?;
@@ -135,6 +194,15 @@ impl ExecutionPage<'_> {
             });
         }
         rows
+    }
+}
+
+/// Quotes an argument as a shell would need it.
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./=:,@%+".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
     }
 }
 

@@ -12,6 +12,7 @@ use punctual_wire::{Batch, BatchMember, Host, HostActivity, Page};
 
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, of_tenant, render};
+use crate::formatting::Prose;
 use crate::layout::{Button, Layout};
 use crate::visitor::{PageError, RequestContext};
 
@@ -217,15 +218,10 @@ impl HostRunGrid {
     }
 }
 
-/// The heading of a run's column: its date without the year, and its time of day.
-pub(super) fn column_title(run: &Batch) -> (String, String) {
-    let at = run
-        .nominal_at
-        .or(run.created_at)
-        .map(|at| at.0.to_rfc3339());
-    let at = at.unwrap_or_default();
-    let part = |from: usize, to: usize| at.get(from..to).unwrap_or_default().to_owned();
-    (part(5, 10), part(11, 19))
+/// The heading of a run's column.
+pub(super) fn column_title(run: &Batch) -> Prose {
+    let at = run.nominal_at.or(run.created_at);
+    Prose::of(&at.map(|at| at.0.to_rfc3339()).unwrap_or_default())
 }
 
 #[cfg(test)]

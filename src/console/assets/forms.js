@@ -1,0 +1,44 @@
+// Offers the browser's time zone, and previews a schedule's rule while it is edited. Forms also work without this script.
+
+// Puts the browser's zone first in the menu. Only a new schedule starts with it.
+function offerOwnZone(menu) {
+  const name = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  const chosen = 'blank' in menu.form.dataset && menu.value === 'UTC' ? name : menu.value;
+  [...menu.options].find(option => option.value === name)?.remove();
+  menu.prepend(new Option(`${name} (this browser)`, name));
+  menu.value = chosen;
+}
+
+// The server renders the preview, so that it reads the rule exactly as it will when the form is saved.
+function previewWhileTyping(form, preview) {
+  const isRule = name => /^(before:)?(when|\/rule\/|\/after_schedules|\/run_if|\/schedule_id)/.test(name);
+  let timer, pending;
+  async function update() {
+    pending?.abort();
+    const { signal } = pending = new AbortController();
+    const body = new URLSearchParams([...new FormData(form)].filter(([name]) => isRule(name)));
+    body.set('try', 'rule');
+    try {
+      const response = await fetch(location.href, { method: 'POST', body, signal, redirect: 'error' });
+      if (!response.ok) throw new Error(`status ${response.status}`);
+      const { body: next } = new DOMParser().parseFromString(await response.text(), 'text/html');
+      // Screen readers announce every replacement.
+      if (next.textContent.trim() !== preview.textContent.trim()) preview.replaceChildren(...next.childNodes);
+    } catch {
+      if (!signal.aborted) preview.textContent = 'The next runs could not be loaded. Press Preview to try again.';
+    }
+  }
+  form.addEventListener('input', event => {
+    if (!isRule(event.target.name)) return;
+    clearTimeout(timer);
+    timer = setTimeout(update, 250);
+  });
+  // The browser's zone, or values that the browser restored, can differ from those that the server rendered.
+  addEventListener('pageshow', () => preview.firstChild && update());
+}
+
+for (const preview of document.querySelectorAll('form #preview')) {
+  const form = preview.closest('form');
+  offerOwnZone(form.elements['/rule/time_zone']);
+  previewWhileTyping(form, preview);
+}

@@ -1,0 +1,176 @@
+//! Shows what saving a form would do: a schedule's rule in words, its next runs and its warnings, or the items that a
+//! bulk operation would affect.
+
+use askama::Template;
+use bytes::Bytes;
+use punctual_api::reply::Reply;
+use punctual_base::ids::ScheduleId;
+use punctual_wire::v1::{Operation, Schedule};
+use punctual_wire::{Json, Notify, PreviewResult, Warning};
+use serde_json::json;
+
+use super::job_type::JOB_TYPE;
+use super::rule::{RuleControls, WHEN};
+use super::{ActionContext, FormValues};
+use crate::formatting::{self, Prose, encoded};
+use crate::json_pointers::at;
+use crate::visitor::{PageError, problem, read};
+use crate::words;
+
+/// The name of the input that says that the form has already asked for a host.
+const ASKED: &str = "asked-for-host";
+/// The tenant's events that report a failed run of any schedule.
+const COVERING_EVENTS: [&str; 4] = ["problems", "problem", "failed", "dead_lettered"];
+
+/// The result of a dry run.
+#[derive(Default)]
+pub(super) struct DryRunPreview {
+    pub(super) warnings: Vec<Warning>,
+    pub(super) operation: Option<Operation>,
+    /// Whether the schedule's command names no host, and no worker would run it.
+    pub(super) needs_host: bool,
+}
+
+impl DryRunPreview {
+    pub(super) fn read(reply: &Reply) -> Result<Self, PageError> {
+        if let Ok(operation) = read::<Operation>(reply) {
+            let warnings = at(&read::<Json>(reply)?, "/warnings").and_then(|it| it.parse().ok());
+            return Ok(Self {
+                operation: Some(operation),
+                warnings: warnings.unwrap_or_default(),
+                needs_host: false,
+            });
+        }
+        let schedule: Schedule = read(reply)?;
+        let mut warnings = schedule.status.unwrap_or_default().warnings;
+        let needs_host = warnings.iter().any(words::asks_for_host);
+        warnings.retain(|it| !words::asks_for_host(it) && words::is_worth_showing(it));
+        Ok(Self {
+            warnings,
+            operation: None,
+            needs_host,
+        })
+    }
+}
+
+/// A rule in words with its next runs, or the reason why there are none.
+#[derive(Default, Template)]
+#[template(path = "rule_preview.html")]
+pub(super) struct RulePreview {
+    words: String,
+    /// Local times in the rule's time zone.
+    runs: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
+    pub(super) error: String,
+}
+
+impl RulePreview {
+    fn failed(error: String) -> Self {
+        Self {
+            error,
+            ..Self::default()
+        }
+    }
+
+    fn of(result: PreviewResult) -> Self {
+        // The time from which an interval is counted is in UTC, and the runs already show it.
+        let mut words = match result.description.split_once(", counted from ") {
+            Some((start, rest)) => {
+                start.to_owned() + rest.split_once('Z').map_or("", |(_, end)| end)
+            }
+            None => result.description,
+        };
+        if result.exhausted && result.occurrences.is_empty() {
+            words.push_str(". The schedule would never run.");
+        }
+        let runs = result.occurrences.iter();
+        let warnings = result.warnings.into_iter();
+        Self {
+            words,
+            runs: runs.map(|it| formatting::local(&it.local)).collect(),
+            warnings: warnings.filter(words::is_worth_showing).collect(),
+            error: String::new(),
+        }
+    }
+
+    fn description(&self) -> Prose {
+        Prose::of(&self.words)
+    }
+}
+
+impl ActionContext<'_> {
+    /// Previews the rule alone, so that the rest of the form may be incomplete.
+    pub(super) async fn preview_rule(
+        &self,
+        values: &FormValues,
+        controls: &RuleControls,
+    ) -> RulePreview {
+        if let Some(error) = controls.error() {
+            return RulePreview::failed(error.detail);
+        }
+        let text = |name: &str| values.get(name).unwrap_or_default().trim();
+        if !self.sends_rule(values) {
+            let parents = text("/after_schedules").split([',', ' ']);
+            let parents = Vec::from_iter(parents.filter(|it| !it.is_empty()).map(str::to_owned));
+            let run_if = serde_json::from_value(json!(text("/run_if"))).ok();
+            let words = match parents.is_empty() {
+                true => "Enter a rule to see its next runs.".to_owned(),
+                false => format!("The schedule would run {}.", words::after(&parents, run_if)),
+            };
+            return RulePreview {
+                words,
+                ..RulePreview::default()
+            };
+        }
+        let name = match self.action.call {
+            "createSchedule" => Some(text("/schedule_id")).filter(|it| ScheduleId::new(it).is_ok()),
+            _ => self.visitor.param("schedule"),
+        };
+        let body = json!({
+            "rule": self.whole_rule(values, controls),
+            "count": 3,
+            "schedule_id": name,
+            "tenant": self.visitor.param("tenant"),
+        });
+        let body = Bytes::from(body.to_string());
+        let reply = self
+            .visitor
+            .call("POST", "/v1/schedules:preview", &[], &[], body)
+            .await;
+        match read::<PreviewResult>(&reply) {
+            Ok(result) => RulePreview::of(result),
+            Err(_) => {
+                let problem = problem(&reply);
+                let first = problem.errors.into_iter().next();
+                RulePreview::failed(first.map_or(problem.detail, |it| it.detail))
+            }
+        }
+    }
+
+    /// Before a command without a host is saved, checks once whether any worker would run it. Returns the dry run if none
+    /// would.
+    pub(super) async fn ask_for_host(&self, sent: &FormValues) -> Option<DryRunPreview> {
+        let is_command = sent.get(WHEN).is_some() && sent.get(JOB_TYPE) == Some("command");
+        if !self.has_rule() || !is_command || sent.is_set("/command/host") || sent.is_set(ASKED) {
+            return None;
+        }
+        let reply = self.send(sent, true).await.ok()?;
+        DryRunPreview::read(&reply).ok().filter(|it| it.needs_host)
+    }
+
+    /// The channels that the tenant's own settings notify about a failure of any schedule.
+    pub(super) async fn tenant_channels(&self) -> Option<String> {
+        let tenant = self.visitor.param("tenant")?;
+        if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {
+            return None;
+        }
+        let path = format!("/v1/tenants/{}/notify", encoded(tenant));
+        let stored: Notify = self.visitor.try_get(&path, &[]).await?;
+        let is_covering = |event: &String| COVERING_EVENTS.contains(&event.as_str());
+        let covers = stored
+            .events()
+            .is_none_or(|all| all.iter().any(is_covering));
+        let channels = Vec::from_iter(stored.channels()).join(", ");
+        (covers && !channels.is_empty()).then_some(channels)
+    }
+}
