@@ -14,6 +14,7 @@
 
 pub mod canary;
 pub mod command_job;
+mod digits;
 pub mod excerpt;
 pub mod fault;
 pub mod feature;

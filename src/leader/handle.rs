@@ -201,6 +201,12 @@ async fn await_response<T>(sent: PendingResponse<T>) -> Result<T, Unavailable> {
     sent?.await.unwrap_or(Err(Unavailable::Unknown))
 }
 
+async fn yield_after_large_rows(weight: usize) {
+    if weight > 0 {
+        tokio::task::yield_now().await;
+    }
+}
+
 pub struct Leader {
     pub(crate) shared: Arc<SharedLeaderState>,
     _tasks: [AbortOnDrop; 2],
@@ -274,14 +280,37 @@ impl Leader {
     /// The weight of the large rows that a request's command names, or 0 without a memory limit. It lets other tasks run
     /// after reading a large row.
     pub async fn row_weight(&self, command: &Command) -> usize {
-        if !self.budget().is_limited() {
-            return 0;
-        }
-        let weight = cost::row_weight(&self.shared.replica, command);
-        if weight > 0 {
-            tokio::task::yield_now().await;
-        }
+        let weight = self.weigh_rows(command);
+        yield_after_large_rows(weight).await;
         weight
+    }
+
+    fn weigh_rows(&self, command: &Command) -> usize {
+        match self.budget().is_limited() {
+            true => cost::row_weight(&self.shared.replica, command),
+            false => 0,
+        }
+    }
+
+    /// Encodes one of a request's commands, and returns it with the weight of its rows. A request's commands keep their
+    /// order, so all that follow a paced one get its `pacing` too.
+    fn encode(
+        &self,
+        envelope: &Envelope,
+        pacing: &mut Option<PacingKey>,
+    ) -> Result<(EncodedCommand, usize), Unavailable> {
+        let mut encoded = EncodedCommand::encode(envelope).map_err(Unavailable::TooLarge)?;
+        self.shared.heavy_leases.note_command(&envelope.command);
+        let rows = self.weigh_rows(&envelope.command);
+        encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
+        let is_long = encoded.frame.len() > self.budget().threshold(BYTES_SOFT / 2);
+        if pacing.is_none() && (is_long || rows >= self.shared.settings.paced_weight) {
+            let state = self.shared.replica.memory();
+            let tenant = punctual_state::apply::tenant_of(&envelope.command, &state);
+            *pacing = Some(PacingKey::Requests(tenant));
+        }
+        encoded.pacing = *pacing;
+        Ok((encoded, rows))
     }
 
     /// Simulates the leader missing updates from the state machine.
@@ -304,23 +333,14 @@ impl Leader {
         &self,
         commands: Vec<Envelope>,
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
-        // Consume the commands here, so that each is freed while it is still in the CPU cache.
         let mut encoded_commands = Vec::with_capacity(commands.len());
         let mut pacing = None;
-        for envelope in commands {
-            let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
-            self.shared.heavy_leases.note_command(&envelope.command);
-            let rows = self.row_weight(&envelope.command).await;
-            encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
-            let is_long = encoded.frame.len() > self.budget().threshold(BYTES_SOFT / 2);
-            if pacing.is_none() && (is_long || rows >= self.shared.settings.paced_weight) {
-                let state = self.shared.replica.memory();
-                let tenant = punctual_state::apply::tenant_of(&envelope.command, &state);
-                pacing = Some(PacingKey::Requests(tenant));
-            }
-            // A request's commands keep their order, so all that follow a paced one are paced too.
-            encoded.pacing = pacing;
+        // The closure frees each command while it is still in the CPU cache, and keeps it out of this future.
+        let encode = |envelope: Envelope| self.encode(&envelope, &mut pacing);
+        for encoded in commands.into_iter().map(encode) {
+            let (encoded, rows) = encoded?;
             encoded_commands.push(encoded);
+            yield_after_large_rows(rows).await;
         }
         if encoded_commands.is_empty() {
             return Ok(Vec::new());

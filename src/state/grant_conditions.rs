@@ -332,10 +332,15 @@ impl GrantCondition {
         under_way: u64,
     ) -> Option<BlockReason<'a>> {
         self.check_setting(state, now, subject, under_way)
-            .filter(|_| !(subject.is_alert(state) && Self::WAIVED_FOR_ALERTS.contains(&self)))
+            .filter(|_| !self.is_waived(state, subject))
     }
 
-    #[inline]
+    fn is_waived(self, state: &MemoryState, subject: GrantSubject<'_>) -> bool {
+        subject.is_alert(state) && Self::WAIVED_FOR_ALERTS.contains(&self)
+    }
+
+    // A call costs more than most checks, and every job passes all of them twice.
+    #[inline(always)]
     fn check_setting<'a>(
         self,
         state: &'a MemoryState,
@@ -418,10 +423,14 @@ pub fn first_blocking<'a>(
     subject: GrantSubject<'_>,
     under_way: u64,
 ) -> Option<(GrantCondition, BlockReason<'a>)> {
-    let look = |condition: &GrantCondition| {
-        Some((*condition, condition.check(state, now, subject, under_way)?))
-    };
-    conditions.iter().find_map(look)
+    for condition in conditions {
+        if let Some(reason) = condition.check_setting(state, now, subject, under_way)
+            && !condition.is_waived(state, subject)
+        {
+            return Some((*condition, reason));
+        }
+    }
+    None
 }
 
 /// Checks whether a tenant's pause blocks the job. Notifications to channels are exempt, so that an alarm can report a

@@ -28,12 +28,14 @@ macro_rules! object {
             }
 
             impl From<Fields> for $name {
+                #[inline]
                 fn from(it: Fields) -> Self {
                     Self { $($field: it.$field,)+ }
                 }
             }
 
             impl From<$name> for Fields {
+                #[inline]
                 fn from(it: $name) -> Self {
                     Self { $($field: it.$field,)+ }
                 }

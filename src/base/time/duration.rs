@@ -5,6 +5,7 @@
 //! 2. A day is always 24 hours, and a week seven days. Months and years are rejected, because they have no fixed
 //!    length.
 
+use crate::digits;
 use crate::time::Millis;
 
 /// Longest duration that `parse` accepts: 100 years of 366 days.
@@ -74,14 +75,14 @@ pub fn parse(text: &str) -> Result<Millis, Error> {
 /// Writes the shortest exact form, such as `1h30m`, `250ms`, `0s`.
 #[must_use]
 pub fn format(d: Millis) -> String {
-    let mut out = String::new();
+    let mut out = String::with_capacity(8);
     let mut left = d.0;
     // Weeks are not written: seven days read better next to other day counts.
     for (unit, ms) in UNITS.iter().skip(1) {
         let n = left / ms;
         left %= ms;
         if n > 0 {
-            out.push_str(&n.to_string());
+            digits::push(&mut out, n);
             out.push_str(unit);
         }
     }

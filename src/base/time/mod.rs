@@ -10,10 +10,13 @@ pub mod date;
 pub mod duration;
 pub mod instant;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::digits;
 
 /// An instant in whole milliseconds since the Unix epoch, UTC.
 ///
@@ -82,23 +85,28 @@ impl Timestamp {
     /// Formats as RFC 3339 in UTC with milliseconds, as all API responses do.
     #[must_use]
     pub fn to_rfc3339(self) -> String {
+        self.rfc3339_in(&mut [0; 24]).into_owned()
+    }
+
+    /// Like [`Self::to_rfc3339`], but writes to `space` instead of allocating.
+    #[must_use]
+    pub fn rfc3339_in(self, space: &mut [u8; 24]) -> Cow<'_, str> {
         let (year, month, day) = date::civil_from_days(self.0.div_euclid(86_400_000));
-        let ms = self.0.rem_euclid(86_400_000);
+        let ms = self.0.rem_euclid(86_400_000).unsigned_abs();
         let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
         let ms = ms % 1_000;
         if !(0..=9_999).contains(&year) {
-            return format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z");
+            return format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z").into();
         }
-        // Formatted by hand, because `format!` would take about 7% of a request's CPU time.
-        let mut text = String::with_capacity(24);
-        push_digits::<4>(&mut text, year, '-');
-        push_digits::<2>(&mut text, month, '-');
-        push_digits::<2>(&mut text, day, 'T');
-        push_digits::<2>(&mut text, h, ':');
-        push_digits::<2>(&mut text, m, ':');
-        push_digits::<2>(&mut text, s, '.');
-        push_digits::<3>(&mut text, ms, 'Z');
-        text
+        *space = *b"0000-00-00T00:00:00.000Z";
+        digits::fill(&mut space[..4], year.unsigned_abs());
+        digits::fill(&mut space[5..7], month.into());
+        digits::fill(&mut space[8..10], day.into());
+        digits::fill(&mut space[11..13], h);
+        digits::fill(&mut space[14..16], m);
+        digits::fill(&mut space[17..19], s);
+        digits::fill(&mut space[20..23], ms);
+        Cow::Borrowed(std::str::from_utf8(space).unwrap_or_default())
     }
 
     /// Parses RFC 3339 with any offset, as [`instant::read`] does, truncating to milliseconds. Returns `None` if the
@@ -109,22 +117,9 @@ impl Timestamp {
     }
 }
 
-/// Appends the last `N` decimal digits of `number`, followed by the character `then`.
-fn push_digits<const N: usize>(text: &mut String, number: impl Into<i64>, then: char) {
-    let (mut digits, mut left) = ([b'0'; N], number.into().unsigned_abs());
-    for digit in digits.iter_mut().rev() {
-        *digit += (left % 10) as u8;
-        left /= 10;
-    }
-    for digit in digits {
-        text.push(digit.into());
-    }
-    text.push(then);
-}
-
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_rfc3339())
+        f.write_str(&self.rfc3339_in(&mut [0; 24]))
     }
 }
 

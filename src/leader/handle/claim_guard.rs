@@ -60,31 +60,29 @@ impl ClaimGuard {
     fn read_bodies(&self, claimed: &mut ClaimOutcome) {
         let store = self.shared.replica.store();
         let mut bodies = Vec::with_capacity(claimed.leases.len());
-        let mut kept = Vec::with_capacity(claimed.leases.len());
-        for granted in &claimed.leases {
+        let mut missing = Vec::new();
+        for (place, granted) in claimed.leases.iter().enumerate() {
             let execution = &granted.execution;
             if execution.payload == StoredPayload::Inline {
                 bodies.push(None);
-                kept.push(true);
                 continue;
             }
             let key = keys::body(execution.tenant, &execution.id);
             match store.get(Family::Body, &key) {
-                Ok(Some(body)) => {
-                    bodies.push(Some(body));
-                    kept.push(true);
-                }
-                Ok(None) => kept.push(false),
+                Ok(Some(body)) => bodies.push(Some(body)),
+                Ok(None) => missing.push(place),
                 Err(fault) => {
                     tracing::error!(execution = %execution.id, "cannot read a payload: {fault}");
-                    kept.push(false);
+                    missing.push(place);
                 }
             }
         }
-        let mut keep = kept.iter().copied();
-        claimed.leases.retain(|_| keep.next().unwrap_or(true));
-        let mut keep = kept.iter().copied();
-        claimed.deadlines.retain(|_| keep.next().unwrap_or(true));
+        for place in missing.into_iter().rev() {
+            claimed.leases.remove(place);
+            if place < claimed.deadlines.len() {
+                claimed.deadlines.remove(place);
+            }
+        }
         claimed.bodies = bodies;
     }
 }

@@ -75,6 +75,9 @@ const REPORT_BYTES: usize = 200 * 1024;
 
 /// Splits reports so that each command stays within the limits on items and bytes.
 fn chunked(items: Vec<ReportItem>) -> Vec<Vec<ReportItem>> {
+    if items.len() <= ITEMS_MAX && items.iter().map(report_len).sum::<usize>() <= REPORT_BYTES {
+        return vec![items];
+    }
     let mut chunks = Vec::new();
     let mut chunk = Vec::new();
     let mut bytes = 0;

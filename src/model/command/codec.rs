@@ -8,7 +8,7 @@
 //! [record](punctual_base::record) in the header's format. Command structs can gain fields; a new version is needed
 //! only when existing fields change their meaning.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -46,10 +46,10 @@ pub enum EncodeError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Origin {
-    actor: Actor,
-    reason: Option<String>,
-    request_id: Option<String>,
+struct Origin<'a> {
+    actor: Cow<'a, Actor>,
+    reason: Cow<'a, Option<String>>,
+    request_id: Cow<'a, Option<String>>,
     received_at: Option<Timestamp>,
     idempotency: Option<Idempotency>,
 }
@@ -68,9 +68,9 @@ impl Frame {
     /// [`EncodeError::TooLarge`] over [`COMMAND_MAX`] bytes.
     pub fn encode(envelope: &Envelope) -> Result<Self, EncodeError> {
         let origin = Origin {
-            actor: envelope.actor.clone(),
-            reason: envelope.reason.clone(),
-            request_id: envelope.request_id.clone(),
+            actor: Cow::Borrowed(&envelope.actor),
+            reason: Cow::Borrowed(&envelope.reason),
+            request_id: Cow::Borrowed(&envelope.request_id),
             received_at: envelope.received_at,
             idempotency: envelope.idempotency,
         };
@@ -183,7 +183,7 @@ impl<'a> ByteReader<'a> {
 fn write_frame<T: Serialize>(
     kind: u16,
     version: u8,
-    origin: &Origin,
+    origin: &Origin<'_>,
     body: &T,
 ) -> Result<Frame, EncodeError> {
     let mut out = Vec::with_capacity(256);
@@ -204,7 +204,7 @@ fn read_body<T: DeserializeOwned>(
     format: Format,
     body: &[u8],
     kind: u16,
-) -> Result<(Origin, T), Fault> {
+) -> Result<(Origin<'static>, T), Fault> {
     record::decode(format, body).map_err(|e| e.into_fault(&format!("command kind {kind}")))
 }
 
@@ -300,7 +300,7 @@ macro_rules! kinds {
         /// The kind numbers of all commands.
         pub const KINDS: &[u16] = &[$($kind),*];
 
-        fn encode_command(origin: &Origin, command: &Command) -> Result<Frame, EncodeError> {
+        fn encode_command(origin: &Origin<'_>, command: &Command) -> Result<Frame, EncodeError> {
             match command {
                 $(Command::$area($enum::$variant(body)) => write_frame($kind, $version, origin, body),)*
             }
@@ -343,11 +343,11 @@ macro_rules! kinds {
 
 commands!(kinds);
 
-fn envelope(origin: Origin, command: Command) -> Envelope {
+fn envelope(origin: Origin<'_>, command: Command) -> Envelope {
     Envelope {
-        actor: origin.actor,
-        reason: origin.reason,
-        request_id: origin.request_id,
+        actor: origin.actor.into_owned(),
+        reason: origin.reason.into_owned(),
+        request_id: origin.request_id.into_owned(),
         received_at: origin.received_at,
         idempotency: origin.idempotency,
         command,
