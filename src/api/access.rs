@@ -13,10 +13,12 @@
 mod combined;
 pub mod first_token;
 pub mod invited_hosts;
+mod last_token;
 pub mod recorder;
 pub mod token_scope;
 
 pub use first_token::{BootstrapToken, new_secret};
+pub use last_token::LastToken;
 pub use recorder::{AccessRecorder, PATH as NOTES_PATH};
 
 use std::fmt;
@@ -30,7 +32,7 @@ use crate::reply::Reply;
 use crate::request::Call;
 use crate::routes::Route;
 use punctual_base::ids::TokenId;
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, SecretHash, Token};
 use punctual_model::command::Actor;
 use punctual_model::command::outcome::Refusal;
@@ -81,16 +83,7 @@ impl Credential {
     /// # Errors
     /// `unauthenticated`. The message never quotes the header.
     pub fn of_header(text: &str) -> Result<Self, Error> {
-        let token = text.split_once(' ').and_then(|(scheme, token)| {
-            let is_bearer = scheme.eq_ignore_ascii_case("bearer");
-            is_bearer.then_some(token.trim())
-        });
-        match token.filter(|t| t.len() == TOKEN_LENGTH && t.starts_with(PREFIX)) {
-            Some(token) => Ok(Self::Token(hash(token))),
-            None => Err(unauthenticated(
-                "the Authorization header must be \"Bearer \" followed by a token that begins with punctual_",
-            )),
-        }
+        bearer_token(text).map(|token| Self::Token(hash(token)))
     }
 
     /// Encodes the credential for forwarding to another node. Returns `None` if there is no credential.
@@ -131,8 +124,22 @@ pub fn hash(token: &str) -> SecretHash {
     Sha256::digest(token.as_bytes()).into()
 }
 
-/// Compares two hashes in constant time.
-fn constant_time_eq(a: &SecretHash, b: &SecretHash) -> bool {
+/// The token in an `Authorization` header.
+fn bearer_token(header: &str) -> Result<&str, Error> {
+    let token = header.split_once(' ').and_then(|(scheme, token)| {
+        let is_bearer = scheme.eq_ignore_ascii_case("bearer");
+        is_bearer.then_some(token.trim())
+    });
+    let token = token.filter(|t| t.len() == TOKEN_LENGTH && t.starts_with(PREFIX));
+    token.ok_or_else(|| {
+        unauthenticated(
+            "the Authorization header must be \"Bearer \" followed by a token that begins with punctual_",
+        )
+    })
+}
+
+/// Compares two secrets or hashes in constant time.
+fn constant_time_eq<const N: usize>(a: &[u8; N], b: &[u8; N]) -> bool {
     let differing = a.iter().zip(b).fold(0, |seen, (a, b)| seen | (a ^ b));
     std::hint::black_box(differing) == 0
 }
@@ -331,9 +338,9 @@ pub fn authorize(
         );
         return Err(Error::new(Code::Forbidden, detail));
     }
-    if route.is_cluster_wide()
+    if !rights.is_unscoped()
+        && route.is_cluster_wide()
         && right > Permission::AnyToken
-        && !rights.is_unscoped()
         && !(route.takes_grants && rights.has_grants())
     {
         let detail = match route.takes_grants {
@@ -364,10 +371,13 @@ fn no_token() -> Error {
 }
 
 impl Api {
-    /// Looks up a token's rights. This is the only place where a bearer token becomes rights. Returns `None` if the
-    /// token is unknown or has expired.
+    /// Looks up a token's rights. Returns `None` if the token is unknown or has expired.
     pub fn rights_of(&self, hash: &SecretHash) -> Option<CallerPermissions> {
-        let now = self.leader.now();
+        self.rights_at(hash, self.leader.now())
+    }
+
+    /// This is the only place where a bearer token becomes rights.
+    fn rights_at(&self, hash: &SecretHash, now: Timestamp) -> Option<CallerPermissions> {
         let memory = self.replica.published();
         let token = memory.token_by_hash_prefix(hash)?;
         let is_meant = token.spec.secrets.iter().fold(false, |found, secret| {
@@ -413,6 +423,7 @@ impl Api {
         &self,
         route: Option<&Route>,
         header: Option<&str>,
+        last: &LastToken,
     ) -> Result<Credential, Error> {
         let is_guarded = |route: &&Route| route.right() != Permission::Open;
         let guarded = route.filter(is_guarded);
@@ -421,7 +432,7 @@ impl Api {
                 let detail = "this node runs without authentication and would not check the token; remove the Authorization header";
                 return Err(Error::new(Code::AuthNotConfigured, detail));
             }
-            Some(text) => Credential::of_header(text),
+            Some(text) => bearer_token(text).map(|token| Credential::Token(last.hash(token))),
             None if self.config.login == AuthMode::Required && guarded.is_some() => Err(no_token()),
             None => Ok(Credential::None),
         };
@@ -445,6 +456,7 @@ impl Api {
             return Ok(());
         }
         let is_trusting = self.config.login == AuthMode::Optional;
+        let now = self.leader.now();
         let rights = match call.request.credential {
             Credential::None if is_trusting => {
                 call.request.credential = Credential::Vouched;
@@ -454,25 +466,28 @@ impl Api {
                 Ok(CallerPermissions::everything())
             }
             Credential::None | Credential::Vouched => Err(no_token()),
-            Credential::Token(hash) => match self.look_up(&hash).await {
-                Err(error)
-                    if error.code == Code::Unauthenticated
-                        && self.repeats_end_of_token(route, call) =>
-                {
-                    call.actor = Actor::Named(call.part("token").to_owned());
-                    return Ok(());
-                }
-                found => found,
+            Credential::Token(hash) => match self.rights_at(&hash, now) {
+                Some(rights) => Ok(rights),
+                None => match Box::pin(self.look_up_unknown(&hash)).await {
+                    Err(error)
+                        if error.code == Code::Unauthenticated
+                            && self.repeats_end_of_token(route, call) =>
+                    {
+                        call.actor = Actor::Named(call.part("token").to_owned());
+                        return Ok(());
+                    }
+                    found => found,
+                },
             },
         };
         let judged = rights.and_then(|rights| {
-            call.rights = Arc::new(rights);
+            *Arc::make_mut(&mut call.rights) = rights;
             call.actor = call.rights.actor.clone();
             let named = |name| call.path.get(name).map(String::as_str);
             call.rights.check(route, named("tenant"), named("queue"))
         });
         match &judged {
-            Ok(()) => recorder::note_use(self, &call.rights),
+            Ok(()) => recorder::note_use(self, &call.rights, now),
             // Only the node that received the request from the client records denials.
             Err(_) if origin == RequestOrigin::Peer => {}
             Err(error) => recorder::note_denial(self, route, &call.actor, error.code),
@@ -494,11 +509,8 @@ impl Api {
         }
     }
 
-    /// Looks up a token's rights. A follower catches up with the leader before it rejects a token, which may be new.
-    async fn look_up(&self, hash: &SecretHash) -> Result<CallerPermissions, Error> {
-        if let Some(rights) = self.rights_of(hash) {
-            return Ok(rights);
-        }
+    /// Looks again for a token that was not found. A follower first catches up with the leader, as the token may be new.
+    async fn look_up_unknown(&self, hash: &SecretHash) -> Result<CallerPermissions, Error> {
         let now = self.runtime.clock().monotonic();
         if !self.access.may_fail(now) {
             let detail = "too many requests with unknown tokens; check the token and retry (valid tokens are not affected)";
@@ -557,14 +569,16 @@ pub fn may_define_channel(rights: &CallerPermissions) -> Result<(), Error> {
 /// The name that is recorded as the author or approver of a change. A token derived from another counts as its parent,
 /// because the parent's holder can give it any name.
 pub fn principal_name(call: &Call) -> String {
+    principal(call).to_owned()
+}
+
+pub(crate) fn principal(call: &Call) -> &str {
     let parent = call
         .rights
         .token
         .as_ref()
         .and_then(|token| token.spec.parent.as_ref());
-    parent
-        .map_or(call.actor.as_str(), |parent| parent.as_str())
-        .to_owned()
+    parent.map_or(call.actor.as_str(), |parent| parent.as_str())
 }
 
 #[cfg(test)]

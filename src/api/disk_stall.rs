@@ -11,6 +11,7 @@ use crate::Api;
 use crate::dispatch::RequestOrigin;
 use crate::reply::Reply;
 use crate::request::Request;
+use crate::routes::Route;
 use punctual_validate::problem::{Code, Error};
 
 /// Whether this node's disk hangs.
@@ -45,12 +46,12 @@ impl DiskStall {
 impl Api {
     pub(crate) async fn respond_without_disk(
         self: &Arc<Self>,
+        route: Option<&Route>,
         request: Request,
         origin: RequestOrigin,
     ) -> Reply {
         let id = request.request_id.clone();
         let result = async {
-            let route = self.routes.route(&request.method, &request.path);
             if !route.is_some_and(|it| it.reports_health) {
                 // Released clients know this code, and try another node.
                 return Err(Error::disk_stalled(
@@ -58,7 +59,7 @@ impl Api {
                     "use another node; nothing was done",
                 ));
             }
-            let (route, mut call) = self.route(request)?;
+            let (route, mut call) = self.checked_call(route, request)?;
             self.admit(route, &mut call, origin).await?;
             (route.handler.run)(Arc::clone(self), *call).await
         };

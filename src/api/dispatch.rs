@@ -119,19 +119,31 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
 impl Api {
     /// Handles a request and returns its response. The future may be dropped if the client disconnects.
     pub async fn respond(self: &Arc<Self>, request: Request, origin: RequestOrigin) -> Reply {
+        let route = self.routes.route(&request.method, &request.path);
+        self.respond_on(route, request, origin).await
+    }
+
+    /// Like [`Self::respond`], for a caller that has already looked up the request's route.
+    pub async fn respond_on(
+        self: &Arc<Self>,
+        route: Option<&Route>,
+        request: Request,
+        origin: RequestOrigin,
+    ) -> Reply {
         if self.disk_stall.is_active() {
-            return Box::pin(self.respond_without_disk(request, origin)).await;
+            return Box::pin(self.respond_without_disk(route, request, origin)).await;
         }
-        let began = self.runtime.clock().monotonic();
+        let clock = self.runtime.clock();
+        let began = clock.monotonic();
         let id = request.request_id.clone();
         let is_head = request.method == "HEAD";
-        let (label, number, result) = match self.route(request) {
+        let (label, number, result) = match self.checked_call(route, request) {
             Ok((route, mut call)) => {
                 let result = match self.admit(route, &mut call, origin).await {
                     Ok(()) => {
-                        let actor = call.actor.clone();
+                        let rights = Arc::clone(&call.rights);
                         let result = self.run(route, call, origin).await;
-                        self.note_handler_denial(route, &actor, &result);
+                        self.note_handler_denial(route, &rights.actor, &result);
                         result
                     }
                     Err(error) => Err(error),
@@ -163,34 +175,38 @@ impl Api {
             reply.body = bytes::Bytes::new();
         }
         if origin == RequestOrigin::Client {
-            let took = Millis(self.runtime.clock().monotonic().0.saturating_sub(began.0));
+            let took = Millis(clock.monotonic().0.saturating_sub(began.0));
             self.metrics.count_response(number, reply.status, took);
             tracing::debug!(request_id = %id, route = label, status = reply.status, ms = took.0, "answered");
         }
         reply.with("x-request-id", id)
     }
 
-    pub(crate) fn route(&self, request: Request) -> Result<(&Route, Box<Call>), Error> {
-        let (route, path) = match self.routes.find(&request.method, &request.path) {
-            RouteMatch::Route(route, path) => (route, path),
-            RouteMatch::OtherMethods(methods) => {
-                let list = methods.into_iter().collect::<Vec<_>>().join(", ");
-                let detail = format!(
-                    "this endpoint does not support {}; use {list}",
-                    excerpt(&request.method)
-                );
-                return Err(Error {
-                    allow: Some(list),
-                    ..Error::new(Code::MethodNotAllowed, detail)
-                });
-            }
-            RouteMatch::Nothing => {
-                return Err(Error::new(
-                    Code::RouteNotFound,
-                    self.routes.not_found(&request.method, &request.path),
-                ));
-            }
+    fn no_route(&self, request: &Request) -> Error {
+        let RouteMatch::OtherMethods(methods) = self.routes.find(&request.method, &request.path)
+        else {
+            let detail = self.routes.not_found(&request.method, &request.path);
+            return Error::new(Code::RouteNotFound, detail);
         };
+        let list = methods.into_iter().collect::<Vec<_>>().join(", ");
+        let detail = format!(
+            "this endpoint does not support {}; use {list}",
+            excerpt(&request.method)
+        );
+        Error {
+            allow: Some(list),
+            ..Error::new(Code::MethodNotAllowed, detail)
+        }
+    }
+
+    /// Checks a request's parameters and headers against its route, and decodes them.
+    pub(crate) fn checked_call<'r>(
+        &self,
+        route: Option<&'r Route>,
+        request: Request,
+    ) -> Result<(&'r Route, Box<Call>), Error> {
+        let route = route.ok_or_else(|| self.no_route(&request))?;
+        let path = self.routes.names(route, &request.path);
         let query = parse_query(&request.query)?;
         for (name, _) in &query {
             if !route.params.iter().any(|p| p.name == name) {

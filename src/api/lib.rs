@@ -233,9 +233,9 @@ impl Api {
 
     /// The registered web pages, if they handle `path`. They need the disk, so there are none while it hangs.
     pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn WebPages>> {
-        self.pages
-            .get()
-            .filter(|pages| pages.has(path) && !self.disk_stall.is_active())
+        self.pages.get().filter(|pages| {
+            !path.starts_with("/v1/") && pages.has(path) && !self.disk_stall.is_active()
+        })
     }
 
     /// Whether `credential` has the right that the route with the id `call` requires. The console uses this to hide

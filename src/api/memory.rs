@@ -81,10 +81,10 @@ pub async fn briefly<T>(part: Part, taking: impl Future<Output = T>) -> Result<T
 /// Memory for a request with this body: its parsed form, its commands and their results. Each JSON value and object
 /// costs far more than its text.
 fn parsed_bytes(body: &[u8]) -> usize {
-    let weight = |byte: &u8| usize::from(*byte == b',') + 12 * usize::from(*byte == b'{');
     let mut bytes = REQUEST_BYTES + 4 * body.len();
     for chunk in body.chunks(64 * 1024) {
-        bytes += 128 * chunk.iter().map(weight).sum::<usize>();
+        let count = |byte| memchr::memchr_iter(byte, chunk).count();
+        bytes += 128 * (count(b',') + 12 * count(b'{'));
         if bytes > PARSED_BYTES_MAX {
             return PARSED_BYTES_MAX;
         }

@@ -13,7 +13,7 @@ use std::task::Poll;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::Api;
-use crate::access::Permission;
+use crate::access::{Permission, principal};
 use crate::request::Call;
 use crate::routes::{Cost, Route};
 use punctual_base::rt::blocking;
@@ -44,19 +44,15 @@ impl Caller {
     /// Identifies a request's caller. All tokens limited to the same tenants count as one caller. Any other token
     /// counts as a separate caller for each tenant in its request paths.
     pub fn of(route: &Route, call: &Call) -> Self {
-        let mut name = match &call.rights.share {
-            Some(share) => share.to_string(),
-            None => [
-                &crate::access::principal_name(call),
-                " ",
-                call.part("tenant"),
-            ]
-            .concat(),
-        };
         // Workers get a separate limit, so that they do not wait behind their tenant's lists and previews.
-        if route.right() == Permission::Work {
-            name.push('!');
-        }
+        let suffix = match route.right() {
+            Permission::Work => "!",
+            _ => "",
+        };
+        let name = match &call.rights.share {
+            Some(share) => [&**share, suffix].concat(),
+            None => [principal(call), " ", call.part("tenant"), suffix].concat(),
+        };
         Self {
             name,
             only_reads: route.method == "GET",

@@ -174,7 +174,7 @@ pub fn show_execution(
         lease_ends_at,
         waiting_for: brief(memory, now, found),
     };
-    execution::execution_out(found, &shown)
+    execution::execution_out(found, shown)
 }
 
 /// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
@@ -451,7 +451,9 @@ pub fn read_execution(
     }
     let now = now.max(reader.now());
     let mut shown = show_execution(&reader, now, tenant, &found, payload);
-    shown.execution_id = call.shown_id(id).unwrap_or_default();
+    if call.dry_run.is_some() {
+        shown.execution_id = call.shown_id(id).unwrap_or_default();
+    }
     let shown = call.rights.redact_execution(shown);
     Ok((shown, found.execution().revision))
 }

@@ -68,7 +68,7 @@ impl Reply {
     /// # Errors
     /// `internal` if serialisation fails, which does not happen for the types in `wire`.
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
-        // 2 KiB fits the most common responses: one execution or one lease.
+        // 2 KiB fits most responses that are not lists.
         let mut body = Vec::with_capacity(2_048);
         serde_json::to_writer(&mut body, value).map_err(|error| serialisation_error(&error))?;
         Ok(Self::raw(status, JSON, body))
@@ -119,7 +119,7 @@ impl Reply {
             reply = reply.with("allow", methods.clone());
         }
         if let Some(revision) = error.current_revision.filter(|r| !r.is_none()) {
-            reply = reply.with("etag", format!("\"{revision}\""));
+            reply = reply.with("etag", revision.etag());
         }
         reply
     }
@@ -127,6 +127,10 @@ impl Reply {
     /// Adds a header.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        if self.headers.is_empty() {
+            // Enough for the response to a write.
+            self.headers.reserve(6);
+        }
         self.headers.push((name.into(), value.into()));
         self
     }
@@ -146,7 +150,7 @@ impl Reply {
     /// Adds the revision as the `ETag` header.
     #[must_use]
     pub fn etag(self, revision: Revision) -> Self {
-        self.with("etag", format!("\"{revision}\""))
+        self.with("etag", revision.etag())
     }
 
     /// Adds the `X-Log-Index` header.

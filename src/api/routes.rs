@@ -322,7 +322,7 @@ impl Route {
     /// Whether the route applies to all tenants and queues.
     #[must_use]
     pub fn is_cluster_wide(&self) -> bool {
-        !self.scoped && !self.path_names().any(|name| name == "tenant")
+        !self.scoped && !self.pattern.contains("{tenant}")
     }
 
     /// Whether the route applies to all queues of a tenant, as operator actions on a tenant do.

@@ -243,18 +243,20 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
 
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (row, tenant) = (find(&api, &call)?, call.tenant()?);
-    let job = test_job(&api, &call, &row.id)?;
+    let mut job = test_job(&api, &call, &row.id)?;
     let mut command = actions::executions::submission(
         &api,
         &call,
         &FieldPath::Root,
-        job,
+        &mut job,
         &tenant,
         api.leader.now(),
     )?;
     command.template.kind = Kind::new(KIND).map_err(|why| Fault::invariant(why.to_string()))?;
     let purpose = api.write_context(&call, None)?;
-    let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
+    let done = api
+        .submit_or_fail(&call, &purpose, (*command).into())
+        .await?;
     let Outcome::Submitted { execution, .. } = &done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -8,8 +8,10 @@ mod rerun;
 use std::sync::Arc;
 
 use self::paging::ExecutionPager;
+use crate::json_writer::{self, EXECUTION_BYTES};
 use crate::{deleted_reply, words};
 use punctual_api::Api;
+use punctual_api::actions::executions::{PreparedSubmission, prepare_submission};
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
 use punctual_api::http_jobs::{JobTargets, warnings_about};
@@ -20,6 +22,8 @@ use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
+use punctual_model::command::Command;
+use punctual_model::command::executions::ExecutionCommand;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_state::reader::StoredExecution;
@@ -187,12 +191,29 @@ fn reads() -> Vec<Route> {
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: Box<wire::SubmitExecution> = call.body()?;
-    let tenant = call.tenant()?;
-    let purpose = api.write_context(&call, None)?;
-    let warnings = warnings_about(&api, tenant.as_str(), &JobTargets::of_submission(&body));
-    let done = actions::executions::submit_execution(&api, &call, &tenant, body, purpose).await?;
+    // The large body is gone before the first `await`, which keeps it out of the future.
+    let (tenant, purpose, warnings, prepared) = {
+        let mut body: wire::SubmitExecution = call.body()?;
+        let tenant = call.tenant()?;
+        let purpose = api.write_context(&call, None)?;
+        let warnings = warnings_about(&api, tenant.as_str(), &JobTargets::of_submission(&body));
+        let prepared = prepare_submission(&api, &call, &tenant, &mut body, &purpose)?;
+        (tenant, purpose, warnings, prepared)
+    };
+    let done = match prepared {
+        PreparedSubmission::Repeated(done) => done,
+        PreparedSubmission::New(job) => {
+            let command = Command::Execution(ExecutionCommand::Submit(job));
+            api.submit_or_fail(&call, &purpose, command).await?
+        }
+    };
     Ok(submit_reply(&api, &call, &tenant, &done)?.with_warnings(&warnings))
+}
+
+/// The response to a submission with `Prefer: return=minimal`.
+#[derive(serde::Serialize)]
+struct OnlyId {
+    execution_id: String,
 }
 
 /// Builds the response to a submission or replay. It shows a new execution as created, and an existing one in its
@@ -211,14 +232,15 @@ fn submit_reply(
     };
     // An existing execution is always read, because that checks whether the caller can access its queue.
     let reply = if written != Written::Existing && call.request.prefers("return=minimal") {
-        let only = serde_json::json!({"execution_id": call.shown_id(&id).unwrap_or_default()});
-        Reply::json(status, &only)?.with("preference-applied", "return=minimal")
+        let execution_id = call.shown_id(&id).unwrap_or_default();
+        json_writer::reply(status, &OnlyId { execution_id }, 64)?
+            .with("preference-applied", "return=minimal")
     } else {
         let (shown, revision) = shown_after(api, call, tenant, &id, done)?;
-        Reply::json(status, &shown)?.etag(revision)
+        json_writer::reply(status, &shown, EXECUTION_BYTES)?.etag(revision)
     };
     Ok(reply
-        .created_at(format_args!("/v1/tenants/{tenant}/executions/{id}"))
+        .created_at(["/v1/tenants/", tenant.as_str(), "/executions/", id.as_str()].concat())
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))
@@ -289,7 +311,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ExecutionDetail::Basic
     };
     let (shown, revision) = read_execution(&api, &call, &tenant, &id, image)?;
-    Ok(Reply::json(200, &shown)?.etag(revision))
+    Ok(json_writer::reply(200, &shown, EXECUTION_BYTES)?.etag(revision))
 }
 
 async fn list_all(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -1,12 +1,12 @@
 //! Handles the endpoints with which workers claim, renew and end leases, and operators revoke them.
 
-mod claim_json;
 mod claim_response;
 mod progress;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::json_writer::{self, RESULT_BYTES};
 use punctual_api::access::Permission;
 use punctual_api::access::invited_hosts::HostGuard;
 use punctual_api::actions;
@@ -18,7 +18,7 @@ use punctual_api::request::{Call, PYTHON_AGENT};
 use punctual_api::routes::{EarlyRepeat, Handler, RepeatWith, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_base::feature;
-use punctual_base::ids::{QueueId, TenantId, WorkerId};
+use punctual_base::ids::{TenantId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_budget::thresholds::SMALL_PAYLOADS;
 use punctual_leader::{Claim, ClaimOutcome};
@@ -58,7 +58,7 @@ fn claims() -> Vec<Route> {
         row(
             "/v1/queues/{queue}/leases:claim",
             "claimFromQueue",
-            handler!(claim_one, Claim),
+            handler!(claim, Claim),
             "Claims work from one queue, waiting for it if necessary.",
         )
         .waits()
@@ -69,7 +69,7 @@ fn claims() -> Vec<Route> {
         row(
             "/v1/leases:claim",
             "claim",
-            handler!(claim_several, Claim),
+            handler!(claim, Claim),
             "Claims work from several queues, in order of preference.",
         )
         .waits()
@@ -143,15 +143,6 @@ fn reports() -> Vec<Route> {
     ]
 }
 
-async fn claim_one(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let queue = call.queue()?;
-    claim(api, call, Some(queue)).await
-}
-
-async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    claim(api, call, None).await
-}
-
 /// Checks that the token may use the claim's queues, and keeps it from speaking for another host.
 fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
     let queues = &claim.queues;
@@ -169,14 +160,17 @@ fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
     Ok(())
 }
 
-async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
+/// Validates a claim, and limits it to what the caller may access. Also returns the output of its reported jobs.
+fn read_claim(api: &Api, call: &Call) -> Result<(Claim, Vec<JobOutput>), Error> {
+    let queue = call.path.contains_key("queue").then(|| call.queue());
+    let queue = queue.transpose()?;
     let mut issues = ValidationErrors::default();
     let mut body: v1::Claim = call.body()?;
     let logs = write::outputs(&mut issues, std::mem::take(&mut body.logs));
     let claim = lease::claim(&mut issues, body, queue, &mut || api.random_u32());
     let mut claim = issues.finish_with(claim)?;
-    authorise(&api, &call, &mut claim)?;
-    check_level(&api, &claim)?;
+    authorise(api, call, &mut claim)?;
+    check_level(api, &claim)?;
     if call.request.prefers(memory::NO_WAIT) {
         claim.wait = Millis::ZERO;
     }
@@ -192,6 +186,11 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     let (label, value) = wire::http_call::LABEL;
     claim.shares_slots =
         claim.tenants.is_none() && claim.labels.get(label).is_some_and(|shown| shown == value);
+    Ok((claim, logs))
+}
+
+async fn claim(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (mut claim, logs) = read_claim(&api, &call)?;
     let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
     let heard = retain_allowed(&api, &call, &mut claim.reports);
     if call.dry_run.is_some() {
@@ -297,7 +296,7 @@ async fn respond_to_claim(
         Ok(reply)
     };
     match bytes > SMALL_PAYLOADS || parents > INLINE_PARENTS {
-        true => api.long_read(reply).await,
+        true => Box::pin(api.long_read(reply)).await,
         false => reply(api),
     }
 }
@@ -401,6 +400,9 @@ fn retain_allowed(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bo
 
 /// Restores one result per original item. Items that [`retain_allowed`] removed are reported as unknown leases.
 fn fill_denied(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
+    if results.len() == heard.len() {
+        return results;
+    }
     let mut results = results.into_iter();
     let reason = LostReason::Unknown;
     let one = |is_heard: &bool| match is_heard {
@@ -456,9 +458,11 @@ async fn submit_reports(
         drain,
         server_time: Some(api.leader.now().into()),
     };
-    Ok(Reply::json(200, &answer)?
-        .with_warnings(warning.as_slice())
-        .at_index(index))
+    Ok(
+        json_writer::reply(200, &answer, RESULT_BYTES * (1 + references.len()))?
+            .with_warnings(warning.as_slice())
+            .at_index(index),
+    )
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

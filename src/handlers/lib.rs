@@ -31,6 +31,7 @@ mod feed;
 mod forecast;
 mod hosts;
 mod invitations;
+mod json_writer;
 mod kinds;
 mod label_index;
 mod leases;

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use punctual_api::access::LastToken;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum total bytes of requests and responses in memory.
@@ -71,6 +72,7 @@ pub(super) struct Connection {
     cut: Notify,
     memory: Mutex<budget::ConnectionMemory>,
     buffers: Arc<BufferUsage>,
+    last_token: LastToken,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +131,7 @@ impl Connections {
             cut: Notify::new(),
             memory: Mutex::default(),
             buffers: Arc::clone(&self.buffers),
+            last_token: LastToken::default(),
         });
         let mut open = self.open.lock();
         open.count += 1;
@@ -346,9 +349,15 @@ impl ActiveRequest {
         Self { connection, all }
     }
 
+    /// The token of the connection's previous request. The streams of an HTTP/2 connection share it.
+    pub(super) fn last_token(&self) -> &LastToken {
+        let carrier = self.connection.carrier.as_ref();
+        &carrier.unwrap_or(&self.connection).last_token
+    }
+
     /// Marks the request as being handled, which protects its connection from being closed.
     pub(super) fn work(&self, work: RequestMode) {
-        self.connection.change(|turn| turn.work = Some(work));
+        self.connection.state.lock().work = Some(work);
         self.connection.update_carrier(|turn| turn.streams += 1);
         if work == RequestMode::LongPoll {
             // Check whether the client has already disconnected, which matters only for a long poll.

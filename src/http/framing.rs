@@ -14,7 +14,7 @@ const LINE_KEPT: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct RequestFramer {
     part: ParserState,
-    /// The current header or chunk-size line, without its line ending, truncated to [`LINE_KEPT`] bytes.
+    /// The start of a header or chunk-size line whose end has not arrived, truncated to [`LINE_KEPT`] bytes.
     line: Vec<u8>,
     /// The last byte was a carriage return.
     after_cr: bool,
@@ -90,7 +90,8 @@ impl RequestFramer {
         };
     }
 
-    /// Consumes text up to the next line ending, or one byte of that ending. Returns the number of bytes consumed.
+    /// Consumes a whole line, or else text up to the next line ending, or one byte of that ending. Returns the number of
+    /// bytes consumed.
     fn text(&mut self, bytes: &mut [u8]) -> usize {
         let was_returned = std::mem::take(&mut self.after_cr);
         match bytes {
@@ -100,23 +101,26 @@ impl RequestFramer {
                 }
                 self.part = ParserState::Broken;
             }
-            [b'\n', ..] => self.line_ended(),
+            [b'\n', ..] => {
+                let line = std::mem::take(&mut self.line);
+                self.line_ended(&line);
+            }
             [b'\r', ..] => self.after_cr = true,
             _ => {
-                let end = bytes.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
-                let (inside, space_left) =
-                    (end.unwrap_or(bytes.len()), LINE_KEPT - self.line.len());
-                self.line.reserve_exact(space_left);
-                self.line
-                    .extend_from_slice(bytes.get(..inside.min(space_left)).unwrap_or_default());
-                return inside;
+                let end = memchr::memchr2(b'\r', b'\n', bytes).unwrap_or(bytes.len());
+                let kept = &bytes[..end.min(LINE_KEPT - self.line.len())];
+                if self.line.is_empty() && bytes[end..].starts_with(b"\r\n") {
+                    self.line_ended(kept);
+                    return end + 2;
+                }
+                self.line.extend_from_slice(kept);
+                return end;
             }
         }
         1
     }
 
-    fn line_ended(&mut self) {
-        let line = std::mem::take(&mut self.line);
+    fn line_ended(&mut self, line: &[u8]) {
         self.part = match (self.part, line.is_empty()) {
             // Skip the empty line that some clients send after the previous request's body.
             (ParserState::Head, true) if !self.has_lines => ParserState::Head,
@@ -127,10 +131,10 @@ impl RequestFramer {
             },
             (ParserState::Head, false) => {
                 self.has_lines = true;
-                self.header(&line);
+                self.header(line);
                 ParserState::Head
             }
-            (ParserState::Size, _) => match size(&line) {
+            (ParserState::Size, _) => match size(line) {
                 Some(0) => ParserState::Trailers,
                 // Add two bytes for the chunk's CR LF.
                 Some(size) => ParserState::Chunk(size.saturating_add(2)),
@@ -139,20 +143,18 @@ impl RequestFramer {
             (ParserState::Trailers, true) => ParserState::Complete,
             (part, _) => part,
         };
-        self.line = line;
-        self.line.clear();
     }
 
     fn header(&mut self, line: &[u8]) {
-        let Some(colon) = line.iter().position(|b| *b == b':') else {
-            return;
+        let after = |name: &[u8]| {
+            let (start, value) = line.split_at_checked(name.len())?;
+            (start.ends_with(b":") && start.eq_ignore_ascii_case(name)).then_some(value)
         };
-        let (name, value) = line.split_at(colon);
-        if name.eq_ignore_ascii_case(b"transfer-encoding") {
+        if after(b"transfer-encoding:").is_some() {
             self.is_chunked = true;
-        } else if name.eq_ignore_ascii_case(b"content-length") {
-            let value = std::str::from_utf8(value.get(1..).unwrap_or_default());
-            self.length = value.ok().and_then(|v| v.trim().parse().ok()).unwrap_or(0);
+        } else if let Some(value) = after(b"content-length:") {
+            let value = std::str::from_utf8(value).ok();
+            self.length = value.and_then(|v| v.trim().parse().ok()).unwrap_or(0);
         }
     }
 }
@@ -193,9 +195,10 @@ mod tests {
             "POST / HTTP/1.1\r\ncontent-LENGTH:  5 \r\n\r\n\n\n\r\n\n",
             "\r\nPOST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3;a=\"b\"\r\nx\ny\r\n0A\r\n0123456789\r\n0\r\nA: b\r\n\r\n",
             "PUT / HTTP/1.1\r\nContent-Length: 0\r\n\r\n",
+            "PUT / HTTP/1.1\r\nContent-Lengths: 9\r\nX-Longer-Than-The-Kept-Part-Of-A-Line: 123456789 123456789 content-length: 9\r\n\r\n",
         ];
         let all = requests.concat();
-        for step in 1..all.len() {
+        for step in 1..=all.len() {
             assert_eq!(split(all.as_bytes(), step), requests, "{step} at a time");
         }
     }

@@ -6,17 +6,19 @@
 //! 2. A connection with no traffic and no request in progress is closed after the same timeouts as in HTTP/1.1. It is
 //!    closed earlier if the client ignores pings.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
-use axum::extract::{Extension, Request, State};
+use axum::http::{Method, Request};
 use axum::response::Response;
+use futures::FutureExt as _;
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::Watcher;
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
@@ -31,6 +33,13 @@ const STREAMS_MAX: u32 = 128;
 const STREAM_WINDOW: u32 = 64 * 1024;
 const CONNECTION_WINDOW: u32 = 256 * 1024;
 
+/// What the streams of one connection share.
+struct StreamContext {
+    shared: Arc<ServerState>,
+    carrier: Arc<Connection>,
+    go_away: Arc<Notify>,
+}
+
 /// Serves a connection until it ends.
 pub(super) async fn serve<S>(
     shared: &Arc<ServerState>,
@@ -41,11 +50,6 @@ pub(super) async fn serve<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let go_away = Arc::new(Notify::new());
-    let router = Router::new()
-        .fallback(respond)
-        .layer(Extension(Arc::clone(carrier)))
-        .layer(Extension(Arc::clone(&go_away)))
-        .with_state(Arc::clone(shared));
     let config = shared.config;
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -57,7 +61,14 @@ pub(super) async fn serve<S>(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(CHUNK_BYTES);
-    let service = TowerToHyperService::new(router);
+    let context = Arc::new(StreamContext {
+        shared: Arc::clone(shared),
+        carrier: Arc::clone(carrier),
+        go_away: Arc::clone(&go_away),
+    });
+    let service = service_fn(move |request: Request<Incoming>| {
+        respond(Arc::clone(&context), request).boxed()
+    });
     let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
     let serving = async {
         let _shutdown_waits_for_it = watcher;
@@ -97,12 +108,11 @@ async fn idle_timeout(carrier: &Connection, config: &ServerConfig) {
 }
 
 async fn respond(
-    State(shared): State<Arc<ServerState>>,
-    Extension(carrier): Extension<Arc<Connection>>,
-    Extension(go_away): Extension<Arc<Notify>>,
-    request: Request,
-) -> Response {
-    let stream = shared.connections.open_stream(&carrier);
+    context: Arc<StreamContext>,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
+    let (shared, is_head) = (&context.shared, request.method() == Method::HEAD);
+    let stream = shared.connections.open_stream(&context.carrier);
     let exchange = ActiveRequest::new(Arc::clone(&stream), Arc::clone(&shared.connections));
     let mut reply = tokio::select! {
         biased;
@@ -110,15 +120,21 @@ async fn respond(
             let detail = "the request arrived too slowly while other requests were waiting; try again";
             Reply::problem(&Error::new(Code::TooManyRequests, detail), "")
         }
-        reply = reply(&shared, &exchange, request) => reply,
+        reply = reply(shared, &exchange, request) => reply,
     };
     // The `Connection` header is valid only in HTTP/1.1. GOAWAY sends the client of an unavailable node elsewhere.
     if reply.status == 503 && reply.header("connection").is_some() {
-        go_away.notify_one();
+        context.go_away.notify_one();
     }
     reply.headers.retain(|(name, _)| name != "connection");
+    if is_head {
+        return Ok(to_response(reply, Body::empty()));
+    }
     if let Some(pieces) = reply.stream.take() {
-        return to_response(reply, streamed_body(&pieces, (exchange, stream)));
+        return Ok(to_response(
+            reply,
+            streamed_body(&pieces, (exchange, stream)),
+        ));
     }
     exchange.set_response(std::mem::take(&mut reply.body));
     drop(exchange);
@@ -128,5 +144,5 @@ async fn respond(
         Some((piece, stream))
     });
     *response.body_mut() = Body::from_stream(pieces);
-    response
+    Ok(response)
 }

@@ -22,7 +22,9 @@
 mod connections;
 mod framing;
 mod http2_server;
+mod known_headers;
 mod request_reader;
+mod self_wake;
 mod standby;
 mod timeouts;
 pub mod tls;
@@ -39,11 +41,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Version, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Version, header};
 use axum::response::Response;
 use hyper::StatusCode;
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -52,6 +54,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::tls::Tls;
 use connections::{ActiveRequest, Connection, Connections, RequestMode};
+use known_headers::KnownHeaders;
 use punctual_api::Api;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::reply::{JSON, Reply, StreamedBody};
@@ -346,19 +349,16 @@ async fn serve_http1<S>(
         shared.config,
     ));
     // The API does its own routing. An axum router here would add a box and a clone to every request.
-    let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
-        respond(
-            Arc::clone(shared),
-            Arc::clone(opened),
-            request.map(Body::new),
-        )
+    let service = hyper::service::service_fn(|request: Request<Incoming>| {
+        respond(Arc::clone(shared), Arc::clone(opened), request)
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     // Disable hyper's timeout in favour of `TimeoutStream`, which distinguishes idle connections from slow headers.
     builder
         .header_read_timeout(None)
         .max_buf_size(punctual_base::width::to_usize(HEAD_BYTES.into()));
-    if let Err(error) = watcher.watch(builder.serve_connection(io, service)).await {
+    let serving = std::pin::pin!(watcher.watch(builder.serve_connection(io, service)));
+    if let Err(error) = self_wake::filtered(serving).await {
         tracing::debug!(%error, "an API connection ended with an error");
     }
 }
@@ -366,7 +366,7 @@ async fn serve_http1<S>(
 async fn respond(
     shared: Arc<ServerState>,
     connection: Arc<Connection>,
-    request: Request,
+    request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     let exchange = ActiveRequest::new(connection, Arc::clone(&shared.connections));
     let mut reply = reply(&shared, &exchange, request).await;
@@ -382,16 +382,22 @@ async fn respond(
     Ok(to_response(reply, body))
 }
 
-async fn reply(shared: &ServerState, exchange: &ActiveRequest, request: Request) -> Reply {
+async fn reply(
+    shared: &ServerState,
+    exchange: &ActiveRequest,
+    request: Request<Incoming>,
+) -> Reply {
     let (head, body) = request.into_parts();
-    let id = request_reader::request_id(&shared.api, &head);
-    let handled = handle_request(shared, exchange, &head, body, &id).await;
+    let known = KnownHeaders::of(&head.headers);
+    let mut space = [0; 32];
+    let id = request_reader::request_id(&shared.api, &known, &mut space);
+    let handled = handle_request(shared, exchange, &head, &known, body, id).await;
     let budget = shared.api.budget();
     match handled.and_then(|reply| exchange.charge_response(budget, &reply).map(|()| reply)) {
         Ok(reply) => reply,
         Err(error) => {
             shared.api.metrics.count_rejection(error.code);
-            let reply = Reply::problem(&error, &id).with("x-request-id", id);
+            let reply = Reply::problem(&error, id).with("x-request-id", id);
             match error.code {
                 // Close the connection, because a proxy may disagree about where a malformed request ends.
                 Code::MalformedRequest | Code::NotImplemented => reply.with("connection", "close"),
@@ -419,7 +425,8 @@ async fn handle_request(
     shared: &ServerState,
     exchange: &ActiveRequest,
     head: &Parts,
-    mut body: Body,
+    known: &KnownHeaders<'_>,
+    mut body: Incoming,
     id: &str,
 ) -> Result<Reply, Error> {
     let began = shared.api.runtime.clock().wall();
@@ -427,7 +434,7 @@ async fn handle_request(
         .api
         .routes
         .route(head.method.as_str(), head.uri.path());
-    let credential = request_reader::check(&shared.api, head, route)?;
+    let credential = request_reader::check(&shared.api, head, known, route, exchange.last_token())?;
     let manner = request_reader::classify(&shared.api, head, route);
     let caller = shared.api.share_of(credential);
     let share = caller.as_ref();
@@ -464,7 +471,7 @@ async fn handle_request(
         return Ok(pages.respond(Arc::clone(&shared.api), visit).await);
     }
     // Boxed, because hyper copies the whole future of a request when it begins and again when it ends.
-    let answered = Box::pin(shared.api.respond(request, RequestOrigin::Client));
+    let answered = Box::pin(shared.api.respond_on(route, request, RequestOrigin::Client));
     if !manner.waits {
         return Ok(answered.await);
     }
@@ -493,6 +500,8 @@ async fn long_poll(
 /// Converts a header name, without parsing or allocating for the most common ones.
 fn header_name(name: &str) -> Result<HeaderName, header::InvalidHeaderName> {
     Ok(match name {
+        "etag" => header::ETAG,
+        "location" => header::LOCATION,
         "x-request-id" => const { HeaderName::from_static("x-request-id") },
         "x-log-index" => const { HeaderName::from_static("x-log-index") },
         "x-outcome" => const { HeaderName::from_static("x-outcome") },

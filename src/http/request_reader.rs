@@ -4,15 +4,17 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt as _;
+use futures::future::poll_immediate;
+use hyper::body::{Body as _, Incoming};
 use tokio::time::Instant;
 
 use crate::connections::ActiveRequest;
-use punctual_api::access::{Credential, Permission};
+use crate::known_headers::KnownHeaders;
+use crate::self_wake::next_frame;
+use punctual_api::access::{Credential, LastToken, Permission};
 use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
@@ -29,18 +31,33 @@ use punctual_wire::limits;
 /// The body timeout restarts each time that this many bytes have arrived.
 const PACE: usize = 1 << 20;
 
-/// The client's `X-Request-Id` if it is valid, or else a random id.
-pub(super) fn request_id(api: &Api, head: &Parts) -> String {
-    let given = single(head, "x-request-id").ok().flatten();
+/// The client's `X-Request-Id` if it is valid, or else a random id, which is written to `space`.
+pub(super) fn request_id<'a>(
+    api: &Api,
+    known: &KnownHeaders<'a>,
+    space: &'a mut [u8; 32],
+) -> &'a str {
+    let given = known.request_id.get().ok().flatten();
     let usable =
         |text: &&str| (1..=128).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
     match given.filter(usable) {
-        Some(text) => text.to_owned(),
-        None => {
-            let halves = [api.runtime.random_u64(), api.runtime.random_u64()].map(u128::from);
-            format!("{:032x}", halves[0] << 64 | halves[1])
-        }
+        Some(text) => text,
+        None => hexadecimal([api.runtime.random_u64(), api.runtime.random_u64()], space),
     }
+}
+
+fn hexadecimal(halves: [u64; 2], space: &mut [u8; 32]) -> &str {
+    let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+    let bytes = halves.map(u64::to_be_bytes);
+    for (pair, byte) in space
+        .as_chunks_mut::<2>()
+        .0
+        .iter_mut()
+        .zip(bytes.as_flattened())
+    {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
+    }
+    std::str::from_utf8(space).unwrap_or_default()
 }
 
 /// The properties of a request that decide which limits apply. They are known before the body is read.
@@ -77,29 +94,19 @@ pub(super) fn classify(api: &Api, head: &Parts, route: Option<&Route>) -> Reques
     }
 }
 
-/// The value of a header that may occur only once. A repeated or non-ASCII header is rejected as ambiguous.
-fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
-    // Scanning a handful of headers is cheaper than parsing and hashing the name.
-    let named = head.headers.iter().filter(|(it, _)| it.as_str() == name);
-    let mut values = named.map(|(_, value)| value);
-    let refuse = |why: &str| Error::new(Code::MalformedRequest, format!("the header {name} {why}"));
-    match (values.next(), values.next()) {
-        (None, _) => Ok(None),
-        (Some(_), Some(_)) => Err(refuse("was sent twice; send it once")),
-        (Some(value), None) => match value.to_str() {
-            Ok(text) => Ok(Some(text)),
-            Err(_) => Err(refuse("is not ASCII")),
-        },
-    }
-}
-
 /// Checks the headers before the body is read, and returns the caller's credential. Only the token's hash is passed on.
 ///
 /// # Errors
 /// `auth_not_configured`, `unauthenticated`, `origin_refused`, `malformed_request`, `not_implemented`,
 /// `unsupported_media_type`, `body_too_large`.
-pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Credential, Error> {
-    match single(head, "transfer-encoding")? {
+pub(super) fn check(
+    api: &Api,
+    head: &Parts,
+    known: &KnownHeaders<'_>,
+    route: Option<&Route>,
+    last_token: &LastToken,
+) -> Result<Credential, Error> {
+    match known.transfer_encoding.get()? {
         None => {}
         Some(coding) if coding.eq_ignore_ascii_case("chunked") => {}
         Some(coding) => {
@@ -110,15 +117,22 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
             return Err(Error::new(Code::NotImplemented, detail));
         }
     }
-    check_origin(api, head, route)?;
-    let credential = api.read_credential(route, single(head, "authorization")?)?;
-    if single(head, "content-encoding")?.is_some_and(|c| !c.eq_ignore_ascii_case("identity")) {
+    check_origin(api, head, known, route)?;
+    let credential = api.read_credential(route, known.authorization.get()?, last_token)?;
+    if known
+        .content_encoding
+        .get()?
+        .is_some_and(|c| !c.eq_ignore_ascii_case("identity"))
+    {
         return Err(Error::new(
             Code::UnsupportedMediaType,
             "send the body without Content-Encoding",
         ));
     }
-    let length = single(head, "content-length")?.and_then(|v| v.parse::<u64>().ok());
+    let length = known
+        .content_length
+        .get()?
+        .and_then(|v| v.parse::<u64>().ok());
     match length {
         Some(length) if length > limits::BODY_BYTES.max => Err(too_large(length)),
         _ => Ok(credential),
@@ -127,10 +141,15 @@ pub(super) fn check(api: &Api, head: &Parts, route: Option<&Route>) -> Result<Cr
 
 /// Rejects requests from other sites' web pages. The `Host` must also be a name of this node. Otherwise a site could
 /// use DNS rebinding to appear as the same origin, and control a node that has no authentication.
-fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Error> {
+fn check_origin(
+    api: &Api,
+    head: &Parts,
+    known: &KnownHeaders<'_>,
+    route: Option<&Route>,
+) -> Result<(), Error> {
     let malformed = |detail: &str| Error::new(Code::MalformedRequest, detail);
     let of_target = head.uri.authority().map(|authority| authority.as_str());
-    let host = match (single(head, "host")?, of_target) {
+    let host = match (known.host.get()?, of_target) {
         (Some(host), Some(target)) if !host.eq_ignore_ascii_case(target) => {
             return Err(malformed(
                 "the Host header is not the host of the request's target",
@@ -158,7 +177,7 @@ fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Er
         );
         return Err(Error::new(Code::OriginRefused, detail));
     }
-    if let Some(origin) = single(head, "origin")? {
+    if let Some(origin) = known.origin.get()? {
         let same = origin
             .strip_prefix("http://")
             .or_else(|| origin.strip_prefix("https://"));
@@ -171,9 +190,9 @@ fn check_origin(api: &Api, head: &Parts, route: Option<&Route>) -> Result<(), Er
     // Browsers send no `Origin` for images and `GET` forms, so also check `Sec-Fetch-Site`. Following a link is
     // allowed.
     let is_visit = head.method == "GET"
-        && single(head, "sec-fetch-mode")? == Some("navigate")
-        && single(head, "sec-fetch-dest")? == Some("document");
-    match single(head, "sec-fetch-site")? {
+        && known.fetch_mode.get()? == Some("navigate")
+        && known.fetch_dest.get()? == Some("document");
+    match known.fetch_site.get()? {
         None | Some("same-origin" | "none") => Ok(()),
         Some(_) if is_visit => Ok(()),
         Some(_) => {
@@ -229,8 +248,8 @@ fn too_large(length: u64) -> Error {
 
 /// The body's declared length in bytes. A body without one is assumed to be a megabyte, because most chunked bodies are
 /// small.
-pub(super) fn length(body: &Body) -> usize {
-    let declared = axum::body::HttpBody::size_hint(body).exact();
+pub(super) fn length(body: &Incoming) -> usize {
+    let declared = body.size_hint().exact();
     declared.map_or(PACE, punctual_base::width::to_usize)
 }
 
@@ -240,14 +259,14 @@ pub(super) fn length(body: &Body) -> usize {
 /// `request_timeout`, `body_too_large`, `malformed_request`, `too_many_requests`.
 pub(super) async fn body(
     exchange: &ActiveRequest,
-    body: &mut Body,
+    body: &mut Incoming,
     patience: Duration,
     budget: &MemoryBudget,
     share: &Share,
 ) -> Result<Bytes, Error> {
     // Copy the frames into one buffer, because each small frame would keep a whole read buffer alive.
     let mut all = BytesMut::new();
-    let declared = axum::body::HttpBody::size_hint(body).exact();
+    let declared = body.size_hint().exact();
     let mut reserved = declared.map_or(SMALL_BODY, punctual_base::width::to_usize);
     exchange.reserve_body(budget, share, reserved).await?;
     // Without a limit, nothing restricts how many clients declare a large body.
@@ -257,7 +276,12 @@ pub(super) async fn body(
     let mut fresh = 0;
     let mut until = Instant::now() + patience;
     loop {
-        let Ok(frame) = tokio::time::timeout_at(until, body.frame()).await else {
+        // Most bodies arrive with their headers, and need no timer.
+        let frame = match poll_immediate(next_frame(body)).await {
+            Some(frame) => Ok(frame),
+            None => Box::pin(tokio::time::timeout_at(until, next_frame(body))).await,
+        };
+        let Ok(frame) = frame else {
             let detail = format!(
                 "the body arrived too slowly: less than a megabyte came within {} s",
                 patience.as_secs()
@@ -444,6 +468,13 @@ mod tests {
         ] {
             assert!(!is_known(host), "{host}");
         }
+    }
+
+    #[test]
+    fn a_generated_request_id_has_32_hexadecimal_digits() {
+        let mut space = [0; 32];
+        let id = hexadecimal([0x0123_4567_89ab_cdef, 0xf0], &mut space);
+        assert_eq!(id, "0123456789abcdef00000000000000f0");
     }
 
     #[test]

@@ -154,6 +154,35 @@ async fn a_missing_or_malformed_token_is_denied_before_the_body_is_read() {
 }
 
 #[tokio::test]
+async fn a_token_is_checked_for_every_request_of_a_connection() {
+    let node = TestNode::with_login(AuthMode::Required);
+    let root = format!("Bearer {}", node.first_token().await);
+    let body = r#"{"token":"t","roles":["viewer"]}"#;
+    let made = node
+        .ask_with("POST", "/v1/tokens", body, &[("authorization", &root)])
+        .await;
+    let viewer = format!("Bearer {}", made.must(201).body["secret"].as_str().unwrap());
+    let unknown = format!("Bearer punctual_{}", "0".repeat(64));
+    let steps = [
+        ("GET /v1/queues", &viewer, "200"),
+        ("GET /v1/queues", &unknown, "401"),
+        ("GET /v1/queues", &root, "200"),
+        ("DELETE /v1/queues/q", &viewer, "403"),
+        ("DELETE /v1/tokens/t", &viewer, "204"),
+        ("GET /v1/queues", &viewer, "401"),
+        ("GET /v1/queues", &root, "200"),
+    ];
+    let requests = steps.map(|(line, token, _)| {
+        format!("{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {token}\r\n\r\n")
+    });
+    let running = running(&node, ServerConfig::default()).await;
+    let answers = raw(&running, &(requests.concat() + &get("/healthz", ""))).await;
+    let statuses = answers.split("HTTP/1.1 ").skip(1).take(steps.len());
+    let statuses: Vec<_> = statuses.map(|answer| &answer[..3]).collect();
+    assert_eq!(statuses, steps.map(|(.., status)| status), "{answers}");
+}
+
+#[tokio::test]
 async fn a_chunked_body_is_rejected_at_the_size_limit() {
     let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;

@@ -9,6 +9,9 @@ use punctual_base::excerpt::excerpt;
 /// `invalid_parameter` if the text is not percent-encoded UTF-8.
 pub fn parse_query(text: &str) -> Result<Vec<(String, String)>, Error> {
     let mut out = Vec::new();
+    if text.is_empty() {
+        return Ok(out);
+    }
     for part in text.split('&').filter(|p| !p.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let decode = |t: &str| {

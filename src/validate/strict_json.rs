@@ -13,8 +13,9 @@ mod key;
 mod long_strings;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::LazyLock;
 
 use serde::de::value::{BorrowedStrDeserializer, StrDeserializer};
 use serde::de::{
@@ -466,14 +467,18 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for StrictSeed<'_, T> {
 
 /// Returns the limit on the number of items of a list or map in a request, by type and field.
 pub(crate) fn item_limit(schema: &str, field: &str) -> &'static Bound {
-    let is_it = |(of, name, _): &&(&str, &str, &Bound)| *of == schema && *name == field;
+    type ByName<'a> = BTreeMap<(&'a str, &'a str), &'static Bound>;
+    static BY_NAME: LazyLock<ByName<'static>> = LazyLock::new(|| {
+        let rows = limits::FIELDS.iter();
+        rows.map(|&(of, name, row)| ((of, name), row)).collect()
+    });
+    let by_name: &ByName<'_> = &BY_NAME;
     match field {
         "labels" | "requires" => &limits::LABELS,
         // The entry for `weights` in `limits::FIELDS` limits the values, not their number.
         "weights" => &limits::WEIGHTS,
-        _ => limits::FIELDS
-            .iter()
-            .find(is_it)
-            .map_or(&limits::BATCH_ITEMS, |(.., row)| *row),
+        _ => by_name
+            .get(&(schema, field))
+            .map_or(&limits::BATCH_ITEMS, |row| *row),
     }
 }

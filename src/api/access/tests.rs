@@ -25,6 +25,19 @@ fn only_well_formed_bearer_tokens_are_accepted() {
 }
 
 #[test]
+fn a_connection_never_gets_the_hash_of_its_previous_token() {
+    let last = LastToken::default();
+    for place in 0..TOKEN.len() {
+        let mut other = TOKEN.to_owned();
+        other.replace_range(place..=place, "X");
+        for token in [TOKEN, TOKEN, &other, &other, &TOKEN[..place]] {
+            assert_eq!(last.hash(token), hash(token), "{token}");
+        }
+    }
+    assert_eq!(format!("{last:?}"), "a token");
+}
+
+#[test]
 fn credentials_round_trip_between_nodes() {
     for credential in [Credential::Vouched, Credential::Token(hash(TOKEN))] {
         let sent = credential.to_peer().unwrap();

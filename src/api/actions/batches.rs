@@ -76,12 +76,12 @@ pub(super) fn submission_to(
     api: &Api,
     call: &Call,
     at: &FieldPath<'_>,
-    mut body: wire::SubmitExecution,
+    body: &mut wire::SubmitExecution,
     SubmitDestination { tenant, target }: SubmitDestination<'_>,
     now: Timestamp,
-) -> Result<SubmitExecution, Error> {
+) -> Result<Box<SubmitExecution>, Error> {
     if let Some(target) = target {
-        inherit_queue(&mut body, &target.queue);
+        inherit_queue(body, &target.queue);
     }
     let mut command = actions::executions::submission(api, call, at, body, tenant, now)?;
     command.batch = target.map(|target| target.add.clone());
@@ -147,7 +147,7 @@ fn follow_up(
     at: &FieldPath<'_>,
     tenant: &TenantId,
     run_if: RunIf,
-    job: wire::SubmitExecution,
+    mut job: wire::SubmitExecution,
 ) -> Result<FollowUp, Error> {
     let mut issues = ValidationErrors::default();
     let given = [
@@ -166,7 +166,7 @@ fn follow_up(
         issues.add(&at.key(name), "invalid", detail);
     }
     issues.finish()?;
-    let job = actions::executions::submission(api, call, at, job, tenant, api.leader.now())?;
+    let job = actions::executions::submission(api, call, at, &mut job, tenant, api.leader.now())?;
     let (mut issues, bytes) = (ValidationErrors::default(), job.template.payload.len());
     issues.length(&at.key("payload"), bytes, &limits::FOLLOW_UP_BYTES);
     issues.finish()?;

@@ -25,7 +25,7 @@ use punctual_validate::problem::Error;
 use punctual_validate::problem::batches::BatchErrors;
 use punctual_wire as wire;
 
-/// Validates a submission and builds its command.
+/// Validates a submission and builds its command, with the fields that it takes out of `body`.
 ///
 /// # Errors
 /// `invalid_request`, with JSON pointers below `at`.
@@ -33,21 +33,21 @@ pub fn submission(
     api: &Api,
     call: &Call,
     at: &FieldPath<'_>,
-    mut body: wire::SubmitExecution,
+    body: &mut wire::SubmitExecution,
     tenant: &TenantId,
     now: Timestamp,
-) -> Result<SubmitExecution, Error> {
+) -> Result<Box<SubmitExecution>, Error> {
     let content = match body.execution_id {
         // This hash of the body tells a retry from a different job with the same id. It is needed only if the client
         // chose the id.
-        Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
+        Some(_) => fingerprint(&canonical(&serde_json::to_vec(&*body).unwrap_or_default())),
         None => 0,
     };
     let implied = convert::command_job::default_queue(body.command().as_ref(), false);
     if let Some(defaults) = defaults_of(api, body.queue.as_deref().or(implied.as_deref())) {
         body.priority = body.priority.or(defaults.priority);
-        body.retry = body.retry.or(defaults.retry);
-        body.timeouts = body.timeouts.or(defaults.timeouts);
+        body.retry = body.retry.take().or(defaults.retry);
+        body.timeouts = body.timeouts.take().or(defaults.timeouts);
     }
     let keep_latest = call.flag("keep_latest")?;
     if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
@@ -105,33 +105,34 @@ pub(crate) fn check_payload_level(api: &Api, payload: &[u8]) -> Result<(), Error
     issues.finish()
 }
 
-/// Submits one execution. The body is boxed to keep this future small, because it is copied several times.
-pub async fn submit_execution(
-    api: &Arc<Api>,
+/// What is left to do for a single submission.
+pub enum PreparedSubmission {
+    /// Submit this command.
+    New(Box<SubmitExecution>),
+    /// Nothing, because an earlier request had the same idempotency key.
+    Repeated(WriteResult),
+}
+
+/// Validates the submission of one execution.
+///
+/// # Errors
+/// The errors of [`submission`], and `idempotency_conflict`.
+pub fn prepare_submission(
+    api: &Api,
     call: &Call,
     tenant: &TenantId,
-    body: Box<wire::SubmitExecution>,
-    purpose: WriteContext,
-) -> Result<WriteResult, Error> {
+    body: &mut wire::SubmitExecution,
+    purpose: &WriteContext,
+) -> Result<PreparedSubmission, Error> {
     // If this is a retry, return the stored outcome before validating. Otherwise `past: reject` could reject the retry
     // because its due time has since passed.
     if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
-        return Ok(WriteResult::of(answer)?);
+        return Ok(PreparedSubmission::Repeated(WriteResult::of(answer)?));
     }
     let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
-    let command = submission_to(
-        api,
-        call,
-        &FieldPath::Root,
-        *body,
-        SubmitDestination {
-            tenant,
-            target: target.as_ref(),
-        },
-        now,
-    )?;
-    let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
-    api.submit_or_fail(call, &purpose, command).await
+    let target = target.as_ref();
+    let destination = SubmitDestination { tenant, target };
+    submission_to(api, call, &FieldPath::Root, body, destination, now).map(PreparedSubmission::New)
 }
 
 /// Submits several executions together. Returns one result or error per item, in order.
@@ -153,12 +154,12 @@ pub async fn submit_executions(
     let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
     let mut places = Vec::with_capacity(items.len());
     let mut errors = BatchErrors::default();
-    for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
+    for (i, (mut item, purpose)) in items.into_iter().zip(purposes).enumerate() {
         match submission_to(
             api,
             call,
             &place.index(i),
-            item,
+            &mut item,
             SubmitDestination {
                 tenant,
                 target: target.as_ref(),
@@ -169,8 +170,7 @@ pub async fn submit_executions(
                 if let Some(Some(own)) = trace_contexts.get(i) {
                     command.traceparent = Some(own.clone());
                 }
-                let command = ExecutionCommand::Submit(Box::new(command));
-                let command = Command::Execution(command);
+                let command = Command::Execution(ExecutionCommand::Submit(command));
                 envelopes.push(api.envelope(call, purpose, command));
                 places.push((i, purpose.key));
                 results.push(Ok(None));

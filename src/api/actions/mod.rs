@@ -20,6 +20,8 @@ pub mod schedules;
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
+
 use crate::Api;
 use crate::access::Permission;
 use crate::access::invited_hosts::HostGuard;
@@ -135,7 +137,7 @@ impl Api {
         Ok(WriteContext {
             reason: call.reason(of_body)?,
             key: keyed.command(),
-            key_guard: Some(Arc::new(keyed)),
+            key_guard: keyed.command().map(|_| Arc::new(keyed)),
         })
     }
 
@@ -252,36 +254,41 @@ impl Api {
     ///
     /// # Errors
     /// If the command could not be submitted, or its outcome is unknown.
-    pub async fn submit(
+    pub fn submit(
         self: &Arc<Self>,
         call: &Call,
         purpose: &WriteContext,
         command: Command,
-    ) -> Result<Result<WriteResult, Refusal>, Error> {
-        let envelope = self.envelope(call, purpose, forced(call, command)?);
-        let answer = self.submit_all(call, vec![envelope]).await?.pop();
-        if let Some(Err(Refusal::IdempotencyConflict)) = answer {
-            // Look up the outcome stored under the idempotency key, to give a more detailed conflict error. It is
-            // stored either under the request's tenant or under no tenant.
-            self.stored_outcome(purpose.key, call.part("tenant"))?;
-            self.stored_outcome(purpose.key, "")?;
+    ) -> impl Future<Output = Result<Result<WriteResult, Refusal>, Error>> {
+        // A command is large. Inside the future, it would be copied again by every async function that calls this one.
+        let commands = forced(call, command).map(|it| vec![self.envelope(call, purpose, it)]);
+        async move {
+            let commands = commands?;
+            let answer = self.submit_all(call, commands).await?.pop();
+            if let Some(Err(Refusal::IdempotencyConflict)) = answer {
+                // Look up the outcome stored under the idempotency key, to give a more detailed conflict error. It is
+                // stored either under the request's tenant or under no tenant.
+                self.stored_outcome(purpose.key, call.part("tenant"))?;
+                self.stored_outcome(purpose.key, "")?;
+            }
+            answer.ok_or_else(|| {
+                Error::new(
+                    Code::Internal,
+                    "the state machine returned no result for the command",
+                )
+            })
         }
-        answer.ok_or_else(|| {
-            Error::new(
-                Code::Internal,
-                "the state machine returned no result for the command",
-            )
-        })
     }
 
     /// Submits one command, and returns a rejection as an error.
-    pub async fn submit_or_fail(
+    pub fn submit_or_fail(
         self: &Arc<Self>,
         call: &Call,
         purpose: &WriteContext,
         command: Command,
-    ) -> Result<WriteResult, Error> {
-        Ok(self.submit(call, purpose, command).await??)
+    ) -> impl Future<Output = Result<WriteResult, Error>> {
+        self.submit(call, purpose, command)
+            .map(|answer| answer?.map_err(Error::from))
     }
 }
 

@@ -19,16 +19,13 @@ enum PathSegment {
 }
 
 impl PathSegment {
+    #[inline]
     fn fits(self, segment: &str) -> bool {
         match self {
             Self::Literal(text) => text == segment,
-            Self::Named(name, action) => segment.strip_suffix(action).is_some_and(|value| {
-                // Only the names of concurrency keys, job kinds and workers may contain a colon. In any other name, a
-                // colon starts an unknown `:action` suffix.
-                !value.is_empty()
-                    && (!value.contains(':') || matches!(name, "key" | "kind" | "worker"))
-                    && (!value.contains('%') || percent_decode(value).is_some())
-            }),
+            Self::Named(name, action) => segment
+                .strip_suffix(action)
+                .is_some_and(|value| is_value_of(name, value)),
         }
     }
 
@@ -41,6 +38,27 @@ impl PathSegment {
     }
 }
 
+/// Whether the path parameter `name` can have this percent-encoded value.
+fn is_value_of(name: &str, value: &str) -> bool {
+    // Only the names of concurrency keys, job kinds and workers may contain a colon. In any other name, a colon starts
+    // an unknown `:action` suffix.
+    !value.is_empty()
+        && (!value.contains(':') || matches!(name, "key" | "kind" | "worker"))
+        && (!value.contains('%') || percent_decode(value).is_some())
+}
+
+/// The text after each slash. Segments are so short that a plain loop is much faster than `str::split`.
+fn segments(path: &str) -> impl Iterator<Item = &str> + Clone {
+    let slash = |text: &str| text.bytes().position(|byte| byte == b'/');
+    let mut rest = slash(path).and_then(|at| path.get(at + 1..));
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let end = slash(text).unwrap_or(text.len());
+        rest = text.get(end + 1..);
+        text.get(..end)
+    })
+}
+
 fn parts(pattern: &'static str) -> Vec<PathSegment> {
     let part = |text: &'static str| {
         text.strip_prefix('{')
@@ -49,7 +67,7 @@ fn parts(pattern: &'static str) -> Vec<PathSegment> {
                 PathSegment::Named(name, action)
             })
     };
-    pattern.split('/').skip(1).map(part).collect()
+    segments(pattern).map(part).collect()
 }
 
 /// A node in the prefix tree of path patterns.
@@ -164,19 +182,20 @@ impl Routes {
     }
 
     fn at(&self, path: &str) -> impl Iterator<Item = &Route> + use<'_> {
-        let numbers = self.root.rows(path.split('/').skip(1)).unwrap_or_default();
+        let numbers = self.root.rows(segments(path)).unwrap_or_default();
         numbers
             .iter()
             .filter_map(|number| Some(&self.rows.get(*number)?.1))
     }
 
-    fn names(&self, route: &Route, path: &str) -> BTreeMap<&'static str, String> {
+    /// The decoded parameters of a path that matches `route`.
+    pub(crate) fn names(&self, route: &Route, path: &str) -> BTreeMap<&'static str, String> {
         let mut names = BTreeMap::new();
         let parts = self
             .rows
             .get(route.number)
             .map_or(&[][..], |(parts, _)| parts);
-        for (part, segment) in parts.iter().zip(path.split('/').skip(1)) {
+        for (part, segment) in parts.iter().zip(segments(path)) {
             if let PathSegment::Named(name, action) = part
                 && let Some(value) = segment.strip_suffix(action).and_then(percent_decode)
             {

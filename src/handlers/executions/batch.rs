@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use self::similar_items::{SimilarItemFinder, alike};
 use super::{shown_after, submitted};
+use crate::json_writer::{self, EXECUTION_BYTES, RESULT_BYTES};
 use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
 use punctual_api::http_jobs::{JobTargets, warnings_about_items};
@@ -199,7 +200,7 @@ fn response(
             let (execution, revision) = read(done)?;
             size.add(api, &execution);
             item.execution = Some(execution);
-            item.etag = Some(format!("\"{revision}\""));
+            item.etag = Some(revision.etag());
             let next = runs.after(at, revision, |done| Some(read(done).ok()?.1));
             (item.next_ids, item.next_revisions) = next.unzip();
         }
@@ -216,7 +217,7 @@ fn response(
         at += 1 + item.next_ids.as_ref().map_or(0, Vec::len);
         body.items.push(item);
     }
-    let reply = Reply::json(200, &body)?;
+    let reply = json_writer::reply(200, &body, RESULT_BYTES * body.items.len())?;
     let warning = size.is_shortened.then(|| wire::Warning {
         code: "response_shortened".to_owned(),
         detail: "the response is too large for this node's memory, so later items have no `execution`; their results \
@@ -243,7 +244,8 @@ struct ResponseSize {
 impl ResponseSize {
     fn add(&mut self, api: &Api, execution: &v1::Execution) {
         if api.budget().is_limited() {
-            self.bytes += serde_json::to_vec(execution).map_or(0, |text| text.len());
+            self.bytes +=
+                json_writer::to_vec(execution, EXECUTION_BYTES).map_or(0, |text| text.len());
         }
     }
 

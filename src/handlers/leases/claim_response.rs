@@ -3,14 +3,14 @@
 //!
 //! Invariant: a job without parents or a batch causes no read here.
 
+use crate::json_writer::{self, LEASE_BYTES, RESULT_BYTES};
 use punctual_api::Api;
-use punctual_api::reply::{JSON, Reply};
+use punctual_api::reply::Reply;
 use punctual_model::command::outcome::Granted;
 use punctual_model::execution::Execution;
 use punctual_validate::convert::batch::batch_out;
 use punctual_validate::convert::result::result_out;
 use punctual_validate::problem::Error;
-use punctual_validate::problem::serialisation_error;
 use punctual_wire::{self as wire, Json, limits, v1};
 
 /// Counts the executions that the granted jobs depend on. Each must be read to put its result in the response.
@@ -35,8 +35,13 @@ pub(super) fn reply(
     for (lease, granted) in answer.leases.iter_mut().zip(granted) {
         add_links(api, lease, &granted.execution, &mut bytes_left)?;
     }
-    let body = super::claim_json::to_vec(&answer).map_err(|error| serialisation_error(&error))?;
-    Ok(Reply::raw(200, JSON, body))
+    let leases = answer.leases.iter();
+    let leases: usize = leases.map(|it| LEASE_BYTES + it.payload.text().len()).sum();
+    json_writer::reply(
+        200,
+        &answer,
+        leases + RESULT_BYTES * answer.reports.len().max(1),
+    )
 }
 
 /// Adds to a lease its job's batch, and the results of the jobs that it depends on. `bytes_left` is the response's

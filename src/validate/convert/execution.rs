@@ -28,15 +28,15 @@ pub struct RequestMetadata {
 }
 
 /// Validates a submission and converts it to a command; `None` if there are validation errors. `now` is the cluster's
-/// time.
+/// time. It takes the fields out of `wire`, which is too large to move cheaply.
 pub fn submission(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
-    mut wire: wire::SubmitExecution,
+    wire: &mut wire::SubmitExecution,
     tenant: &TenantId,
     now: Timestamp,
     metadata: RequestMetadata,
-) -> Option<SubmitExecution> {
+) -> Option<Box<SubmitExecution>> {
     let (command, payload_types) = (wire.take_command(), wire.take_payload_types());
     wire.queue = command_job::queue(issues, at, command.as_ref(), wire.queue.take(), false);
     let name = wire.execution_id.as_deref();
@@ -45,8 +45,8 @@ pub fn submission(
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
     };
-    let after = after(issues, at, &wire);
-    let due_at = due_at(issues, at, &wire, now);
+    let after = after(issues, at, wire);
+    let due_at = due_at(issues, at, wire, now);
     let unique = wire.unique.as_ref();
     let unique = unique.map(|it| unique_key(issues, at, it, after.is_some()));
     let template = template(
@@ -55,26 +55,26 @@ pub fn submission(
         JobTemplateInput {
             kind: wire.kind.as_deref(),
             schedule: None,
-            payload: Some(wire.payload),
+            payload: Some(std::mem::take(&mut wire.payload)),
             payload_types,
-            http: wire.http,
+            http: wire.http.take(),
             command,
             view: wire.view,
             priority: wire.priority,
             concurrency_key: wire.concurrency_key.as_deref(),
-            labels: wire.labels,
-            requires: wire.requires,
+            labels: wire.labels.take(),
+            requires: wire.requires.take(),
             key_slots: wire.key_slots,
-            prefers: wire.prefers,
-            retry: wire.retry,
-            timeouts: wire.timeouts,
-            notify: wire.notify,
+            prefers: wire.prefers.take(),
+            retry: wire.retry.take(),
+            timeouts: wire.timeouts.take(),
+            notify: wire.notify.take(),
         },
     );
     if !issues.is_empty() {
         return None;
     }
-    Some(SubmitExecution {
+    Some(Box::new(SubmitExecution {
         tenant: tenant.clone(),
         queue: queue?,
         id: match id {
@@ -90,7 +90,7 @@ pub fn submission(
         replay_of: None,
         after,
         batch: None,
-    })
+    }))
 }
 
 fn unique_key(
@@ -222,13 +222,14 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
 }
 
 #[must_use]
-pub fn execution_out(found: &StoredExecution, shown: &ExecutionDetails<'_>) -> v1::Execution {
+pub fn execution_out(found: &StoredExecution, shown: ExecutionDetails<'_>) -> v1::Execution {
     let row = found.execution();
-    let mut out = base_out(row, found.state(), shown);
+    let mut out = base_out(row, found.state(), &shown);
     out.payload_types = shown.payload.as_deref().and_then(types_out);
     out.tracestate = row.traceparent.as_deref().and_then(trace::state_out);
     let payload = shown.payload.as_ref().unwrap_or(&row.template.payload);
     out.command_summary = command_job::summary(&row.template, payload, &shown.queue);
+    (out.queue, out.waiting_for) = (shown.queue, shown.waiting_for);
     match found {
         StoredExecution::Open(_, lease) => {
             if let Some(lease) = lease {
@@ -264,13 +265,12 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
     let firsts = after.iter().flat_map(|after| &after.executions);
     let links = row.links.as_deref();
     wire::Fields::<v1::Execution> {
-        execution_id: row.id.to_string(),
-        tenant: shown.tenant.to_string(),
+        execution_id: row.id.as_str().to_owned(),
+        tenant: shown.tenant.as_str().to_owned(),
         schedule_id: occurrence.map(|o| o.schedule.to_string()),
         incarnation: occurrence.map(|o| o.incarnation),
         generation: occurrence.map(|o| o.generation),
-        kind: template.kind.to_string(),
-        queue: shown.queue.clone(),
+        kind: template.kind.as_str().to_owned(),
         cause: row.cause,
         payload: shown.payload.as_deref().map(payload_out),
         priority: template.priority,
@@ -289,7 +289,6 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         traceparent: row.traceparent.as_deref().map(trace::parent_out),
         state,
         state_since: Some(row.state_since.into()),
-        waiting_for: shown.waiting_for.clone(),
         nominal_at: occurrence.and_then(|o| o.nominal_at).map(wire::Instant),
         due_at: Some(row.due_at.into()),
         created_at: Some(row.created_at.into()),
@@ -311,7 +310,7 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         }),
         replay_of: row.replay_of.as_ref().map(ToString::to_string),
         operation: row.operation.map(|id| id.to_string()),
-        revision: row.revision.to_string(),
+        revision: row.revision.text(),
         view: shown.payload.is_none().then_some(wire::View::Basic),
         attempts: row.attempts.iter().map(attempt_out).collect(),
         truncated: row.attempts.iter().any(|attempt| attempt.truncated),
@@ -323,7 +322,18 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         follow_up_of: links
             .and_then(|links| links.after_batch.as_ref())
             .map(ToString::to_string),
-        ..v1::Execution::default().into()
+        // `execution_out` fills in the rest.
+        queue: String::new(),
+        waiting_for: None,
+        payload_types: None,
+        tracestate: None,
+        command_summary: None,
+        finished_at: None,
+        final_reason: None,
+        result: Json::null(),
+        result_types: None,
+        replayed_as: None,
+        error_group: None,
     }
     .into()
 }

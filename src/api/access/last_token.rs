@@ -1,0 +1,35 @@
+//! Remembers the hash of the token that a connection sent last, because hashing costs more than all other checks of a
+//! request.
+//!
+//! Invariant: only the hash is reused. Its rights are looked up for every request, so a revoked token fails at once.
+
+use std::fmt;
+
+use parking_lot::Mutex;
+
+use super::{TOKEN_LENGTH, constant_time_eq, hash};
+use punctual_model::access::SecretHash;
+
+#[derive(Default)]
+pub struct LastToken(Mutex<Option<([u8; TOKEN_LENGTH], SecretHash)>>);
+
+impl LastToken {
+    /// Returns the same as [`hash`].
+    pub(super) fn hash(&self, token: &str) -> SecretHash {
+        let Ok(bytes) = <[u8; TOKEN_LENGTH]>::try_from(token.as_bytes()) else {
+            return hash(token);
+        };
+        let mut last = self.0.lock();
+        match &*last {
+            // A proxy sends several users' requests on one connection, so the time must not show how much is equal.
+            Some((known, its_hash)) if constant_time_eq(known, &bytes) => *its_hash,
+            _ => last.insert((bytes, hash(token))).1,
+        }
+    }
+}
+
+impl fmt::Debug for LastToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a token")
+    }
+}
