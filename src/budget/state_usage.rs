@@ -257,11 +257,11 @@ impl StateUsage {
 
     fn lease_sizes(&self, state: &MemoryState) -> Sizes {
         let mut large = self.large_rows.lock();
-        large.retain(|key, _| state.leases.contains_key(key));
+        large.retain(|key, _| state.leases.get(key).is_some());
         let rows = large
             .iter()
             .map(|((_, tenant), bytes)| (Some(*tenant), *bytes));
-        let leases = state.leases.values();
+        let leases = state.leases.unordered();
         sum(rows
             .chain(leases.map(|lease| (Some(lease.tenant), LEASE_BYTES + lease.progress.len()))))
     }

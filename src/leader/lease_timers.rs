@@ -32,9 +32,9 @@ impl LeaseTimers {
             wheel: TimingWheel::new(now, tick),
             watched: foldhash::HashMap::default(),
         };
-        for (key, lease) in &memory.leases {
+        for lease in memory.leases.values() {
             new.watch(
-                key.clone(),
+                (lease.execution.clone(), lease.tenant),
                 lease.fencing_token,
                 memory.lease_wakes_at(lease),
             );

@@ -21,7 +21,9 @@ use super::directory::Directory;
 use super::options::{self, RocksResourceLimits};
 use super::pending_reads::tracked;
 use punctual_base::fault::Fault;
-use punctual_store::{Direction, Family, KeyRange, Row, ScanVisitor, View, WriteBatch};
+use punctual_store::{
+    Change, Direction, Family, KeyRange, PerColumnFamily, Row, ScanVisitor, View,
+};
 
 /// The database type. Column families never change, so their handles need no lock.
 pub(super) type Db = DBWithThreadMode<SingleThreaded>;
@@ -120,23 +122,20 @@ impl RocksInstance {
             .ok_or_else(|| Fault::invariant("every family is open"))
     }
 
-    pub(super) fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        let sizes = batch
-            .ops
-            .iter()
-            .map(|(_, key, value)| 16 + key.len() + value.as_ref().map_or(0, Row::memory));
-        let mut writes = rocksdb::WriteBatch::with_capacity_bytes(sizes.sum());
-        // Look up the column family handle once for each run of rows, because the lookup is by name.
-        for rows in batch.ops.chunk_by(|a, b| a.0 == b.0) {
-            let Some((family, ..)) = rows.first() else {
-                continue;
-            };
-            let handle = self.family(*family)?;
-            for (_, key, value) in rows {
-                match value {
-                    Some(value) => writes.put_cf(handle, &**key, value.encoded()?),
-                    None => writes.delete_cf(handle, &**key),
-                }
+    /// Writes `changes` atomically. They take at most about `bytes`.
+    pub(super) fn write<'a>(
+        &self,
+        changes: impl Iterator<Item = Change<'a>>,
+        bytes: usize,
+    ) -> Result<(), Fault> {
+        let mut writes = rocksdb::WriteBatch::with_capacity_bytes(bytes);
+        // Look up each handle once, because the lookup is by name.
+        let handles = PerColumnFamily::try_build(|family| self.family(family))?;
+        for (family, key, row) in changes {
+            let handle = *handles.get(family);
+            match row {
+                Some(row) => writes.put_cf(handle, &**key, row.encoded()?),
+                None => writes.delete_cf(handle, &**key),
             }
         }
         self.db
@@ -166,12 +165,26 @@ impl RocksInstance {
             .map_err(|e| fault(format!("read {}", family.name()), e))
     }
 
-    fn multi_get_with(
+    /// Reads sorted keys of the current content, and copies each value once, with `copy`.
+    fn read_many<T>(
+        &self,
+        family: Family,
+        keys: &[&[u8]],
+        copy: fn(&[u8]) -> T,
+    ) -> Result<Vec<Option<T>>, Fault> {
+        match family == Family::Live && keys.len() >= RUN_MIN {
+            true => self.get_runs(keys, copy),
+            false => self.multi_get_with(&self.read, family, keys, copy),
+        }
+    }
+
+    fn multi_get_with<T>(
         &self,
         read: &ReadOptions,
         family: Family,
         keys: &[&[u8]],
-    ) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        copy: fn(&[u8]) -> T,
+    ) -> Result<Vec<Option<T>>, Fault> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -181,7 +194,7 @@ impl RocksInstance {
                 .batched_multi_get_cf_opt(handle, keys.iter().copied(), true, read)
         });
         let values = found.into_iter().map(|value| match value {
-            Ok(value) => Ok(value.map(|bytes| bytes.to_vec())),
+            Ok(value) => Ok(value.map(|bytes| copy(&bytes))),
             Err(e) => Err(fault(format!("read {}", family.name()), e)),
         });
         values.collect()
@@ -189,10 +202,10 @@ impl RocksInstance {
 
     /// Reads sorted keys of the `live` column family. Jobs that were submitted together are usually claimed together,
     /// and their rows are adjacent, so one scan replaces a search for each.
-    fn get_runs(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+    fn get_runs<T>(&self, keys: &[&[u8]], copy: fn(&[u8]) -> T) -> Result<Vec<Option<T>>, Fault> {
         let runs = || keys.chunk_by(|a, b| punctual_store::keys::may_be_created_together(a, b));
         if runs().all(|run| run.len() < RUN_MIN) {
-            return self.multi_get_with(&self.read, Family::Live, keys);
+            return self.multi_get_with(&self.read, Family::Live, keys, copy);
         }
         let (snapshot, mut values) = (self.db.snapshot(), Vec::with_capacity(keys.len()));
         let mut read = options::read();
@@ -215,12 +228,12 @@ impl RocksInstance {
                 while let (Some((key, value)), [wanted, rest @ ..]) = (rows.item(), run)
                     && key == *wanted
                 {
-                    values.push(Some(value.to_vec()));
+                    values.push(Some(copy(value)));
                     run = rest;
                     tracked(|| rows.next());
                 }
             }
-            values.extend(self.multi_get_with(&read, Family::Live, run)?);
+            values.extend(self.multi_get_with(&read, Family::Live, run, copy)?);
         }
         Ok(values)
     }
@@ -259,10 +272,11 @@ impl View for RocksInstance {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
-        match family == Family::Live && keys.len() >= RUN_MIN {
-            true => self.get_runs(keys),
-            false => self.multi_get_with(&self.read, family, keys),
-        }
+        self.read_many(family, keys, <[u8]>::to_vec)
+    }
+
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        self.read_many(family, keys, Row::copy_of)
     }
 
     fn scan(
@@ -314,7 +328,7 @@ impl View for Snapshot {
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
         let instance = self.owned.borrow_owner();
-        instance.multi_get_with(&self.read, family, keys)
+        instance.multi_get_with(&self.read, family, keys, <[u8]>::to_vec)
     }
 
     fn scan(

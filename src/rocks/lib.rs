@@ -46,7 +46,8 @@ use self::directory::{Directory, StateDirLayout};
 use self::instance::{RocksInstance, Snapshot, fault};
 use punctual_base::fault::Fault;
 use punctual_store::{
-    Checkpoint, Direction, Family, KeyRange, ScanVisitor, StagingArea, StateStore, View, WriteBatch,
+    Change, Checkpoint, Direction, Family, KeyRange, Row, ScanVisitor, StagingArea, StateStore,
+    View, WriteBatch,
 };
 
 /// A [`StateStore`] in `<data directory>/state`. The caller must ensure that a directory is only opened once at a time.
@@ -159,6 +160,10 @@ impl View for RocksStore {
         self.live().multi_get(family, keys)
     }
 
+    fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        self.live().rows(family, keys)
+    }
+
     fn scan(
         &self,
         family: Family,
@@ -172,7 +177,21 @@ impl View for RocksStore {
 
 impl StateStore for RocksStore {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
-        self.live().write(&batch)
+        let sizes = batch
+            .ops
+            .iter()
+            .map(|(_, key, row)| 16 + key.len() + row.as_ref().map_or(0, Row::memory));
+        let ops = batch.ops.iter();
+        let changes = ops.map(|(family, key, row)| (*family, key, row.as_ref()));
+        self.live().write(changes, sizes.sum())
+    }
+
+    fn write_borrowed(
+        &self,
+        changes: &mut dyn Iterator<Item = Change<'_>>,
+        bytes: usize,
+    ) -> Result<(), Fault> {
+        self.live().write(changes, bytes)
     }
 
     fn flush(&self) -> Result<(), Fault> {

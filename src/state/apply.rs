@@ -61,11 +61,12 @@ pub fn apply_batch(
     position: Position,
     batch: &CommandBatch,
 ) -> Result<AppliedBatch, Fault> {
-    let txn = prefetch::begin(state, base, batch)?;
+    let mut txn = Txn::new(base);
+    prefetch::fetch(state, &mut txn, batch)?;
     apply_prefetched(state, txn, position, batch)
 }
 
-/// [`apply_batch`] with the transaction from [`prefetch::begin`].
+/// [`apply_batch`] with a transaction that [`prefetch::fetch`] has prepared.
 pub(crate) fn apply_prefetched<'a>(
     state: &'a mut MemoryState,
     txn: Txn<'a>,

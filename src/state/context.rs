@@ -17,7 +17,7 @@ pub use ready_queue::{payload_len, ready_item};
 use std::cell::RefCell;
 
 use crate::memory::MemoryState;
-use crate::{audit, feed};
+use crate::{audit, cost, feed};
 use memory::DirtyRows;
 use punctual_base::fault::Fault;
 use punctual_base::feature::Feature;
@@ -31,6 +31,9 @@ use punctual_model::history::AuditRecord;
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, WriteBatch, keys};
+
+/// The most items of work for which an entry reserves memory in advance.
+const EXPECTED_ITEMS_MAX: usize = 2_048;
 
 /// Identifies the sender and request of the current command.
 #[derive(Clone, Debug, Default)]
@@ -84,6 +87,8 @@ impl<'a> Context<'a> {
     ) -> Self {
         let now = state.applied.now.max(batch.proposed_at);
         let token = position.index.saturating_add(state.cluster.index_base);
+        let weights = batch.commands.iter().map(|it| cost::weight(&it.command));
+        let items = weights.sum::<usize>().min(EXPECTED_ITEMS_MAX);
         Self {
             state,
             txn,
@@ -92,7 +97,8 @@ impl<'a> Context<'a> {
             log_index: token,
             caller: Caller::default(),
             operation: None,
-            effects: Vec::new(),
+            // A job that ends has two effects.
+            effects: Vec::with_capacity(2 * items),
             granted: foldhash::HashSet::default(),
             events: Vec::new(),
             audited: Vec::new(),

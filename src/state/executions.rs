@@ -129,7 +129,7 @@ pub(super) fn insert(
     context.usage_mut(execution.tenant).open += 1;
     operations::update_tally(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
-    let key = keys::execution(execution.tenant, &execution.id);
+    let key = keys::inline::execution(execution.tenant, &execution.id);
     let id = execution.id.clone();
     context
         .txn

@@ -46,6 +46,7 @@ impl Apply for GrantLeases {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         key_rates::remove_recovered(context, self.items.len());
+        context.granted.reserve(self.items.len());
         let mut results = Vec::with_capacity(self.items.len());
         for item in &self.items {
             results.push(match grant_one(context, self, item)? {
@@ -70,7 +71,7 @@ fn grant_one(
     {
         return Ok(Err(GrantRefusal::NotReady));
     }
-    let row = keys::execution(item.tenant, &item.execution);
+    let row = keys::inline::execution(item.tenant, &item.execution);
     let Some(mut execution) = context.txn.share::<Execution>(Family::Live, &row)? else {
         return Ok(Err(GrantRefusal::NotReady));
     };
@@ -116,7 +117,7 @@ fn grant_one(
     }
     let lease = Arc::new(lease_for(context, command, &execution));
     context.feed_leased(&execution, &lease);
-    let row = keys::lease(lease.tenant, &lease.execution);
+    let row = keys::inline::lease(lease.tenant, &lease.execution);
     context
         .txn
         .insert(Family::Live, row, Row::hot(Arc::clone(&lease))?);

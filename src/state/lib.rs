@@ -30,6 +30,7 @@ pub mod grant_conditions;
 pub mod history;
 pub mod http_target;
 pub mod key_rates;
+pub mod lease_table;
 pub mod logs;
 pub mod memory;
 pub mod problems;

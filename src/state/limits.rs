@@ -37,18 +37,12 @@ pub(super) fn admit(
     execution: &Execution,
 ) -> Result<RateLimitCharge, GrantRefusal> {
     let subject = GrantSubject::of(execution);
-    let standing = GrantCondition::ALL
-        .iter()
-        .filter(|condition| !condition.is_rate());
-    for condition in standing {
-        if condition
-            .check(context.state, context.now, subject, 0)
-            .is_some()
-        {
-            return Err(rejection_for(*condition));
-        }
+    let (state, now) = (&*context.state, context.now);
+    match grant_conditions::first_blocking(GrantCondition::ALL, state, now, subject, 0) {
+        // The rates come last, so no other condition blocks if one of them does.
+        Some((condition, _)) if !condition.is_rate() => Err(rejection_for(condition)),
+        _ => admit_rates(context, execution),
     }
-    admit_rates(context, execution)
 }
 
 /// Returns the rejection reason for a grant that this condition blocks.

@@ -8,7 +8,7 @@
 //!    [`MemoryState::insert_lease`] and [`MemoryState::remove_lease`]. `queue_totals` is derived from `counts` and
 //!    changes with it. `tokens_by_hash` is derived from `tokens`.
 
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::channels::ChannelKey;
 use crate::key_rates::KeyRates;
+use crate::lease_table::LeaseTable;
 use crate::state_machine::AppliedPosition;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{
@@ -104,13 +105,13 @@ pub struct MemoryState {
     /// Derived: each tenant's number of rows in `counts`. Tenants with none have no entry.
     pub queues_in_use: BTreeMap<TenantNo, u64>,
     /// Live leases.
-    pub leases: BTreeMap<LeaseKey, Arc<Lease>>,
+    pub leases: LeaseTable,
     /// Derived: the sums of `counts` for each queue. Queues whose sums are all zero have no entry.
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
     /// Derived: the number of live leases for each concurrency key.
     pub key_leased: BTreeMap<(TenantNo, String), u32>,
     /// Derived: the number of live leases for each hash of a claim's worker and request id.
-    pub(crate) claims: BTreeMap<u64, u32>,
+    pub(crate) claims: foldhash::HashMap<u64, u32>,
     /// Derived: live leases by worker.
     pub leases_by_worker: BTreeMap<WorkerId, BTreeSet<LeaseKey>>,
     /// Derived: the live leases of jobs that may have crashed an earlier worker, by worker process.
@@ -328,7 +329,7 @@ impl MemoryState {
     /// Adds or replaces a live lease, and updates the derived indexes.
     pub fn insert_lease(&mut self, lease: &Arc<Lease>) {
         let key = (lease.execution.clone(), lease.tenant);
-        if let Some(replaced) = self.leases.insert(key.clone(), Arc::clone(lease)) {
+        if let Some(replaced) = self.leases.insert(Arc::clone(lease)) {
             self.unindex_lease(&key, &replaced);
         }
         if let Some(name) = &lease.concurrency_key {
@@ -427,14 +428,12 @@ impl MemoryState {
     /// The live lease on an execution.
     #[must_use]
     pub fn lease(&self, tenant: TenantNo, id: &ExecutionId) -> Option<&Lease> {
-        self.leases.get(&(id.clone(), tenant)).map(Arc::as_ref)
+        self.leases.find(id, tenant).map(Arc::as_ref)
     }
 
     /// Returns the live leases on executions with this id in any tenant. There is almost never more than one.
     pub fn leases_on<'a>(&'a self, id: &'a ExecutionId) -> impl Iterator<Item = &'a Lease> {
-        // Leave the range open-ended, because an upper bound would cost a second tree search.
-        let from = self.leases.range((id.clone(), TenantNo(0))..);
-        from.map_while(move |(key, lease)| (key.0 == *id).then_some(&**lease))
+        self.leases.on(id).map(Arc::as_ref)
     }
 
     /// Returns when `lease` expires or times out, on the replicated clock.

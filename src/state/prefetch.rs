@@ -9,21 +9,19 @@ use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::command::{CommandBatch, Idempotency};
-use punctual_store::{Family, Txn, View, keys};
+use punctual_store::{Family, InlineKey, Txn, keys};
 
-/// Starts the transaction for `batch`, and fetches the rows that its commands will read.
-pub(super) fn begin<'a>(
+/// Fetches the rows that the commands of `batch` will read.
+pub(super) fn fetch(
     state: &MemoryState,
-    base: &'a dyn View,
+    txn: &mut Txn<'_>,
     batch: &CommandBatch,
-) -> Result<Txn<'a>, Fault> {
-    let mut txn = Txn::new(base);
-    txn.prefetch(keys_of(state, batch))?;
-    Ok(txn)
+) -> Result<(), Fault> {
+    txn.prefetch(keys_of(state, batch))
 }
 
 /// Keys that the commands of `batch` read, in any order, perhaps more than once.
-pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family, Vec<u8>)> {
+pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family, InlineKey)> {
     let mut rows = PrefetchKeys {
         state,
         keys: Vec::with_capacity(batch.commands.len()),
@@ -46,13 +44,13 @@ pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family,
 pub(super) struct PrefetchKeys<'a> {
     /// The in-memory state before the entry is applied.
     pub(super) state: &'a MemoryState,
-    keys: Vec<(Family, Vec<u8>)>,
+    keys: Vec<(Family, InlineKey)>,
     newest_bucket: u32,
 }
 
 impl PrefetchKeys<'_> {
-    pub(super) fn add(&mut self, family: Family, key: Vec<u8>) {
-        self.keys.push((family, key));
+    pub(super) fn add(&mut self, family: Family, key: impl Into<InlineKey>) {
+        self.keys.push((family, key.into()));
     }
 
     /// Adds the rows in which the outcome for an idempotency key may be stored.
@@ -65,7 +63,7 @@ impl PrefetchKeys<'_> {
     /// Adds an unfinished execution's row to the rows to prefetch. Does nothing if the tenant does not exist.
     pub(super) fn execution(&mut self, tenant: impl Into<Option<TenantNo>>, id: &ExecutionId) {
         if let Some(tenant) = tenant.into() {
-            self.add(Family::Live, keys::execution(tenant, id));
+            self.add(Family::Live, keys::inline::execution(tenant, id));
         }
     }
 

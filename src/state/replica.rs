@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 
 use crate::apply::apply_prefetched;
 use crate::cost::weight;
@@ -30,7 +30,9 @@ use punctual_base::width;
 use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::{Checkpoint, Family, StagingArea, StateStore, View, WriteBatch, keys, value};
+use punctual_store::{
+    Checkpoint, Family, StagingArea, StateStore, Txn, TxnBuffers, View, WriteBatch, keys, value,
+};
 
 /// The result of a batch of commands, which the proposer receives inside [`EntryResult`].
 #[derive(Debug)]
@@ -67,6 +69,8 @@ pub struct Replica {
     store: Arc<dyn StateStore>,
     memory: RwLock<MemoryState>,
     sink: RwLock<Arc<dyn EffectSink>>,
+    /// Only the thread that applies entries locks this.
+    buffers: Mutex<TxnBuffers>,
     durable: AtomicU64,
     published: RwLock<PublishedState>,
     unflushed_weight: AtomicU64,
@@ -91,6 +95,7 @@ impl Replica {
             applied_time: AtomicI64::new(memory.applied.now.millis()),
             memory: RwLock::new(memory),
             sink: RwLock::new(Arc::new(NoopEffectSink)),
+            buffers: Mutex::default(),
             durable: AtomicU64::new(durable),
             unflushed_weight: AtomicU64::new(0),
             digests: Digests::default(),
@@ -187,14 +192,17 @@ impl Replica {
 
     fn apply_commands(&self, position: Position, bytes: &[u8]) -> Result<EntryResult, Fault> {
         let batch = codec::decode(bytes)?;
+        let mut buffers = self.buffers.lock();
         // Readers continue while the entry's rows are read from the disk.
         let memory = self.memory.upgradable_read();
         check_order(&memory, position)?;
-        let txn = prefetch::begin(&memory, self.store.as_ref(), &batch)?;
+        let mut txn = Txn::with_buffers(self.store.as_ref(), &mut buffers);
+        prefetch::fetch(&memory, &mut txn, &batch)?;
         let mut memory = RwLockUpgradableReadGuard::upgrade(memory);
         let before = memory.applied.now;
         let applied = apply_prefetched(&mut memory, txn, position, &batch)?;
-        self.published.write().update(&memory, &applied.writes);
+        let mut writes = applied.writes;
+        self.published.write().update(&memory, &writes);
         let token = log_index_of(&memory);
         // The leader mostly reads the in-memory state, so it can continue while the rows go into the store.
         let mut shared = None;
@@ -206,7 +214,8 @@ impl Replica {
                 sink.deliver(position, applied.effects);
             }
         };
-        self.store.write_then(applied.writes, Box::new(publish))?;
+        self.store.write_then(&mut writes, Box::new(publish))?;
+        buffers.keep(writes);
         if let Some(memory) = shared {
             self.digests.mark(before, &memory, self.store.as_ref());
         }

@@ -113,6 +113,9 @@ pub(super) fn blocked_until(row: &Throttle, under_way: u64, now: Timestamp) -> O
 
 /// Counts a new lease against every throttle and post-pause rate ramp that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
+    if context.state.throttles.is_empty() {
+        return;
+    }
     let now = context.now;
     for condition in GrantCondition::THROTTLES {
         let Some(before) = condition.throttle(context.state, GrantSubject::of(execution)) else {

@@ -1,6 +1,7 @@
 //! Provides a key type for in-memory ordered maps. Short keys are compared without following a pointer or calling
 //! `memcmp`.
 
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::ops::{Bound, Deref};
@@ -11,7 +12,7 @@ use crate::KeyRange;
 const INLINE_BYTES: usize = 40;
 
 /// A byte string with an inline prefix. It sorts in the same order as its bytes.
-#[derive(Clone, Debug, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InlineKey {
     /// The first bytes, padded with zeros.
     head: [u8; INLINE_BYTES],
@@ -35,6 +36,21 @@ impl InlineKey {
             true => KeyStorage::Inline(len),
             false => KeyStorage::Long(bytes.into()),
         };
+        Self { head, whole }
+    }
+
+    /// Joins `parts` into one key.
+    #[inline]
+    pub(crate) fn concat<const N: usize>(parts: [&[u8]; N]) -> Self {
+        let (mut head, mut len) = ([0; INLINE_BYTES], 0);
+        for part in parts {
+            let Some(place) = head.get_mut(len..len + part.len()) else {
+                return Self::new(&parts.concat());
+            };
+            place.copy_from_slice(part);
+            len += part.len();
+        }
+        let whole = KeyStorage::Inline(len);
         Self { head, whole }
     }
 
@@ -70,25 +86,17 @@ impl Deref for InlineKey {
     }
 }
 
-impl PartialEq for InlineKey {
+impl Borrow<[u8]> for InlineKey {
     #[inline]
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
+    fn borrow(&self) -> &[u8] {
+        self
     }
 }
 
 impl Hash for InlineKey {
     #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
-        match &self.whole {
-            KeyStorage::Inline(_) => self
-                .head
-                .as_chunks()
-                .0
-                .iter()
-                .for_each(|word| state.write_u64(u64::from_ne_bytes(*word))),
-            KeyStorage::Long(bytes) => state.write(bytes),
-        }
+        (**self).hash(state);
     }
 }
 
@@ -122,6 +130,8 @@ mod tests {
         let keys: Vec<_> = keys.collect();
         for a in &keys {
             assert_eq!(&*InlineKey::new(a), a);
+            let (start, end) = a.split_at(a.len() / 2);
+            assert_eq!(InlineKey::concat([start, end]), InlineKey::new(a));
             for b in &keys {
                 assert_eq!(InlineKey::new(a).cmp(&InlineKey::new(b)), a.cmp(b));
             }

@@ -46,7 +46,7 @@ pub use inline_key::InlineKey;
 pub use mem::MemStore;
 pub use read_error_hook::{ErrorReportingStore, ReadErrorCallback};
 pub use row::{HotRow, Row};
-pub use txn::Txn;
+pub use txn::{Txn, TxnBuffers};
 pub use write_back::WriteBackStore;
 
 /// A half-open range of keys: `from` included, `to` excluded (`None`: to the end of the family).
@@ -260,6 +260,9 @@ pub trait StagingArea: Send + Sync {
     fn into_any(self: Box<Self>) -> Box<dyn std::any::Any>;
 }
 
+/// A put, or a delete if it has no row.
+pub type Change<'a> = (Family, &'a InlineKey, Option<&'a Row>);
+
 /// See [`StateStore::write_then`].
 pub type OnVisible<'a> = Box<dyn FnOnce() + 'a>;
 
@@ -280,12 +283,28 @@ pub trait StateStore: View + 'static {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault>;
 
     /// [`Self::write`], which calls `on_visible` as soon as no new read can miss `batch`. Such a read may still have to
-    /// wait for the write, so `on_visible` must not use the store.
+    /// wait for the write, so `on_visible` must not use the store. `batch` is left empty, and may keep its capacity.
     ///
     /// # Errors
     /// As [`Self::write`].
-    fn write_then(&self, batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
-        self.write(batch).map(|()| on_visible())
+    fn write_then(&self, batch: &mut WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
+        self.write(std::mem::take(batch)).map(|()| on_visible())
+    }
+
+    /// [`Self::write`] for rows that the caller keeps. They take at most about `bytes` when encoded.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    fn write_borrowed(
+        &self,
+        changes: &mut dyn Iterator<Item = Change<'_>>,
+        _bytes: usize,
+    ) -> Result<(), Fault> {
+        let ops = changes.map(|(family, key, row)| (family, key.clone(), row.cloned()));
+        self.write(WriteBatch {
+            ops: ops.collect(),
+            ..WriteBatch::default()
+        })
     }
 
     /// Makes everything written so far durable. Blocks.

@@ -74,7 +74,7 @@ impl<S: StateStore + ?Sized> StateStore for ErrorReportingStore<S> {
         self.inner.write(batch)
     }
 
-    fn write_then(&self, batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
+    fn write_then(&self, batch: &mut WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
         self.inner.write_then(batch, on_visible)
     }
 

@@ -50,6 +50,16 @@ impl<T: HotRow> DecodedRow for T {
 }
 
 impl Row {
+    /// Copies an encoded row.
+    #[must_use]
+    pub fn copy_of(bytes: &[u8]) -> Self {
+        // Avoid allocating for empty values, which are common because every timer's row is empty.
+        Self(RowContent::Encoded(match bytes.is_empty() {
+            true => Arc::default(),
+            false => bytes.into(),
+        }))
+    }
+
     /// Keeps `row` decoded if it is small, and encodes it otherwise.
     ///
     /// # Errors
@@ -181,11 +191,7 @@ fn decoded_bytes<T: HotRow>(row: &T) -> Option<u16> {
 
 impl From<Vec<u8>> for Row {
     fn from(bytes: Vec<u8>) -> Self {
-        // Avoid allocating for empty values, which are common because every timer's row is empty.
-        Self(RowContent::Encoded(match bytes.is_empty() {
-            true => Arc::default(),
-            false => bytes.into(),
-        }))
+        Self::copy_of(&bytes)
     }
 }
 

@@ -6,7 +6,8 @@
 //! 1. Reads return the same results as a store to which all puts and deletes so far had been written.
 //! 2. The base must not change while the transaction exists (the apply thread is the only writer). So [`Txn::prefetch`]
 //!    never leads to a stale value.
-//! 3. Writes keep the order in which they were made, so the same calls produce the same batch on every node.
+//! 3. Rows keep the order in which they were first prefetched or written, so the same calls produce the same batch on
+//!    every node.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -14,45 +15,77 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
-use indexmap::map::{Entry, IndexMap};
+use indexmap::IndexMap;
 
 use super::inline_key::InlineKey;
 use super::{
     Direction, Family, HotRow, KeyRange, PerColumnFamily, Row, ScanVisitor, View, WriteBatch,
     overlay,
 };
-use crate::value::StoredRow;
+use crate::value::{self, StoredRow};
 use punctual_base::fault::Fault;
 
 /// A row of this size is never kept decoded, so every node measures it alike. Part of the replicated behaviour.
 const LARGE_ROW_BYTES: usize = 32 * 1024;
 
-/// Pending writes of one family.
+/// [`TxnBuffers`] keeps no list with space for more rows than this, so it holds at most 3 MiB. An entry of ordinary jobs
+/// needs less.
+const KEPT_ROWS_MAX: usize = 8_192;
+
+/// The prefetched and written rows of one family.
 #[derive(Default)]
-struct PendingWrites {
-    rows: IndexMap<InlineKey, PendingWrite, RandomState>,
-    /// The same keys in order. Few transactions scan, so the first scan builds it.
+struct KnownRows {
+    by_key: IndexMap<InlineKey, KnownRow, RandomState>,
+    /// The written keys in order. Few transactions scan, so the first scan builds it.
     sorted: OnceLock<BTreeSet<InlineKey>>,
 }
 
-struct PendingWrite {
-    /// `None` is a delete.
+struct KnownRow {
+    /// `None` means that the key does not exist, or is deleted.
     value: Option<Row>,
-    /// Whether the key is known not to exist in the underlying store.
-    is_new: bool,
+    origin: Origin,
 }
 
-/// Values prefetched from the base. `None` means that the key does not exist.
-type PrefetchedRows = IndexMap<InlineKey, Option<Row>, RandomState>;
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Prefetched,
+    Written,
+    /// Written, and known not to exist in the underlying store.
+    Inserted,
+}
+
+/// The empty lists of an earlier transaction. New ones would grow step by step, in memory that the allocator has just
+/// returned to the system.
+#[derive(Default)]
+pub struct TxnBuffers {
+    rows: Option<PerColumnFamily<KnownRows>>,
+    batch: WriteBatch,
+}
+
+impl TxnBuffers {
+    /// Keeps the lists of a batch that has been written.
+    pub fn keep(&mut self, mut batch: WriteBatch) {
+        if batch.ops.capacity().max(batch.unchanged.capacity()) <= KEPT_ROWS_MAX {
+            batch.ops.clear();
+            batch.new_keys.clear();
+            batch.unchanged.clear();
+            self.batch = batch;
+        }
+    }
+}
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
 /// Dropping the transaction discards the writes. Reads may block on the disk, unless the key was prefetched.
 pub struct Txn<'a> {
     base: BaseView<'a>,
-    pending: PerColumnFamily<PendingWrites>,
-    fetched: PerColumnFamily<PrefetchedRows>,
-    unchanged: Vec<(Family, InlineKey, Row)>,
+    rows: PerColumnFamily<KnownRows>,
+    /// Has only the unchanged rows, until [`Txn::into_batch`].
+    batch: WriteBatch,
+    buffers: Option<&'a mut TxnBuffers>,
+    /// Space for [`Txn::encode`].
+    encoded: Vec<u8>,
+    touched_count: usize,
     large_bytes: usize,
 }
 
@@ -77,7 +110,7 @@ impl Txn<'static> {
     /// Creates an empty transaction that shares ownership of `base`.
     #[must_use]
     pub fn with_shared_base(base: Arc<dyn View>) -> Self {
-        Self::over(BaseView::Shared(base))
+        Self::over(BaseView::Shared(base), TxnBuffers::default())
     }
 }
 
@@ -85,15 +118,25 @@ impl<'a> Txn<'a> {
     /// Creates an empty transaction that borrows `base`.
     #[must_use]
     pub fn new(base: &'a dyn View) -> Self {
-        Self::over(BaseView::Borrowed(base))
+        Self::over(BaseView::Borrowed(base), TxnBuffers::default())
     }
 
-    fn over(base: BaseView<'a>) -> Self {
+    /// [`Txn::new`], which reuses the lists in `buffers`. Give its batch to [`TxnBuffers::keep`] after writing it.
+    #[must_use]
+    pub fn with_buffers(base: &'a dyn View, buffers: &'a mut TxnBuffers) -> Self {
+        let mut txn = Self::over(BaseView::Borrowed(base), std::mem::take(buffers));
+        txn.buffers = Some(buffers);
+        txn
+    }
+
+    fn over(base: BaseView<'a>, empty: TxnBuffers) -> Self {
         Self {
             base,
-            pending: PerColumnFamily::default(),
-            fetched: PerColumnFamily::default(),
-            unchanged: Vec::new(),
+            rows: empty.rows.unwrap_or_default(),
+            batch: empty.batch,
+            buffers: None,
+            encoded: Vec::new(),
+            touched_count: 0,
             large_bytes: 0,
         }
     }
@@ -104,23 +147,25 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// [`Fault::Storage`] when the engine cannot read; nothing of the failing family is kept.
-    pub fn prefetch(&mut self, mut keys: Vec<(Family, Vec<u8>)>) -> Result<(), Fault> {
+    pub fn prefetch(&mut self, mut keys: Vec<(Family, InlineKey)>) -> Result<(), Fault> {
         keys.retain(|(family, key)| self.known(*family, key).is_none());
-        keys.sort_unstable();
+        // The keys come in ascending runs, which the stable sort only merges.
+        keys.sort();
         keys.dedup();
         for group in keys.chunk_by(|a, b| a.0 == b.0) {
             let Some(family) = group.first().map(|(family, _)| *family) else {
                 continue;
             };
-            let wanted: Vec<&[u8]> = group.iter().map(|(_, key)| key.as_slice()).collect();
+            let wanted: Vec<&[u8]> = group.iter().map(|(_, key)| &**key).collect();
             let values = self.base.rows(family, &wanted)?;
             if values.len() != group.len() {
                 return Err(Fault::invariant("multi_get answers each key"));
             }
-            let found = group.iter().map(|(_, key)| InlineKey::new(key)).zip(values);
-            self.fetched.get_mut(family).extend(found);
-            // Most rows that an entry reads are then written.
-            self.pending.get_mut(family).rows.reserve(group.len());
+            let found = group.iter().zip(values).map(|((_, key), value)| {
+                let origin = Origin::Prefetched;
+                (key.clone(), KnownRow { value, origin })
+            });
+            self.rows.get_mut(family).by_key.extend(found);
         }
         Ok(())
     }
@@ -157,13 +202,17 @@ impl<'a> Txn<'a> {
         family: Family,
         key: &[u8],
     ) -> Result<Option<Arc<T>>, Fault> {
-        let Some(row) = self.row(family, key)? else {
+        let (row, origin) = match self.rows.get(family).by_key.get(key) {
+            Some(known) => (known.value.clone(), known.origin),
+            None => (self.base.row(family, key)?, Origin::Prefetched),
+        };
+        let Some(row) = row else {
             return Ok(None);
         };
-        let (shared, key) = (row.share()?, InlineKey::new(key));
-        if !row.is_decoded() && !self.pending.get(family).rows.contains_key(&key) {
-            self.unchanged
-                .push((family, key, row.with_decoded(&shared)));
+        let shared = row.share()?;
+        if !row.is_decoded() && origin == Origin::Prefetched {
+            let (key, row) = (InlineKey::new(key), row.with_decoded(&shared));
+            self.batch.unchanged.push((family, key, row));
         }
         Ok(Some(shared))
     }
@@ -176,41 +225,55 @@ impl<'a> Txn<'a> {
         Ok(self.row(family, key)?.is_some())
     }
 
+    /// Encodes a row for [`Txn::put`] or [`Txn::insert`].
+    ///
+    /// # Errors
+    /// As [`value::encode`].
+    pub fn encode<T: StoredRow>(&mut self, row: &T) -> Result<Row, Fault> {
+        value::encode_into(row, &mut self.encoded)?;
+        Ok(Row::copy_of(&self.encoded))
+    }
+
     /// Sets `key` to `value`. The underlying store is not read.
-    pub fn put(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
-        self.set(family, key.into(), Some(value.into()), false);
+    pub fn put(&mut self, family: Family, key: impl Into<InlineKey>, value: impl Into<Row>) {
+        self.set(family, key.into(), Some(value.into()), Origin::Written);
     }
 
     /// [`Txn::put`] for a key that does not exist, so that [`WriteBackStore`](crate::WriteBack) can skip its later delete.
     ///
     /// The caller must be sure: if the key does exist, that delete is lost. Only test builds check it.
-    pub fn insert(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
-        self.set(family, key.into(), Some(value.into()), true);
+    pub fn insert(&mut self, family: Family, key: impl Into<InlineKey>, value: impl Into<Row>) {
+        self.set(family, key.into(), Some(value.into()), Origin::Inserted);
     }
 
     /// Removes `key`. The underlying store is not read, so the delete is written even if the key does not exist.
-    pub fn delete(&mut self, family: Family, key: Vec<u8>) {
-        self.set(family, key.into(), None, false);
+    pub fn delete(&mut self, family: Family, key: impl Into<InlineKey>) {
+        self.set(family, key.into(), None, Origin::Written);
     }
 
     /// Adds the puts and deletes of `batch`.
     pub fn write(&mut self, batch: WriteBatch) {
         for (family, key, value) in batch.ops {
-            self.set(family, key, value, false);
+            self.set(family, key, value, Origin::Written);
         }
     }
 
-    fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, is_new: bool) {
+    fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, origin: Origin) {
         let length = value.as_ref().and_then(Row::encoded_len);
         self.large_bytes += length.filter(|it| *it >= LARGE_ROW_BYTES).unwrap_or(0);
-        let pending = self.pending.get_mut(family);
-        if let Some(sorted) = pending.sorted.get_mut() {
+        let rows = self.rows.get_mut(family);
+        if let Some(sorted) = rows.sorted.get_mut() {
             sorted.insert(key.clone());
         }
-        match pending.rows.entry(key) {
-            // Keep the earlier `is_new`: only the first write of a key shows whether the base has the key.
-            Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
-            Entry::Vacant(free) => _ = free.insert(PendingWrite { value, is_new }),
+        let row = rows.by_key.entry(key).or_insert(KnownRow {
+            value: None,
+            origin: Origin::Prefetched,
+        });
+        row.value = value;
+        // Only the first write of a key shows whether the base has the key.
+        if row.origin == Origin::Prefetched {
+            row.origin = origin;
+            self.touched_count += 1;
         }
     }
 
@@ -222,38 +285,38 @@ impl<'a> Txn<'a> {
 
     /// Number of keys written or deleted so far. A command's write budget limits this number.
     #[must_use]
-    pub fn touched_count(&self) -> usize {
-        self.pending
-            .iter()
-            .map(|(_, pending)| pending.rows.len())
-            .sum()
+    pub const fn touched_count(&self) -> usize {
+        self.touched_count
     }
 
     /// The writes, each key once with its final value, sorted by family.
     #[must_use]
     pub fn into_batch(self) -> WriteBatch {
-        let (mut ops, mut new_keys) = (Vec::with_capacity(self.touched_count()), Vec::new());
-        for (family, pending) in self.pending {
-            for (key, write) in pending.rows {
-                new_keys.extend(write.is_new.then_some(ops.len()));
-                ops.push((family, key, write.value));
+        let (mut rows, mut batch, mut capacity) = (self.rows, self.batch, 0);
+        batch.ops.reserve(self.touched_count);
+        for family in Family::ALL {
+            let KnownRows { by_key, sorted } = rows.get_mut(family);
+            sorted.take();
+            capacity += by_key.capacity();
+            for (key, row) in by_key.drain(..) {
+                match row.origin {
+                    Origin::Prefetched => continue,
+                    Origin::Inserted => batch.new_keys.push(batch.ops.len()),
+                    Origin::Written => {}
+                }
+                batch.ops.push((family, key, row.value));
             }
         }
-        WriteBatch {
-            ops,
-            new_keys,
-            unchanged: self.unchanged,
+        if let Some(buffers) = self.buffers {
+            buffers.rows = (capacity <= KEPT_ROWS_MAX).then_some(rows);
         }
+        batch
     }
 
     /// Looks up `key` in the pending writes and prefetched values. Returns `None` if the base must be read, and
     /// `Some(None)` if the key is known not to exist.
     fn known(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
-        let key = InlineKey::new(key);
-        if let Some(pending) = self.pending.get(family).rows.get(&key) {
-            return Some(pending.value.as_ref());
-        }
-        self.fetched.get(family).get(&key).map(Option::as_ref)
+        Some(self.rows.get(family).by_key.get(key)?.value.as_ref())
     }
 }
 
@@ -287,11 +350,16 @@ impl View for Txn<'_> {
         if range.is_empty() {
             return Ok(());
         }
-        let PendingWrites { rows, sorted } = self.pending.get(family);
-        let sorted = sorted.get_or_init(|| rows.keys().cloned().collect());
+        let KnownRows { by_key, sorted } = self.rows.get(family);
+        let sorted = sorted.get_or_init(|| {
+            let written = by_key
+                .iter()
+                .filter(|(_, row)| row.origin != Origin::Prefetched);
+            written.map(|(key, _)| key.clone()).collect()
+        });
         let rows = sorted
             .range(InlineKey::bounds(range))
-            .filter_map(|key| Some((key, rows.get(key)?.value.as_ref())));
+            .filter_map(|key| Some((key, by_key.get(key)?.value.as_ref())));
         overlay::scan(&*self.base, family, range, direction, rows, visit)
     }
 }

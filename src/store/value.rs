@@ -20,11 +20,18 @@ const HEADER_LEN: usize = 4;
 /// # Errors
 /// [`Fault::Invariant`] if the result exceeds [`VALUE_MAX`]. The limits on requests should prevent that.
 pub fn encode<T: StoredRow>(value: &T) -> Result<Vec<u8>, Fault> {
-    let mut out = Vec::with_capacity(512);
+    let mut out = Vec::new();
+    encode_into(value, &mut out).map(|()| out)
+}
+
+/// [`encode`], which replaces the content of `out`.
+pub(crate) fn encode_into<T: StoredRow>(value: &T, out: &mut Vec<u8>) -> Result<(), Fault> {
+    out.clear();
+    out.reserve(512);
     out.push(record::FORMAT);
     out.extend_from_slice(&T::KIND.to_le_bytes());
     out.push(T::VERSION);
-    record::encode_without_level(value, &mut out)
+    record::encode_without_level(value, out)
         .map_err(|e| Fault::invariant(format!("value of kind {}: {e}", T::KIND)))?;
     if out.len() > VALUE_MAX {
         let len = out.len();
@@ -33,7 +40,7 @@ pub fn encode<T: StoredRow>(value: &T) -> Result<Vec<u8>, Fault> {
             T::KIND
         )));
     }
-    Ok(out)
+    Ok(())
 }
 
 /// The [`StoredRow::KIND`] in a value's header.

@@ -12,6 +12,7 @@
 //! 2. Buffers go to the store in order, each in one batch, so the store never flushes part of a write.
 
 mod buffer;
+mod paged_map;
 mod read_ahead;
 
 use std::mem;
@@ -205,7 +206,8 @@ impl<S: StateStore> WriteBackStore<S> {
         if memory.is_unwritten {
             let sealed = memory.sealed.clone();
             drop(memory);
-            self.store.write(sealed.to_batch())?;
+            self.store
+                .write_borrowed(&mut sealed.all_changes(), sealed.bytes)?;
             self.memory.write().is_unwritten = false;
         }
         Ok(())
@@ -229,10 +231,10 @@ impl<S: StateStore> WriteBackStore<S> {
         Ok(())
     }
 
-    /// Writes `batch` straight to the store. Returns it if the rows in memory do not allow that now.
-    fn bypass_buffer(&self, mut batch: WriteBatch) -> Result<Option<WriteBatch>, Fault> {
+    /// Writes `batch` straight to the store. Returns `false` if the rows in memory do not allow that now.
+    fn bypass_buffer(&self, batch: &mut WriteBatch) -> Result<bool, Fault> {
         if self.memory.read().buffer.bytes > BULK_DRAIN_BYTES {
-            return Ok(Some(batch));
+            return Ok(false);
         }
         let mut writer = self.wait_for_writer();
         if !planted("bulk_load_without_drain") {
@@ -241,19 +243,19 @@ impl<S: StateStore> WriteBackStore<S> {
         let mut memory = self.memory.write();
         // Another thread may have cached rows since the drain.
         if memory.buffer.bytes > 0 && !planted("bulk_load_without_drain") {
-            return Ok(Some(batch));
+            return Ok(false);
         }
         if !planted("read_ahead_hides_bulk_load") {
-            memory.ahead.remove_written(&batch);
+            memory.ahead.remove_written(batch);
         }
         let memory = RwLockWriteGuard::downgrade_to_upgradable(memory);
         // RocksDB inserts sorted rows faster. The sort is stable, so a key's last write stays last.
         batch.ops.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         batch.new_keys.clear();
         self.bulk_loads.fetch_add(1, Ordering::Relaxed);
-        self.store.write(batch)?;
+        self.store.write(mem::take(batch))?;
         RwLockUpgradableReadGuard::upgrade(memory).version += 1;
-        Ok(None)
+        Ok(true)
     }
 }
 
@@ -301,23 +303,18 @@ impl<S: StateStore> View for WriteBackStore<S> {
 }
 
 impl<S: StateStore> StateStore for WriteBackStore<S> {
-    fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
-        self.write_then(batch, Box::new(|| {}))
+    fn write(&self, mut batch: WriteBatch) -> Result<(), Fault> {
+        self.write_then(&mut batch, Box::new(|| {}))
     }
 
-    fn write_then(&self, mut batch: WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
+    fn write_then(&self, batch: &mut WriteBatch, on_visible: OnVisible<'_>) -> Result<(), Fault> {
         // This costs a read for each insert, so only test builds do it.
         if cfg!(any(test, feature = "testing")) {
             batch.check_new_keys(|family, key| Ok(self.row(family, key)?.is_some()))?;
         }
-        if is_bulk_load(&batch, self.bulk_rows) {
-            match self.bypass_buffer(batch)? {
-                Some(returned) => batch = returned,
-                None => {
-                    on_visible();
-                    return Ok(());
-                }
-            }
+        if is_bulk_load(batch, self.bulk_rows) && self.bypass_buffer(batch)? {
+            on_visible();
+            return Ok(());
         }
         let mut memory = self.memory.write();
         on_visible();
@@ -334,7 +331,7 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
             memory.ahead.remove(*family, key);
         }
         if !planted("read_ahead_survives_drain") {
-            memory.ahead.remove_written(&batch);
+            memory.ahead.remove_written(batch);
         }
         memory.buffer.write(batch);
         let is_full = memory.buffer.bytes > self.buffer_limit();

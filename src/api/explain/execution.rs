@@ -164,7 +164,7 @@ impl Explainer<'_> {
         };
         let of_key = is_one_of(GrantCondition::OF_SLOTS);
         let of_queue = is_one_of(&[GrantCondition::QueueLimit, GrantCondition::QueueThrottle]);
-        let fills_it = |lease: &&Lease| {
+        let fills_it = |lease: &Lease| {
             Some(lease.tenant) == subject.tenant
                 && (!of_key || lease.concurrency_key.as_deref() == subject.key)
                 && (!of_queue || Some(lease.queue) == subject.queue)
@@ -172,13 +172,7 @@ impl Explainer<'_> {
         };
         let used = condition.used.and_then(|used| usize::try_from(used).ok());
         let shown = used.unwrap_or_default().min(BLOCKERS_SHOWN);
-        let holders = self
-            .reader
-            .leases
-            .values()
-            .map(AsRef::as_ref)
-            .filter(fills_it)
-            .take(shown);
+        let holders = self.reader.leases.ordered(fills_it).take(shown);
         condition.blockers = holders.map(|lease| lease.execution.to_string()).collect();
         if let Some(detail) = condition
             .detail

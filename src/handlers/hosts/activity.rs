@@ -74,7 +74,7 @@ impl TenantWork {
             .filter(|(_, row)| rights.allows_queue(row.id.as_str()));
         work.names
             .extend(visible.map(|(no, row)| (*no, row.id.clone())));
-        for lease in memory.leases.values().filter(|lease| lease.tenant == no) {
+        for lease in memory.leases.unordered().filter(|lease| lease.tenant == no) {
             if let Some(queue) = work.host_queue(lease.queue) {
                 queue.running += 1;
                 queue.workers.insert(lease.worker.clone());

@@ -11,7 +11,7 @@ use punctual_model::command::outcome::{Effect, LineValue, ReadyItem};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_model::suspicion::Suspicion;
-use punctual_store::{Family, keys};
+use punctual_store::{Family, InlineKey, keys};
 
 impl Context<'_> {
     /// Makes an execution ready: adds it to its ready queue, or to its concurrency key's waiting list if the key has no
@@ -215,8 +215,8 @@ pub fn payload_len(execution: &Execution) -> u32 {
     }
 }
 
-fn ready_key(execution: &Execution, line_at: Timestamp) -> Vec<u8> {
-    keys::ready(
+fn ready_key(execution: &Execution, line_at: Timestamp) -> InlineKey {
+    keys::inline::ready(
         execution.queue,
         execution.tenant,
         execution.template.priority,

@@ -9,8 +9,8 @@ use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::execution::FinalExecution;
 use punctual_model::retention::RetentionClass;
-use punctual_store::value::{self, StoredRow};
-use punctual_store::{Family, HotRow, Row, View};
+use punctual_store::value::StoredRow;
+use punctual_store::{Family, HotRow, InlineKey, Row, View};
 
 /// Part of the replicated behaviour.
 const FULL_ENTRY_BYTES: usize = 4 << 20;
@@ -57,10 +57,11 @@ impl Context<'_> {
     pub fn put<T: StoredRow>(
         &mut self,
         family: Family,
-        key: Vec<u8>,
+        key: impl Into<InlineKey>,
         row: &T,
     ) -> Result<(), Fault> {
-        self.txn.put(family, key, value::encode(row)?);
+        let row = self.txn.encode(row)?;
+        self.txn.put(family, key, row);
         Ok(())
     }
 
@@ -81,10 +82,11 @@ impl Context<'_> {
     pub fn insert<T: StoredRow>(
         &mut self,
         family: Family,
-        key: Vec<u8>,
+        key: impl Into<InlineKey>,
         row: &T,
     ) -> Result<(), Fault> {
-        self.txn.insert(family, key, value::encode(row)?);
+        let row = self.txn.encode(row)?;
+        self.txn.insert(family, key, row);
         Ok(())
     }
 
@@ -94,7 +96,7 @@ impl Context<'_> {
         self.txn.large_bytes() >= FULL_ENTRY_BYTES && self.has(feature::SIZED_STEPS)
     }
 
-    pub fn delete(&mut self, family: Family, key: Vec<u8>) {
+    pub fn delete(&mut self, family: Family, key: impl Into<InlineKey>) {
         self.txn.delete(family, key);
     }
 }

@@ -174,7 +174,9 @@ pub fn an_overlay_reads_as_if_it_were_written<S: StoreFixture>(subject: &S) {
         .write(puts(Family::Live, &[(b"b", b"newer"), (b"c", b"c")]))
         .unwrap();
     let mut txn = Txn::new(&*store);
-    let fetch = KEYS.iter().map(|key| (Family::Live, key.to_vec()));
+    let fetch = KEYS
+        .iter()
+        .map(|key| (Family::Live, crate::InlineKey::new(key)));
     txn.prefetch(fetch.collect()).unwrap();
     assert_eq!(
         txn.get(Family::Live, b"b").unwrap().as_deref(),

@@ -87,11 +87,11 @@ fn scan(view: &dyn View, range: &KeyRange, direction: Direction, limit: usize) -
 }
 
 fn put(txn: &mut Txn<'_>, key: &str, value: &str) {
-    txn.put(Family::Live, key.into(), Vec::from(value));
+    txn.put(Family::Live, Vec::from(key), Vec::from(value));
 }
 
 fn delete(txn: &mut Txn<'_>, key: &str) {
-    txn.delete(Family::Live, key.into());
+    txn.delete(Family::Live, Vec::from(key));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn prefetched_keys_are_read_once_and_absences_are_remembered() {
     let base = CountingView::of(&[("a", "1"), ("b", "1")]);
     let mut txn = Txn::new(&base);
     put(&mut txn, "b", "2");
-    let key = |family, key: &str| (family, Vec::from(key));
+    let key = |family, key: &str| (family, InlineKey::new(key.as_bytes()));
     let wanted = vec![
         key(Family::Live, "x"),
         key(Family::Live, "a"),
@@ -189,7 +189,8 @@ fn prefetched_keys_are_read_once_and_absences_are_remembered() {
 fn a_pending_write_hides_a_prefetched_value() {
     let base = CountingView::of(&[("a", "1")]);
     let mut txn = Txn::new(&base);
-    txn.prefetch(vec![(Family::Live, b"a".to_vec())]).unwrap();
+    txn.prefetch(vec![(Family::Live, InlineKey::new(b"a"))])
+        .unwrap();
     delete(&mut txn, "a");
     assert!(!txn.contains(Family::Live, b"a").unwrap());
     put(&mut txn, "a", "3");
@@ -218,6 +219,27 @@ fn the_batch_holds_the_final_value_of_each_key_in_order() {
     assert_eq!(txn.into_batch(), expected);
 }
 
+#[test]
+fn reused_buffers_carry_no_row_into_the_next_transaction_and_stay_small() {
+    let (base, mut buffers) = (CountingView::of(&[("a", "1")]), TxnBuffers::default());
+    for count in [100, 100, 2 * KEPT_ROWS_MAX] {
+        let mut txn = Txn::with_buffers(&base, &mut buffers);
+        assert_eq!(
+            scan(&txn, &KeyRange::prefix(b""), Direction::Forward, 9),
+            ["a=1"]
+        );
+        txn.prefetch(vec![(Family::Live, InlineKey::new(b"z"))])
+            .unwrap();
+        (0..count).for_each(|number| put(&mut txn, &number.to_string(), "2"));
+        assert_eq!(txn.touched_count(), count);
+        let batch = txn.into_batch();
+        assert_eq!(batch.ops.len(), count);
+        buffers.keep(batch);
+        assert_eq!(buffers.rows.is_some(), count == 100);
+        assert_eq!(buffers.batch.ops.capacity() > 0, count == 100);
+    }
+}
+
 type Change = (Vec<u8>, Option<Vec<u8>>);
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
@@ -242,7 +264,7 @@ proptest! {
         }
         let base = CountingView { rows: written.rows.clone(), ..CountingView::default() };
         let mut txn = Txn::new(&base);
-        txn.prefetch(fetch.into_iter().map(|key| (Family::Live, key)).collect()).unwrap();
+        txn.prefetch(fetch.into_iter().map(|key| (Family::Live, InlineKey::new(&key))).collect()).unwrap();
         for (key, value) in changes {
             let place = (Family::Live, key.clone());
             if let Some(value) = value {

@@ -1,11 +1,10 @@
 //! Holds the in-memory rows of [`WriteBackStore`](super::WriteBack), and tracks their size.
 
-use imbl::OrdMap;
-
+use super::paged_map::PagedMap;
 use crate::overlay::PendingRow;
-use crate::{Family, InlineKey, KeyRange, PerColumnFamily, Row, WriteBatch};
+use crate::{Change, Family, InlineKey, KeyRange, PerColumnFamily, Row, WriteBatch};
 
-/// Memory overhead of one row, assuming that map nodes are half full.
+/// Memory overhead of one row, assuming that the map's pages are half full.
 const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, BufferedRow)>();
 
 /// The state of a buffered key in the underlying store.
@@ -32,50 +31,46 @@ fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
 /// Buffered rows by column family. The maps are copy-on-write, so a snapshot copies no rows.
 #[derive(Clone, Default)]
 pub(super) struct RowBuffer {
-    slots: PerColumnFamily<OrdMap<InlineKey, BufferedRow>>,
+    slots: PerColumnFamily<PagedMap<BufferedRow>>,
     pub(super) bytes: usize,
 }
 
 impl RowBuffer {
-    pub(super) fn write(&mut self, batch: WriteBatch) {
-        for (family, key, row) in batch.unchanged {
-            self.keep(family, &key, row);
+    /// Takes the rows out of `batch`.
+    pub(super) fn write(&mut self, batch: &mut WriteBatch) {
+        for (family, key, row) in batch.unchanged.drain(..) {
+            self.keep(family, key, row);
         }
-        let mut new_keys = batch.new_keys.into_iter().peekable();
-        for (position, (family, key, row)) in batch.ops.into_iter().enumerate() {
+        let mut new_keys = batch.new_keys.drain(..).peekable();
+        for (position, (family, key, row)) in batch.ops.drain(..).enumerate() {
             let in_store = match new_keys.next_if_eq(&position) {
                 Some(_) => StoredKeyState::Nothing,
                 None => StoredKeyState::Unknown,
             };
-            self.set(family, &key, BufferedRow { row, in_store });
+            self.set(family, key, BufferedRow { row, in_store });
         }
     }
 
     /// Caches `row` without marking it as changed. It must be the current value of `key`.
-    pub(super) fn keep(&mut self, family: Family, key: &InlineKey, row: Row) {
+    pub(super) fn keep(&mut self, family: Family, key: InlineKey, row: Row) {
         let (row, in_store) = (Some(row), StoredKeyState::Same);
         self.set(family, key, BufferedRow { row, in_store });
     }
 
-    fn set(&mut self, family: Family, key: &InlineKey, slot: BufferedRow) {
-        let slots = self.slots.get_mut(family);
-        let (assumed, is_delete) = (slot.in_store, slot.row.is_none());
-        self.bytes += memory(key, slot.row.as_ref());
-        // Most writes need no correction, so inserting first saves a search.
-        let old = slots.insert(key.clone(), slot);
-        self.bytes -= old.as_ref().map_or(0, |old| memory(key, old.row.as_ref()));
-        let known = old
-            .map(|old| old.in_store)
-            .filter(|state| *state != StoredKeyState::Same);
-        let in_store = known.unwrap_or(assumed);
-        if in_store == StoredKeyState::Nothing && is_delete {
-            slots.remove(key);
-            self.bytes -= memory(key, None);
-        } else if in_store != assumed
-            && let Some(slot) = slots.get_mut(key)
-        {
-            slot.in_store = in_store;
-        }
+    fn set(&mut self, family: Family, key: InlineKey, mut slot: BufferedRow) {
+        self.slots.get_mut(family).update(key, |key, old| {
+            if let Some(old) = old {
+                self.bytes -= memory(key, old.row.as_ref());
+                if old.in_store != StoredKeyState::Same {
+                    slot.in_store = old.in_store;
+                }
+            }
+            if slot.in_store == StoredKeyState::Nothing && slot.row.is_none() {
+                return None;
+            }
+            self.bytes += memory(key, slot.row.as_ref());
+            Some(slot)
+        });
     }
 
     /// Looks up a key in the buffer. Returns `None` if the store must be read, and `Some(None)` if the key was deleted.
@@ -89,21 +84,20 @@ impl RowBuffer {
         family: Family,
         range: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = PendingRow<'_>> {
-        let slots = self.slots.get(family).range(InlineKey::bounds(range));
+        let slots = self.slots.get(family).range(range);
         let changed = slots.filter(|(_, slot)| slot.in_store != StoredKeyState::Same);
         changed.map(|(key, slot)| (key, slot.row.as_ref()))
     }
 
-    pub(super) fn to_batch(&self) -> WriteBatch {
-        let (mut batch, all) = (WriteBatch::default(), KeyRange::prefix(&[]));
-        let count = self.slots.iter().map(|(_, slots)| slots.len()).sum();
-        batch.ops.reserve(count);
-        for family in Family::ALL {
-            let changes = self.changes(family, &all);
-            batch
-                .ops
-                .extend(changes.map(|(key, row)| (family, key.clone(), row.cloned())));
-        }
-        batch
+    /// All rows that may differ from the store's, by family and key.
+    pub(super) fn all_changes(&self) -> impl Iterator<Item = Change<'_>> {
+        static ALL: KeyRange = KeyRange {
+            from: Vec::new(),
+            to: None,
+        };
+        Family::ALL.into_iter().flat_map(move |family| {
+            let changes = self.changes(family, &ALL);
+            changes.map(move |(key, row)| (family, key, row))
+        })
     }
 }

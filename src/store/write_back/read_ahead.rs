@@ -30,8 +30,12 @@ pub(super) struct ReadAheadCache {
 }
 
 /// Assumes that the table is half full.
+fn slot_bytes(key: &InlineKey) -> usize {
+    2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes()
+}
+
 fn memory(key: &InlineKey, row: &Row) -> usize {
-    2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes() + row.memory()
+    slot_bytes(key) + row.memory()
 }
 
 impl ReadAheadCache {
@@ -48,12 +52,12 @@ impl ReadAheadCache {
     }
 
     pub(super) fn insert(&mut self, family: Family, key: InlineKey, row: Row) {
-        self.remove(family, &key);
-        self.bytes += memory(&key, &row);
-        let flushes_left = READ_AHEAD_FLUSHES;
-        self.rows
-            .get_mut(family)
-            .insert(key, AheadRow { row, flushes_left });
+        let (slot_bytes, flushes_left) = (slot_bytes(&key), READ_AHEAD_FLUSHES);
+        self.bytes += slot_bytes + row.memory();
+        let rows = self.rows.get_mut(family);
+        if let Some(old) = rows.insert(key, AheadRow { row, flushes_left }) {
+            self.bytes -= slot_bytes + old.row.memory();
+        }
     }
 
     pub(super) fn remove_written(&mut self, batch: &WriteBatch) {
@@ -197,7 +201,7 @@ impl<S: StateStore> WriteBackStore<S> {
             if memory.buffer.bytes <= limit + limit / 4
                 && let Some(row) = read.current(&memory, family, one)
             {
-                memory.buffer.keep(family, &one.1, row.clone());
+                memory.buffer.keep(family, one.1.clone(), row.clone());
             }
         }
     }

@@ -67,8 +67,8 @@ fn a_read_or_flush_that_begins_once_a_write_is_visible_includes_it() {
                 assert!(store.memory.is_locked_exclusive() || contents(&store).len() == 1);
                 scope.spawn(read_and_flush);
             };
-            let batch = puts(Family::Body, &[(b"a", b"1")]);
-            store.write_then(batch, Box::new(on_visible)).unwrap();
+            let mut batch = puts(Family::Body, &[(b"a", b"1")]);
+            store.write_then(&mut batch, Box::new(on_visible)).unwrap();
         });
         assert_eq!(contents(&store.store.crash(0)).len(), 1);
     }
@@ -237,7 +237,7 @@ fn a_hot_row_is_decoded_once_and_written_only_if_it_changed() {
     let read = shared(&store, 1).unwrap();
     assert_eq!(read, written);
     assert!(Arc::ptr_eq(&shared(&store, 1).unwrap(), &read));
-    assert_eq!(store.memory.read().buffer.to_batch().ops, []);
+    assert_eq!(store.memory.read().buffer.all_changes().count(), 0);
 }
 
 #[test]

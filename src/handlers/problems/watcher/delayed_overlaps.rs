@@ -32,8 +32,7 @@ pub(super) fn log(api: &Api, logged: &mut BTreeSet<(TenantNo, ScheduleId)>) -> R
         let memory = api.replica.memory();
         let long = memory
             .leases
-            .values()
-            .filter(|it| now.since(it.granted_at) >= RUNNING_MIN);
+            .ordered(|it| now.since(it.granted_at) >= RUNNING_MIN);
         long.take(LEASES_MAX)
             .map(|it| (it.tenant, it.execution.clone()))
             .collect()
