@@ -8,6 +8,7 @@
 //! 2. A claim is either waiting, has a grant in flight, or has ended. Each job goes to only one claim.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -97,15 +98,16 @@ type ClaimsByFilter = BTreeMap<u32, BTreeSet<u64>>;
 
 #[derive(Debug, Default)]
 pub struct Claims {
-    by_id: BTreeMap<u64, PendingClaim>,
+    by_id: foldhash::HashMap<u64, Box<PendingClaim>>,
     by_queue: BTreeMap<QueueId, ClaimsByFilter>,
     /// Waiting claims that accept jobs from any queue.
     everywhere: ClaimsByFilter,
     filters: BTreeMap<Arc<ClaimFilter>, (u32, u64)>,
     next_filter: u32,
     deadlines: BTreeSet<(Instant, u64)>,
-    by_request: BTreeMap<(WorkerId, String), u64>,
-    by_worker: BTreeMap<WorkerId, BTreeSet<u64>>,
+    /// The latest claim for each [`Claims::request_hash`].
+    by_request: foldhash::HashMap<u64, u64>,
+    by_worker: foldhash::HashMap<WorkerId, BTreeSet<u64>>,
     waiting: usize,
 }
 
@@ -121,8 +123,7 @@ impl Claims {
         });
         *count += 1;
         let filter_no = *no;
-        if let Some(request) = &claim.request_id {
-            let name = (claim.worker.clone(), request.clone());
+        if let Some(name) = self.request_hash(&claim) {
             self.by_request.insert(name, new.id);
         }
         let of_worker = self.by_worker.entry(claim.worker.clone()).or_default();
@@ -143,26 +144,35 @@ impl Claims {
             filter_no,
             waiting: false,
         };
-        self.by_id.insert(new.id, waiter);
+        self.by_id.insert(new.id, Box::new(waiter));
         new.reports
+    }
+
+    /// Hashes a claim's worker and request id, with a random key so that no client can aim at another's claim.
+    fn request_hash(&self, claim: &Claim) -> Option<u64> {
+        let name = (&claim.worker, claim.request_id.as_ref()?);
+        Some(self.by_request.hasher().hash_one(name))
     }
 
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&PendingClaim> {
-        self.by_id.get(&id)
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     pub fn get_mut(&mut self, id: u64) -> Option<&mut PendingClaim> {
-        self.by_id.get_mut(&id)
+        self.by_id.get_mut(&id).map(Box::as_mut)
     }
 
     /// The claim that `claim` repeats, if it is still being served: the same worker, request id, queues and tenants.
     #[must_use]
     pub fn repeated_by(&self, claim: &Claim) -> Option<u64> {
-        let name = (claim.worker.clone(), claim.request_id.clone()?);
-        let id = *self.by_request.get(&name)?;
+        let id = *self.by_request.get(&self.request_hash(claim)?)?;
         let earlier = &self.by_id.get(&id)?.claim;
-        (earlier.queues == claim.queues && earlier.tenants == claim.tenants).then_some(id)
+        let is_same = earlier.worker == claim.worker
+            && earlier.request_id == claim.request_id
+            && earlier.queues == claim.queues
+            && earlier.tenants == claim.tenants;
+        is_same.then_some(id)
     }
 
     /// Returns the ids of a worker's pending requests for jobs.
@@ -223,11 +233,10 @@ impl Claims {
             }
         }
         let worker = &waiter.claim.worker;
-        if let Some(request) = &waiter.claim.request_id {
-            let name = (worker.clone(), request.clone());
-            if self.by_request.get(&name) == Some(&id) {
-                self.by_request.remove(&name);
-            }
+        if let Some(name) = self.request_hash(&waiter.claim)
+            && self.by_request.get(&name) == Some(&id)
+        {
+            self.by_request.remove(&name);
         }
         if let Some(ids) = self.by_worker.get_mut(worker) {
             ids.remove(&id);
@@ -235,7 +244,7 @@ impl Claims {
                 self.by_worker.remove(worker);
             }
         }
-        Some(waiter)
+        Some(*waiter)
     }
 
     /// For each distinct job filter, returns the oldest claim that waits on `queue`. The result is in order of arrival.
@@ -271,9 +280,8 @@ impl Claims {
 
     /// Returns the claims whose deadline has passed. Each is returned only once.
     pub fn overdue(&mut self, now: Instant) -> Vec<u64> {
-        let later = self.deadlines.split_off(&(now, u64::MAX));
-        let over = std::mem::replace(&mut self.deadlines, later);
-        over.into_iter().map(|(_, id)| id).collect()
+        let over = self.deadlines.extract_if(..(now, u64::MAX), |_| true);
+        over.map(|(_, id)| id).collect()
     }
 
     /// Gives a claim more time.
@@ -297,9 +305,10 @@ impl Claims {
         self.waiting
     }
 
-    /// Removes and returns all claims.
+    /// Removes and returns all claims, in order of arrival.
     pub fn drain(&mut self) -> impl Iterator<Item = PendingClaim> + use<> {
-        std::mem::take(self).by_id.into_values()
+        let by_id = BTreeMap::from_iter(std::mem::take(self).by_id);
+        by_id.into_values().map(|waiter| *waiter)
     }
 }
 

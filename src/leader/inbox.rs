@@ -215,6 +215,8 @@ impl Inbox {
         }
         if state.effects.len() + effects.len() > EFFECTS_MAX {
             state.overflowed = true;
+        } else if state.effects.is_empty() {
+            state.effects = effects;
         } else {
             state.effects.extend(effects);
         }

@@ -210,6 +210,7 @@ impl Leadership {
         let mut changed = shared.consensus.changed(shared.consensus.status().revision);
         // Check once after subscribing, because `changed` only reports later changes.
         self.term.ended = self.is_deposed();
+        let mut timer = std::pin::pin!(tokio::time::sleep(CHECK_INTERVAL));
         loop {
             self.watch();
             self.drain_inbox();
@@ -227,6 +228,10 @@ impl Leadership {
                 return ended;
             }
             let wake = self.next_wake();
+            // Most turns end before the timer does, and setting it takes a lock that all threads share.
+            if timer.is_elapsed() || timer.deadline() != wake {
+                timer.as_mut().reset(wake);
+            }
             tokio::select! {
                 biased;
                 () = self.pipeline.first_result() => {}
@@ -236,7 +241,7 @@ impl Leadership {
                 }
                 // Requests arrive in bursts. Yield, so that other runnable tasks can add theirs to the same log entry.
                 () = shared.inbox.added() => tokio::task::yield_now().await,
-                () = tokio::time::sleep_until(wake) => {}
+                () = &mut timer => {}
             }
         }
     }

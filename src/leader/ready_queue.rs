@@ -259,7 +259,8 @@ impl ReadyQueue {
         let low = (self.share() / 8).max(1);
         let (value, edge) = self.change(&class, |w| {
             let edge = (w.items.len() <= low).then(|| w.boundary.clone());
-            (w.items.remove(order), edge)
+            let first = w.items.first_entry().filter(|it| it.key() == order);
+            (first.map(|it| it.remove()), edge)
         })?;
         match self.fair {
             Some(_) => self.read_ahead_fairly(&class),

@@ -103,7 +103,7 @@ pub(super) async fn serve(
         replica: Arc::clone(&replica),
         forward: Arc::clone(&raft.node) as Arc<dyn RequestForwarder>,
         runtime: Arc::clone(&rt),
-        free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
+        free_bytes: Box::new(recent_free_bytes(data.path().to_owned(), reserve)),
         certificate_expiry: tls.expiry(),
         routes: punctual_handlers::all(),
         config: api_config(&config, reserve),

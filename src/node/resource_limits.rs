@@ -104,12 +104,17 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
     Some(platform::bytes_of(disk.blocks_available(), &disk))
 }
 
-/// Returns a version of [`free_bytes`] that caches its result for 10 ms, because every request that adds work calls it.
-pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
+/// Returns a version of [`free_bytes`] that caches its result, because every request that adds work calls it.
+pub(super) fn recent_free_bytes(path: PathBuf, reserve: u64) -> impl Fn() -> Option<u64> {
+    /// No node writes this much while a result is cached for long.
+    const AMPLE_BYTES: u64 = 4 << 30;
     let last = Mutex::new((Instant::now(), free_bytes(&path)));
     move || {
         let mut last = last.lock();
-        if last.0.elapsed() >= Duration::from_millis(10) {
+        let is_ample = last
+            .1
+            .is_some_and(|free| free / 3 > reserve && free > AMPLE_BYTES);
+        if last.0.elapsed() >= Duration::from_millis(if is_ample { 500 } else { 10 }) {
             *last = (Instant::now(), free_bytes(&path));
         }
         last.1

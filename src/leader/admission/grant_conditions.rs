@@ -161,6 +161,9 @@ impl CircuitBreakerUsage {
 
     /// Counts a picked job against its circuit breakers.
     pub(super) fn add(&mut self, memory: &MemoryState, now: Timestamp, item: &ReadyItem) {
+        if memory.breakers.is_empty() {
+            return;
+        }
         let taken = self.take(memory, now, subject_of(item.tenant, &item.hint));
         let spent: Vec<_> = taken
             .filter_map(|(_, scope, taken)| Some((scope.clone(), taken.ok()?)))

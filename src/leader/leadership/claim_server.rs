@@ -64,6 +64,8 @@ pub(super) struct ClaimServer {
     granting: BTreeMap<WorkerId, u32>,
     /// Queues that have changed since their waiting claims were served.
     dirty: BTreeSet<QueueNo>,
+    /// Workers whose leases have ended since the waiting claims were served.
+    freed_workers: Vec<WorkerId>,
     /// Queues for which more ready jobs must be read from the store.
     to_prefetch: BTreeSet<QueueNo>,
     /// Counts grants, to rotate which queue is tried first for workers that accept jobs from all queues.
@@ -92,6 +94,7 @@ impl ClaimServer {
             awaiting_load: Vec::new(),
             granting: BTreeMap::new(),
             dirty: BTreeSet::new(),
+            freed_workers: Vec::new(),
             to_prefetch: BTreeSet::new(),
             turns: 0,
             page_jobs: 0,
@@ -267,6 +270,7 @@ impl ClaimServer {
                 self.finish_when_reported(term, id);
             }
         }
+        self.recheck_workers(term);
         self.dirty.extend(self.admission.wake(term.now));
         self.load_in_turn(term);
         self.admit_loaded_claims(term);

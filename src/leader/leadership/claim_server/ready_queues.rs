@@ -13,7 +13,6 @@ use crate::leadership::term::TermContext;
 use crate::metrics::LeaderMetric;
 use crate::ready_queue::{ClaimFilter, page};
 use punctual_base::fault::Fault;
-use punctual_base::ids::WorkerId;
 use punctual_base::time::Timestamp;
 use punctual_budget::{Part, StateUsage};
 use punctual_model::command::outcome::Effect;
@@ -60,7 +59,10 @@ impl ClaimServer {
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(memory, tenant, key);
                 }
-                self.recheck_worker(memory, &worker);
+                // A worker's reports come together, and one check covers them all.
+                if self.freed_workers.last() != Some(&worker) {
+                    self.freed_workers.push(worker);
+                }
             }
             Effect::ReviewAdmission => {
                 self.dirty.extend(self.admission.review(memory));
@@ -70,9 +72,10 @@ impl ClaimServer {
         }
     }
 
-    /// Marks a worker's queues to be served again, because one of its limited slots is now free.
-    fn recheck_worker(&mut self, memory: &MemoryState, worker: &WorkerId) {
-        for id in self.claims.of_worker(worker) {
+    /// Marks workers' queues to be served again, because some of their limited slots are now free.
+    pub(super) fn recheck_workers(&mut self, term: &TermContext) {
+        let workers = std::mem::take(&mut self.freed_workers);
+        for id in workers.iter().flat_map(|it| self.claims.of_worker(it)) {
             let Some(waiter) = self
                 .claims
                 .get(id)
@@ -80,7 +83,8 @@ impl ClaimServer {
             else {
                 continue;
             };
-            self.dirty.extend(self.queues_of(memory, &waiter.claim));
+            let queues = self.queues_of(&term.shared.replica.memory(), &waiter.claim);
+            self.dirty.extend(queues);
         }
     }
 
