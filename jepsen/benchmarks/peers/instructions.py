@@ -133,7 +133,7 @@ class Node:
             request(size)
         self.ask("d")
         newest = max(self.home.glob("callgrind.out.*"))
-        return {name: round(total / (size * requests), 1) for name, total in read_profile(newest.read_text()).items()}
+        return {name: round(total / (size * requests), 2) for name, total in read_profile(newest.read_text()).items()}
 
 
 @contextlib.contextmanager
