@@ -2,6 +2,7 @@
 
 Each run starts a fresh server on loopback that syncs to disk before every response. A driver makes one call for each user,
 with the same number in flight for both systems, and then repeats the calls. The systems take turns in each round.
+The rules use six time zones. BullMQ evaluates them in the driver, and Punctual in the server.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def measure(system: str, installed: Path, count: int, in_flight: int) -> dict[st
 def main() -> None:
     parser = argparse.ArgumentParser("scripts/bench --peers --schedules", description=__doc__)
     parser.add_argument("--installed", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--count", type=int, default=30_000, help="schedules in each measurement (default: 30000)")
+    parser.add_argument("--count", type=int, default=10_000, help="schedules in each measurement (default: 10000)")
     parser.add_argument("--in-flight", type=int, default=64, help="concurrent calls (default: 64)")
     parser.add_argument("--rounds", type=int, default=3, help="default: 3")
     arguments = parser.parse_args()
