@@ -156,8 +156,12 @@ key_file = "${home('browser')}/key.pem"
     await once(started[0], 'exit');
     start('server', node);
     run('server', 'punctual --timeout 60s queue list');
-    await ada.goto(link);
-    await ada.getByRole('button', { name: 'Sign out' }).waitFor();
+    // The session survives, and the used link leads to the console, also once the seed's cookie has ended.
+    for (const hasSeed of [true, false]) {
+      if (!hasSeed) await ada.context().clearCookies({ name: /-link$/ });
+      await ada.goto(link);
+      await ada.getByRole('button', { name: 'Sign out' }).waitFor();
+    }
 
     await admin.goto(`${origin}/people/create`);
     await field(admin, 'Name').fill('billing');

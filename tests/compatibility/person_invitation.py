@@ -27,7 +27,7 @@ def main(old: str, new: str, folder: Path) -> None:
     settings = config.read_text()
     config.write_text(f"feature_level_max = 6\n{settings}")
     with serving(new, home):
-        fails(new, home, "level 7", *invite)
+        fails(new, home, "upgrade_unfinished", *invite)
     config.write_text(settings)
     with serving(new, home):
         run(new, home, "cluster", "status")

@@ -11,7 +11,7 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::Token;
 use punctual_wire::{JoinSettings, Problem, RedeemInvitation};
 
-use super::{cookie_named, name_of, outage, pairs, signed_in};
+use super::{cookie_named, name_of, outage, pairs, signed_in, token_in};
 use crate::form::FormValues;
 use crate::layout::Layout;
 use crate::pages::people::{roles, scope};
@@ -110,11 +110,18 @@ async fn draw(
         let own = visitor.try_get::<Token>("/v1/tokens:self", &[]).await;
         page.current = own.map(|it| it.parent.unwrap_or(it.token));
     }
+    // People return to the link in their chat to find the console.
+    let is_signed_in = page.current == text.person;
+    if is_signed_in
+        && token_in(visitor.cookies(), visitor.cluster()) == Some(text.token(&seed).as_str())
+    {
+        return Err(PageError::Redirect("/".to_owned()));
+    }
     let mut status = 200;
     match redeem(visitor, &text, &seed, true).await {
         Ok(settings) => (page.person, page.invitation) = (settings.person, Some(text.encode())),
-        // People return to the link in their chat to find the console.
-        Err(PageError::Problem(why)) if why.status == 401 && page.current == text.person => {
+        // The seed has expired since.
+        Err(PageError::Problem(why)) if why.status == 401 && is_signed_in => {
             return Err(PageError::Redirect("/".to_owned()));
         }
         Err(PageError::Problem(why)) if why.status == 401 => {
