@@ -129,7 +129,8 @@ impl ActionContext<'_> {
         let body = json!({
             "rule": self.whole_rule(values, controls),
             "count": 3,
-            "schedule_id": name,
+            // The API accepts a tenant only together with a name, which the user may not have typed yet.
+            "schedule_id": name.unwrap_or("unnamed"),
             "tenant": self.visitor.param("tenant"),
         });
         let body = Bytes::from(body.to_string());

@@ -175,6 +175,7 @@ impl RuleControls {
             "interval" => return self.interval().map(|text| Some((EVERY, text))),
             "daily" => "* * *".to_owned(),
             "weekly" if self.days.is_empty() => return Err("choose at least one day"),
+            "weekly" if self.days.iter().copied().eq(0..5) => "* * MON-FRI".to_owned(),
             "weekly" => {
                 let days = self.days.iter().filter_map(|day| DAYS.get(*day));
                 format!("* * {}", Vec::from_iter(days.map(|it| it.0)).join(","))
@@ -358,7 +359,7 @@ mod tests {
         for (cron, expected) in [
             ("05 02 * * *", "5 2 * * *"),
             ("@daily", "0 0 * * *"),
-            ("30 9 * * 1-5", "30 9 * * MON,TUE,WED,THU,FRI"),
+            ("30 9 * * 1-5", "30 9 * * MON-FRI"),
             ("0 0 * * 0,sat", "0 0 * * SAT,SUN"),
             ("0 0 * * 5-7", "0 0 * * FRI,SAT,SUN"),
             ("0 0 * * SUN-TUE", "0 0 * * MON,TUE,SUN"),

@@ -280,6 +280,15 @@ struct UpcomingRun {
     note: &'static str,
 }
 
+impl UpcomingRun {
+    /// The weekday and time of day in the rule's time zone.
+    fn local_clock(&self) -> String {
+        let text = crate::formatting::local(&self.local);
+        let words = text.split(' ').step_by(2);
+        Vec::from_iter(words).join(" ")
+    }
+}
+
 #[derive(Template)]
 #[template(path = "schedule.html")]
 struct SchedulePage<'a> {
