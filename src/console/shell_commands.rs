@@ -11,6 +11,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("getCluster", "cluster status"),
     ("listAudit", "audit list"),
     ("listSchedules", "schedule list"),
+    ("listScheduleGroups", "schedule groups"),
     ("getForecast", "forecast --all-tenants"),
     ("getSchedule", "schedule get"),
     ("listOccurrences", "schedule occurrences"),

@@ -77,13 +77,23 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ),
     (
         "Operation",
-        &["jitter", "all_tenants", "managed", "scan_cursor"],
+        &[
+            "jitter",
+            "all_tenants",
+            "managed",
+            "scan_cursor",
+            "schedule_group",
+            "new_schedule_group",
+        ],
     ),
     (
         "OccurrenceRecord",
         &["parent_reason", "parent", "other_program"],
     ),
-    ("OpenProblem", &["pending", "next_step_parts"]),
+    (
+        "OpenProblem",
+        &["pending", "next_step_parts", "schedule_group"],
+    ),
     (
         "OpenProblems",
         &[

@@ -16,6 +16,8 @@ use punctual_wire::ConcernObject as About;
 pub(super) const REMIND_EVERY: Millis = Millis::days(1);
 /// An open alert is repeated at most this often because its problem got worse.
 const UPDATE_EVERY: Millis = Millis::hours(1);
+/// The schedules of a group that fail this soon after its alert belong to the outage that the alert has reported.
+const SAME_WAVE: Millis = Millis::minutes(5);
 /// A reminder waits up to this long for a running job, whose outcome may change or end the problem.
 const REMINDER_GRACE: Millis = Millis::hours(2);
 /// A new leader needs this long to hear from all nodes and workers.
@@ -97,13 +99,14 @@ impl Review<'_> {
     fn is_repeated(&self, alert: &OpenAlert, problem: &FoundProblem) -> bool {
         let age = self.now.since(alert.sent_at);
         let shown = &problem.shown;
+        let surged_at = problem.group.as_ref().and_then(|it| it.surged_at);
         // One alert covers a whole queue, host, schedule group or kind of resource, so it must not hide a new outage.
         let was_served = matches!(
             ProblemCause::from_word(&alert.topic.cause),
             Some(ProblemCause::Backlog | ProblemCause::Limit)
         );
         let is_worse = problem.worked_at > Some(alert.sent_at)
-            || problem.group.as_ref().and_then(|it| it.surged_at) > Some(alert.sent_at)
+            || surged_at > Some(alert.sent_at.plus(SAME_WAVE))
             || (was_served && problem.cause() == Some(ProblemCause::NoWorker))
             || (shown.object == About::Resources && shown.count > alert.topic.count);
         let is_reminded = !self.channel.has_digest

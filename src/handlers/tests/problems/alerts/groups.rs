@@ -217,6 +217,20 @@ async fn other_causes_are_one_problem_too() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_rest_of_an_outage_that_has_just_been_reported_sends_no_message() {
+    let site = Site::followed(rarely()).await;
+    site.add_users(0..1, &json!({})).await;
+    site.pass(1).await;
+    site.add_users(1..120, &json!({})).await;
+    site.pass(DAY - 1).await;
+    assert_eq!(site.end_all(refused).await, 1);
+    assert_eq!(site.messages().await, ["failed: group digest"]);
+    site.pass(1).await;
+    assert_eq!(site.end_all(refused).await, 119);
+    assert_eq!(site.idle(2, 61).await, NONE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_user_who_always_fails_does_not_hide_an_outage() {
     let site = Site::followed(rarely()).await;
     site.add_users(0..120, &json!({})).await;
