@@ -152,6 +152,7 @@ var repeats = []repeat{
 	{"POST", "/v1/tenants/*/keys/*:resume", true, otherKind},
 	{"GET", "/v1/tenants/*/notify", false, hedgedKind},
 	{"PUT", "/v1/tenants/*/notify", true, otherKind},
+	{"GET", "/v1/tenants/*/schedule-groups", false, hedgedKind},
 	{"GET", "/v1/tenants/*/schedules", false, hedgedKind},
 	{"POST", "/v1/tenants/*/schedules", true, otherKind},
 	{"GET", "/v1/tenants/*/schedules/*/chain", false, hedgedKind},

@@ -1141,7 +1141,10 @@ type CreateInvitation struct {
 	// For a host: its name.
 	Host *string `json:"host,omitempty"`
 
-	// `node` or `host`. An invitation for a node grants full control of the cluster.
+	// For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough.
+	Person *CreateToken `json:"person,omitempty"`
+
+	// `node`, `host` or `person`. An invitation for a node grants full control of the cluster.
 	Purpose *string `json:"purpose,omitempty"`
 
 	// For a host: the tenant whose commands it runs. Default: `default`.
@@ -1182,6 +1185,9 @@ type CreateOperation struct {
 
 	// With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues.
 	ScanCursor *string `json:"scan_cursor,omitempty"`
+
+	// Only the schedules of this schedule group, in addition to `filter`.
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// What `update_schedules` changes.
 	Set *ScheduleChanges `json:"set,omitempty"`
@@ -2125,13 +2131,16 @@ type Invitation struct {
 	// The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation.
 	ID string `json:"id"`
 
-	// `node` or `host`.
+	// The name of the invited person.
+	Person *string `json:"person"`
+
+	// `node`, `host` or `person`.
 	Purpose string `json:"purpose"`
 
 	// The tenant of the invited host.
 	Tenant *string `json:"tenant"`
 
-	// Whether a machine has used the invitation.
+	// Whether the invitation has been used.
 	Used bool `json:"used"`
 }
 
@@ -2188,6 +2197,9 @@ type JoinSettings struct {
 
 	// For a node: the peer addresses of the running members.
 	Peers []string `json:"peers"`
+
+	// For a person: the name and permissions.
+	Person *Token `json:"person"`
 
 	// The time of the leader's system clock.
 	ServerTime *time.Time `json:"server_time"`
@@ -2691,6 +2703,9 @@ type NewInvitation struct {
 	// The invitation's name and purpose.
 	Invitation Invitation `json:"invitation"`
 
+	// For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too.
+	Link *string `json:"link"`
+
 	// The argument of `punctual join`.
 	Secret string `json:"secret"`
 }
@@ -2921,6 +2936,9 @@ type OpenProblem struct {
 	// Whether the problem is so new that it may end by itself. Channels are notified only if it lasts.
 	Pending *bool `json:"pending,omitempty"`
 
+	// The schedule group, if the problem stands for all its schedules with the same cause and error.
+	ScheduleGroup *string `json:"schedule_group"`
+
 	// Up to ten of the affected schedules.
 	Schedules []string `json:"schedules"`
 
@@ -3010,6 +3028,9 @@ type Operation struct {
 	// The operation pauses itself when more than this percentage of its executions fail their first attempt.
 	MaxFailed int64 `json:"max_failed"`
 
+	// The schedule group that `update_schedules` sets.
+	NewScheduleGroup *string `json:"new_schedule_group"`
+
 	// The operation's id. `null` in a dry run.
 	Operation *string `json:"operation"`
 
@@ -3038,7 +3059,10 @@ type Operation struct {
 	// ones.
 	ScanCursor *string `json:"scan_cursor,omitempty"`
 
-	// The settings that `update_schedules` changes, except `jitter`.
+	// The schedule group to which the operation is limited.
+	ScheduleGroup *string `json:"schedule_group"`
+
+	// The settings that `update_schedules` changes, except the jitter and the schedule group.
 	Set *ScheduleChanges `json:"set"`
 
 	// The operation's state.
@@ -3989,8 +4013,8 @@ type RecentActivity struct {
 	// Whether other executions may be running too.
 	HasMoreRunning bool `json:"has_more_running"`
 
-	// Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are
-	// examined.
+	// Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
+	// name, are examined.
 	HasMoreSchedules bool `json:"has_more_schedules"`
 
 	// The last 24 full hours and the current one, oldest first.
@@ -4062,6 +4086,9 @@ type RedeemInvitation struct {
 
 	// The argument of `punctual join`.
 	Invitation *string `json:"invitation,omitempty"`
+
+	// For a person: makes the token a browser's session, which ends after 30 days.
+	Session *bool `json:"session,omitempty"`
 
 	// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
 	// existing token, the request uses the invitation up and grants nothing.
@@ -4807,14 +4834,16 @@ type Schedule struct {
 	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
 
+	// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+	// listed and changed together.
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
+
 	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
 	// omitted.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// The schedule group.
-	ScheduleGroup *string `json:"schedule_group,omitempty"`
-
-	// The key within the group.
+	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
+	// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
 	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -4845,8 +4874,14 @@ type ScheduleActivity struct {
 // ScheduleBatch: Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`.
 // Each needs a `schedule_id`.
 type ScheduleBatch struct {
+	// Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`.
+	Delete []string `json:"delete,omitempty"`
+
 	// The schedules, at most 1,000.
 	Items []Schedule `json:"items"`
+
+	// From 0s to 3650d.
+	SkipPast *Span `json:"skip_past,omitempty"`
 }
 
 // ScheduleBatchResult: Response body of `schedules:batch`; each schedule has a result of its own.
@@ -4874,6 +4909,9 @@ type ScheduleChanges struct {
 	// Replaces the whole retry policy; omitted fields take their defaults.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
+	// The new schedule group. A schedule with a `schedule_key` keeps its group.
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
+
 	// Replaces all time-outs.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 }
@@ -4900,6 +4938,18 @@ type ScheduleDay struct {
 type ScheduleDays struct {
 	// The last 35 days, oldest first; the last one is today.
 	Days []ScheduleDay `json:"days"`
+}
+
+// ScheduleGroup: A schedule group. It exists as long as a schedule names it.
+type ScheduleGroup struct {
+	// The queues of those schedules.
+	Queues []string `json:"queues"`
+
+	// The group's name.
+	ScheduleGroup string `json:"schedule_group"`
+
+	// Number of its schedules in the queues that the token can access.
+	Schedules int64 `json:"schedules"`
 }
 
 // SchedulePatch: A merge patch of `Schedule`. Omitted fields stay unchanged.
@@ -5008,9 +5058,17 @@ type SchedulePatch struct {
 	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
 
+	// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+	// listed and changed together.
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
+
 	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
 	// omitted.
 	ScheduleID *string `json:"schedule_id,omitempty"`
+
+	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
+	// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
@@ -5027,13 +5085,13 @@ type SchedulePatch struct {
 
 // ScheduleResult: The result for one schedule in a batch.
 type ScheduleResult struct {
-	// `created`, `updated`, `unchanged`; `null` if rejected.
+	// `created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected.
 	Outcome *string `json:"outcome"`
 
 	// The item's HTTP status, and the error if it was rejected.
 	Result ItemStatus `json:"result"`
 
-	// Its revision after the write; `null` if rejected.
+	// Its revision after the write; `null` if it was rejected, skipped or deleted.
 	Revision *string `json:"revision"`
 
 	// Name of the schedule.
@@ -5567,6 +5625,9 @@ type Token struct {
 
 	// Whether the token can read payloads, results, progress and errors.
 	Payloads bool `json:"payloads"`
+
+	// `true` if the token stands for an invited person, whose sessions are derived from it.
+	Person *bool `json:"person"`
 
 	// External providers that the token can use in those collections, in the same format.
 	Providers []string `json:"providers,omitempty"`
@@ -6209,8 +6270,8 @@ type CreateInvitationOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// CreateInvitation sends POST /v1/invitations. Invites one node or host for an hour. An invitation for a node
-// grants full control of the cluster.
+// CreateInvitation sends POST /v1/invitations. Invites one node or host for an hour, or a person for a day. An
+// invitation for a node grants full control of the cluster.
 func (c Calls) CreateInvitation(ctx context.Context, body CreateInvitation, options *CreateInvitationOptions) (*NewInvitation, error) {
 	return fetch[NewInvitation](ctx, c, "POST", "/v1/invitations", body, options)
 }
@@ -8101,6 +8162,25 @@ func (c Calls) PutTenantNotify(ctx context.Context, tenantID string, body Notify
 	return fetch[Notify](ctx, c, "PUT", at("/v1/tenants/%s/notify", tenantID), body, options)
 }
 
+// ListScheduleGroupsOptions has the optional parameters of [Calls.ListScheduleGroups].
+type ListScheduleGroupsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+
+	Prefix string `query:"prefix"`
+}
+
+// ListScheduleGroups sends GET /v1/tenants/{tenant}/schedule-groups. Lists schedule groups by name, each with its
+// number of schedules.
+func (c Calls) ListScheduleGroups(ctx context.Context, tenantID string, options *ListScheduleGroupsOptions) (*Page[ScheduleGroup], error) {
+	return fetch[Page[ScheduleGroup]](ctx, c, "GET", at("/v1/tenants/%s/schedule-groups", tenantID), nil, options)
+}
+
 // ListSchedulesOptions has the optional parameters of [Calls.ListSchedules].
 type ListSchedulesOptions struct {
 	Consistency string `query:"consistency"`
@@ -8134,6 +8214,10 @@ type ListSchedulesOptions struct {
 	LastOutcome string `query:"last_outcome"`
 
 	ScheduleGroup string `query:"schedule_group"`
+
+	ScheduleKey string `query:"schedule_key"`
+
+	Grouped bool `query:"grouped"`
 }
 
 // ListSchedules sends GET /v1/tenants/{tenant}/schedules. Lists schedules by name.
@@ -8430,8 +8514,8 @@ type PutSchedulesOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutSchedules sends POST /v1/tenants/{tenant}/schedules:batch. Creates or replaces up to 1,000 schedules. Each is
-// accepted or rejected on its own.
+// PutSchedules sends POST /v1/tenants/{tenant}/schedules:batch. Creates, replaces or deletes up to 1,000 schedules.
+// Each is accepted or rejected on its own.
 func (c Calls) PutSchedules(ctx context.Context, tenantID string, body ScheduleBatch, options *PutSchedulesOptions) (*ScheduleBatchResult, error) {
 	return fetch[ScheduleBatchResult](ctx, c, "POST", at("/v1/tenants/%s/schedules:batch", tenantID), body, options)
 }
@@ -8529,6 +8613,14 @@ type ListTokensOptions struct {
 	PageSize int64 `query:"page_size"`
 
 	Cursor string `query:"cursor"`
+
+	Contains string `query:"contains"`
+
+	Derived bool `query:"derived"`
+
+	Parent string `query:"parent"`
+
+	CreatedBy string `query:"created_by"`
 }
 
 // ListTokens sends GET /v1/tokens. Lists tokens by name.

@@ -915,7 +915,9 @@ export interface CreateInvitation {
   accept_existing_jobs?: boolean | null;
   /** For a host: its name. */
   host?: string | null;
-  /** `node` or `host`. An invitation for a node grants full control of the cluster. */
+  /** For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough. */
+  person?: CreateToken | null;
+  /** `node`, `host` or `person`. An invitation for a node grants full control of the cluster. */
   purpose?: string;
   /** For a host: the tenant whose commands it runs. Default: `default`. */
   tenant?: string | null;
@@ -945,6 +947,8 @@ export interface CreateOperation {
   reason?: string | null;
   /** With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues. */
   scan_cursor?: string | null;
+  /** Only the schedules of this schedule group, in addition to `filter`. */
+  schedule_group?: string | null;
   /** What `update_schedules` changes. */
   set?: ScheduleChanges | null;
   /** The tenant whose work is affected. */
@@ -1697,11 +1701,13 @@ export interface Invitation {
   host: string | null;
   /** The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation. */
   id: string;
-  /** `node` or `host`. */
+  /** The name of the invited person. */
+  person: string | null;
+  /** `node`, `host` or `person`. */
   purpose: string;
   /** The tenant of the invited host. */
   tenant: string | null;
-  /** Whether a machine has used the invitation. */
+  /** Whether the invitation has been used. */
   used: boolean;
 }
 
@@ -1748,6 +1754,8 @@ export interface JoinSettings {
   node: number | null;
   /** For a node: the peer addresses of the running members. */
   peers: string[];
+  /** For a person: the name and permissions. */
+  person: Token | null;
   /** The time of the leader's system clock. */
   server_time: Instant | null;
   /** The URLs of the nodes. */
@@ -2163,6 +2171,8 @@ export interface MuteStatus {
 export interface NewInvitation {
   /** The invitation's name and purpose. */
   invitation: Invitation;
+  /** For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too. */
+  link: string | null;
   /** The argument of `punctual join`. */
   secret: string;
 }
@@ -2343,6 +2353,8 @@ export interface OpenProblem {
   object: ConcernObject;
   /** Whether the problem is so new that it may end by itself. Channels are notified only if it lasts. */
   pending?: boolean;
+  /** The schedule group, if the problem stands for all its schedules with the same cause and error. */
+  schedule_group: string | null;
   /** Up to ten of the affected schedules. */
   schedules: string[];
   /** When it began, if that is known. */
@@ -2408,6 +2420,8 @@ export interface Operation {
   matched: number;
   /** The operation pauses itself when more than this percentage of its executions fail their first attempt. */
   max_failed: number;
+  /** The schedule group that `update_schedules` sets. */
+  new_schedule_group: string | null;
   /** The operation's id. `null` in a dry run. */
   operation: string | null;
   /** Who paused the operation, when and why. If it paused itself, `by` is `operation`. */
@@ -2429,7 +2443,9 @@ export interface Operation {
    * ones.
    */
   scan_cursor?: string | null;
-  /** The settings that `update_schedules` changes, except `jitter`. */
+  /** The schedule group to which the operation is limited. */
+  schedule_group: string | null;
+  /** The settings that `update_schedules` changes, except the jitter and the schedule group. */
   set: ScheduleChanges | null;
   /** The operation's state. */
   state: OperationState;
@@ -3177,7 +3193,10 @@ export interface Rate {
 export interface RecentActivity {
   /** Whether other executions may be running too. */
   has_more_running: boolean;
-  /** Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are examined. */
+  /**
+   * Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
+   * name, are examined.
+   */
   has_more_schedules: boolean;
   /** The last 24 full hours and the current one, oldest first. */
   hours: HourActivity[];
@@ -3231,6 +3250,8 @@ export interface RedeemInvitation {
   check_only?: boolean | null;
   /** The argument of `punctual join`. */
   invitation?: string;
+  /** For a person: makes the token a browser's session, which ends after 30 days. */
+  session?: boolean | null;
   /**
    * A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
    * existing token, the request uses the invitation up and grants nothing.
@@ -3808,10 +3829,20 @@ export interface Schedule {
   /** How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state. */
   run_if?: RunIf | null;
   /**
+   * The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+   * listed and changed together.
+   */
+  schedule_group?: string | null;
+  /**
    * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
    * omitted.
    */
   schedule_id?: string | null;
+  /**
+   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then be
+   * the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+   */
+  schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
   status?: ScheduleStatus | null;
   /** The tenant that owns the schedule. In a request, it must match the tenant in the path. */
@@ -3837,8 +3868,12 @@ export interface ScheduleActivity {
  * `schedule_id`.
  */
 export interface ScheduleBatch {
+  /** Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`. */
+  delete?: string[] | null;
   /** The schedules, at most 1,000. */
   items: Schedule[];
+  /** From 0s to 3650d. */
+  skip_past?: Span | null;
 }
 
 /** Response body of `schedules:batch`; each schedule has a result of its own. */
@@ -3863,6 +3898,8 @@ export interface ScheduleChanges {
   queue?: string | null;
   /** Replaces the whole retry policy; omitted fields take their defaults. */
   retry?: RetryPolicy | null;
+  /** The new schedule group. A schedule with a `schedule_key` keeps its group. */
+  schedule_group?: string | null;
   /** Replaces all time-outs. */
   timeouts?: Timeouts | null;
 }
@@ -3885,6 +3922,16 @@ export interface ScheduleDay {
 export interface ScheduleDays {
   /** The last 35 days, oldest first; the last one is today. */
   days: ScheduleDay[];
+}
+
+/** A schedule group. It exists as long as a schedule names it. */
+export interface ScheduleGroup {
+  /** The queues of those schedules. */
+  queues: string[];
+  /** The group's name. */
+  schedule_group: string;
+  /** Number of its schedules in the queues that the token can access. */
+  schedules: number;
 }
 
 /** A merge patch of `Schedule`. Omitted fields stay unchanged. */
@@ -3973,10 +4020,20 @@ export interface SchedulePatch {
   /** How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state. */
   run_if?: RunIf | null;
   /**
+   * The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+   * listed and changed together.
+   */
+  schedule_group?: string | null;
+  /**
    * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
    * omitted.
    */
   schedule_id?: string | null;
+  /**
+   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then be
+   * the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+   */
+  schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
   status?: ScheduleStatus | null;
   /** The tenant that owns the schedule. In a request, it must match the tenant in the path. */
@@ -3989,11 +4046,11 @@ export interface SchedulePatch {
 
 /** The result for one schedule in a batch. */
 export interface ScheduleResult {
-  /** `created`, `updated`, `unchanged`; `null` if rejected. */
+  /** `created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected. */
   outcome: string | null;
   /** The item's HTTP status, and the error if it was rejected. */
   result: ItemStatus;
-  /** Its revision after the write; `null` if rejected. */
+  /** Its revision after the write; `null` if it was rejected, skipped or deleted. */
   revision: string | null;
   /** Name of the schedule. */
   schedule_id: string | null;
@@ -4420,6 +4477,8 @@ export interface Token {
   parent: string | null;
   /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
+  /** `true` if the token stands for an invited person, whose sessions are derived from it. */
+  person: boolean | null;
   /** External providers that the token can use in those collections, in the same format. */
   providers?: string[] | null;
   /** Queues that the token can access, in the same format as `tenants`; `null` means all. */
@@ -4895,7 +4954,10 @@ export abstract class Calls {
     return this.call("GET", "/v1/invitations", { query: options });
   }
 
-  /** Invites one node or host for an hour. An invitation for a node grants full control of the cluster. */
+  /**
+   * Invites one node or host for an hour, or a person for a day. An invitation for a node grants full control of the
+   * cluster.
+   */
   createInvitation(body: CreateInvitation, options: { dry_run?: boolean | null } = {}): Promise<NewInvitation> {
     return this.call("POST", "/v1/invitations", { body, query: options });
   }
@@ -6669,6 +6731,20 @@ export abstract class Calls {
     );
   }
 
+  /** Lists schedule groups by name, each with its number of schedules. */
+  listScheduleGroups(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+      prefix?: string | null;
+    } = {},
+  ): Promise<Page<ScheduleGroup>> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/schedule-groups`, { query: options });
+  }
+
   /** Lists schedules by name. */
   listSchedules(
     tenant: string,
@@ -6688,6 +6764,9 @@ export abstract class Calls {
       kind?: string | null;
       label?: string | null;
       last_outcome?: string | null;
+      schedule_group?: string | null;
+      schedule_key?: string | null;
+      grouped?: boolean | null;
     } = {},
   ): Promise<Page<Schedule>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules`, { query: options });
@@ -6987,7 +7066,7 @@ export abstract class Calls {
     );
   }
 
-  /** Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own. */
+  /** Creates, replaces or deletes up to 1,000 schedules. Each is accepted or rejected on its own. */
   putSchedules(
     tenant: string,
     body: ScheduleBatch,
@@ -7100,6 +7179,10 @@ export abstract class Calls {
       min_index?: number | null;
       page_size?: number | null;
       cursor?: string | null;
+      contains?: string | null;
+      derived?: boolean | null;
+      parent?: string | null;
+      created_by?: string | null;
     } = {},
   ): Promise<Page<Token>> {
     return this.call("GET", "/v1/tokens", { query: options });

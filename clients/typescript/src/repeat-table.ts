@@ -150,6 +150,7 @@ export const REPEATS = [
   ["POST", "/v1/tenants/*/keys/*:resume", true, "other"],
   ["GET", "/v1/tenants/*/notify", false, "hedged"],
   ["PUT", "/v1/tenants/*/notify", true, "other"],
+  ["GET", "/v1/tenants/*/schedule-groups", false, "hedged"],
   ["GET", "/v1/tenants/*/schedules", false, "hedged"],
   ["POST", "/v1/tenants/*/schedules", true, "other"],
   ["GET", "/v1/tenants/*/schedules/*/chain", false, "hedged"],

@@ -153,6 +153,7 @@ pub(super) const REPEATS: &[(&str, &str, bool, Kind)] = &[
     ("POST", "/v1/tenants/*/keys/*:resume", true, Other),
     ("GET", "/v1/tenants/*/notify", false, Hedged),
     ("PUT", "/v1/tenants/*/notify", true, Other),
+    ("GET", "/v1/tenants/*/schedule-groups", false, Hedged),
     ("GET", "/v1/tenants/*/schedules", false, Hedged),
     ("POST", "/v1/tenants/*/schedules", true, Other),
     ("GET", "/v1/tenants/*/schedules/*/chain", false, Hedged),

@@ -152,6 +152,7 @@ REPEATS = [
     ("POST", "/v1/tenants/*/keys/*:resume", True, "OTHER"),
     ("GET", "/v1/tenants/*/notify", False, "HEDGED"),
     ("PUT", "/v1/tenants/*/notify", True, "OTHER"),
+    ("GET", "/v1/tenants/*/schedule-groups", False, "HEDGED"),
     ("GET", "/v1/tenants/*/schedules", False, "HEDGED"),
     ("POST", "/v1/tenants/*/schedules", True, "OTHER"),
     ("GET", "/v1/tenants/*/schedules/*/chain", False, "HEDGED"),

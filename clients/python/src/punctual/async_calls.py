@@ -124,6 +124,7 @@ from .calls import (
     ScheduleBatch,
     ScheduleBatchResult,
     ScheduleDays,
+    ScheduleGroupPage,
     SchedulePage,
     SchedulePatch,
     SignedOff,
@@ -519,7 +520,9 @@ class AsyncCalls:
         )
 
     async def create_invitation(self, body: CreateInvitation, *, dry_run: bool | None = None) -> NewInvitation:
-        """Invites one node or host for an hour. An invitation for a node grants full control of the cluster."""
+        """Invites one node or host for an hour, or a person for a day. An invitation for a node grants full control of
+        the cluster.
+        """
         return await self.call("POST", "/v1/invitations", body, query={"dry_run": dry_run})
 
     async def redeem_invitation(self, body: RedeemInvitation) -> JoinSettings:
@@ -2513,6 +2516,29 @@ class AsyncCalls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    async def list_schedule_groups(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        prefix: str | None = None,
+    ) -> ScheduleGroupPage:
+        """Lists schedule groups by name, each with its number of schedules."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedule-groups",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "prefix": prefix,
+            },
+        )
+
     async def list_schedules(
         self,
         tenant: str,
@@ -2532,6 +2558,9 @@ class AsyncCalls:
         kind: str | None = None,
         label: str | None = None,
         last_outcome: str | None = None,
+        schedule_group: str | None = None,
+        schedule_key: str | None = None,
+        grouped: bool | None = None,
     ) -> SchedulePage:
         """Lists schedules by name."""
         return await self.call(
@@ -2553,6 +2582,9 @@ class AsyncCalls:
                 "kind": kind,
                 "label": label,
                 "last_outcome": last_outcome,
+                "schedule_group": schedule_group,
+                "schedule_key": schedule_key,
+                "grouped": grouped,
             },
         )
 
@@ -2890,7 +2922,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> ScheduleBatchResult:
-        """Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own."""
+        """Creates, replaces or deletes up to 1,000 schedules. Each is accepted or rejected on its own."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules:batch",
@@ -3003,12 +3035,25 @@ class AsyncCalls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        contains: str | None = None,
+        derived: bool | None = None,
+        parent: str | None = None,
+        created_by: str | None = None,
     ) -> TokenPage:
         """Lists tokens by name."""
         return await self.call(
             "GET",
             "/v1/tokens",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "contains": contains,
+                "derived": derived,
+                "parent": parent,
+                "created_by": created_by,
+            },
         )
 
     async def create_token(

@@ -883,8 +883,10 @@ class CreateInvitation(TypedDict):
     """For a host: invites it even if existing jobs or schedules would run there."""
     host: NotRequired[str | None]
     """For a host: its name."""
+    person: NotRequired[CreateToken | None]
+    """For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough."""
     purpose: NotRequired[str]
-    """`node` or `host`. An invitation for a node grants full control of the cluster."""
+    """`node`, `host` or `person`. An invitation for a node grants full control of the cluster."""
     tenant: NotRequired[str | None]
     """For a host: the tenant whose commands it runs. Default: `default`."""
 
@@ -914,6 +916,8 @@ class CreateOperation(TypedDict):
     """An optional human-readable reason, at most 1 KiB."""
     scan_cursor: NotRequired[str | None]
     """With `set.jitter`: the `scan_cursor` of the previous dry run, from which this dry run continues."""
+    schedule_group: NotRequired[str | None]
+    """Only the schedules of this schedule group, in addition to `filter`."""
     set: NotRequired[ScheduleChanges | None]
     """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
@@ -1677,12 +1681,14 @@ class Invitation(TypedDict):
     """The name of the invited host."""
     id: str
     """The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation."""
+    person: str | None
+    """The name of the invited person."""
     purpose: str
-    """`node` or `host`."""
+    """`node`, `host` or `person`."""
     tenant: str | None
     """The tenant of the invited host."""
     used: bool
-    """Whether a machine has used the invitation."""
+    """Whether the invitation has been used."""
 
 
 class ItemStatus(TypedDict):
@@ -1730,6 +1736,8 @@ class JoinSettings(TypedDict):
     """For a node, except in a check: its `node_id`."""
     peers: list[str]
     """For a node: the peer addresses of the running members."""
+    person: Token | None
+    """For a person: the name and permissions."""
     server_time: Instant | None
     """The time of the leader's system clock."""
     servers: list[str]
@@ -2140,6 +2148,8 @@ class NewInvitation(TypedDict):
 
     invitation: Invitation
     """The invitation's name and purpose."""
+    link: str | None
+    """For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too."""
     secret: str
     """The argument of `punctual join`."""
 
@@ -2326,6 +2336,8 @@ class OpenProblem(TypedDict):
     """The kind of thing that `name` names."""
     pending: NotRequired[bool]
     """Whether the problem is so new that it may end by itself. Channels are notified only if it lasts."""
+    schedule_group: str | None
+    """The schedule group, if the problem stands for all its schedules with the same cause and error."""
     schedules: list[str]
     """Up to ten of the affected schedules."""
     since: Instant | None
@@ -2372,6 +2384,7 @@ Operation = TypedDict("Operation", {
     "managed": "NotRequired[int | None]",
     "matched": "int",
     "max_failed": "int",
+    "new_schedule_group": "str | None",
     "operation": "str | None",
     "paused": "Paused | None",
     "ramp": "Span | None",
@@ -2381,6 +2394,7 @@ Operation = TypedDict("Operation", {
     "refused": "int",
     "sample": "list[str]",
     "scan_cursor": "NotRequired[str | None]",
+    "schedule_group": "str | None",
     "set": "ScheduleChanges | None",
     "state": "OperationState",
     "tenant": "str",
@@ -3152,7 +3166,9 @@ class RecentActivity(TypedDict):
     has_more_running: bool
     """Whether other executions may be running too."""
     has_more_schedules: bool
-    """Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are examined."""
+    """Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and
+    name, are examined.
+    """
     hours: list[HourActivity]
     """The last 24 full hours and the current one, oldest first."""
     is_counted: bool
@@ -3208,6 +3224,8 @@ class RedeemInvitation(TypedDict):
     """Checks the invitation without using it."""
     invitation: NotRequired[str]
     """The argument of `punctual join`."""
+    session: NotRequired[bool | None]
+    """For a person: makes the token a browser's session, which ends after 30 days."""
     token: NotRequired[str]
     """A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
     existing token, the request uses the invitation up and grants nothing.
@@ -3802,9 +3820,17 @@ class Schedule(TypedDict):
     """When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`."""
     run_if: NotRequired[RunIf | None]
     """How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state."""
+    schedule_group: NotRequired[str | None]
+    """The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+    listed and changed together.
+    """
     schedule_id: NotRequired[str | None]
     """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
     omitted.
+    """
+    schedule_key: NotRequired[str | None]
+    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
+    be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -3832,8 +3858,12 @@ class ScheduleBatch(TypedDict):
     `schedule_id`.
     """
 
+    delete: NotRequired[list[str] | None]
+    """Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`."""
     items: list[Schedule]
     """The schedules, at most 1,000."""
+    skip_past: NotRequired[Span | None]
+    """From 0s to 3650d."""
 
 
 class ScheduleBatchResult(TypedDict):
@@ -3859,6 +3889,8 @@ class ScheduleChanges(TypedDict):
     """The new queue. Open executions that are not leased move to it too."""
     retry: NotRequired[RetryPolicy | None]
     """Replaces the whole retry policy; omitted fields take their defaults."""
+    schedule_group: NotRequired[str | None]
+    """The new schedule group. A schedule with a `schedule_key` keeps its group."""
     timeouts: NotRequired[Timeouts | None]
     """Replaces all time-outs."""
 
@@ -3883,6 +3915,17 @@ class ScheduleDays(TypedDict):
 
     days: list[ScheduleDay]
     """The last 35 days, oldest first; the last one is today."""
+
+
+class ScheduleGroup(TypedDict):
+    """A schedule group. It exists as long as a schedule names it."""
+
+    queues: list[str]
+    """The queues of those schedules."""
+    schedule_group: str
+    """The group's name."""
+    schedules: int
+    """Number of its schedules in the queues that the token can access."""
 
 
 class SchedulePatch(TypedDict):
@@ -3965,9 +4008,17 @@ class SchedulePatch(TypedDict):
     """When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`. Default: `{}`."""
     run_if: NotRequired[RunIf | None]
     """How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state."""
+    schedule_group: NotRequired[str | None]
+    """The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
+    listed and changed together.
+    """
     schedule_id: NotRequired[str | None]
     """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
     omitted.
+    """
+    schedule_key: NotRequired[str | None]
+    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
+    be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -3983,11 +4034,11 @@ class ScheduleResult(TypedDict):
     """The result for one schedule in a batch."""
 
     outcome: str | None
-    """`created`, `updated`, `unchanged`; `null` if rejected."""
+    """`created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected."""
     result: ItemStatus
     """The item's HTTP status, and the error if it was rejected."""
     revision: str | None
-    """Its revision after the write; `null` if rejected."""
+    """Its revision after the write; `null` if it was rejected, skipped or deleted."""
     schedule_id: str | None
     """Name of the schedule."""
 
@@ -4433,6 +4484,8 @@ class Token(TypedDict):
     """The token that this one was derived from. This token ends when its parent does."""
     payloads: bool
     """Whether the token can read payloads, results, progress and errors."""
+    person: bool | None
+    """`true` if the token stands for an invited person, whose sessions are derived from it."""
     providers: NotRequired[list[str] | None]
     """External providers that the token can use in those collections, in the same format."""
     queues: list[str] | None
@@ -4831,6 +4884,13 @@ class SchedulePage(TypedDict):
     next_cursor: str | None
 
 
+class ScheduleGroupPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[ScheduleGroup]
+    next_cursor: str | None
+
+
 class TenantPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -5213,7 +5273,9 @@ class Calls:
         )
 
     def create_invitation(self, body: CreateInvitation, *, dry_run: bool | None = None) -> NewInvitation:
-        """Invites one node or host for an hour. An invitation for a node grants full control of the cluster."""
+        """Invites one node or host for an hour, or a person for a day. An invitation for a node grants full control of
+        the cluster.
+        """
         return self.call("POST", "/v1/invitations", body, query={"dry_run": dry_run})
 
     def redeem_invitation(self, body: RedeemInvitation) -> JoinSettings:
@@ -7172,6 +7234,29 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def list_schedule_groups(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        prefix: str | None = None,
+    ) -> ScheduleGroupPage:
+        """Lists schedule groups by name, each with its number of schedules."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedule-groups",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "prefix": prefix,
+            },
+        )
+
     def list_schedules(
         self,
         tenant: str,
@@ -7191,6 +7276,9 @@ class Calls:
         kind: str | None = None,
         label: str | None = None,
         last_outcome: str | None = None,
+        schedule_group: str | None = None,
+        schedule_key: str | None = None,
+        grouped: bool | None = None,
     ) -> SchedulePage:
         """Lists schedules by name."""
         return self.call(
@@ -7212,6 +7300,9 @@ class Calls:
                 "kind": kind,
                 "label": label,
                 "last_outcome": last_outcome,
+                "schedule_group": schedule_group,
+                "schedule_key": schedule_key,
+                "grouped": grouped,
             },
         )
 
@@ -7549,7 +7640,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> ScheduleBatchResult:
-        """Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own."""
+        """Creates, replaces or deletes up to 1,000 schedules. Each is accepted or rejected on its own."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules:batch",
@@ -7662,12 +7753,25 @@ class Calls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        contains: str | None = None,
+        derived: bool | None = None,
+        parent: str | None = None,
+        created_by: str | None = None,
     ) -> TokenPage:
         """Lists tokens by name."""
         return self.call(
             "GET",
             "/v1/tokens",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "contains": contains,
+                "derived": derived,
+                "parent": parent,
+                "created_by": created_by,
+            },
         )
 
     def create_token(self, body: CreateToken, *, dry_run: bool | None = None, reason: str | None = None) -> NewToken:
