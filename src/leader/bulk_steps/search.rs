@@ -13,6 +13,7 @@ use punctual_model::operation::{
     Operation, OperationAction, OperationSpec, split_tenant_cursor, tenant_cursor,
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::problems::groups::is_paused_by_user;
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{
     self, JobSelector, ListPage, ListReader, PageLimits, ScheduleScope,
@@ -253,7 +254,8 @@ impl<'a> BulkTargetSearch<'a> {
             && self.is_of_schedule_group(found.execution())
     }
 
-    /// A schedule group selects the latest failed run of each of its schedules, unless a later run has succeeded.
+    /// A schedule group selects the latest failed run of each of its schedules, unless a later run has succeeded or
+    /// somebody has paused the schedule.
     fn is_of_schedule_group(&self, run: &Execution) -> bool {
         let Some(group) = &self.spec.selection.schedule_group else {
             return true;
@@ -264,6 +266,7 @@ impl<'a> BulkTargetSearch<'a> {
                 let evidence = status.evidence.iter();
                 let mut misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
                 row.spec.group.as_ref() == Some(group)
+                    && !is_paused_by_user(&status)
                     && misses.any(|it| it.execution.as_ref() == Some(&run.id))
             }),
             Err(fault) => {

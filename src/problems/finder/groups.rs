@@ -16,6 +16,8 @@ use punctual_base::time::Timestamp;
 use punctual_model::problem::{AffectedSet, GroupProblems, MissCause, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::problems::ProblemRow;
+use punctual_state::problems::groups::merged_error;
+use punctual_state::reader::StateReader;
 use punctual_state::reader::lists::ListReader;
 
 /// Maximum number of schedules that a group's problem names in its description.
@@ -79,19 +81,24 @@ impl GroupPart {
 
 /// The subject that replaces a schedule's own if it has a group.
 pub(super) fn group_subject(
+    reader: &StateReader<'_>,
     row: &Schedule,
     status: &ScheduleStatus,
-    cause: ProblemCause,
-) -> Option<Subject> {
-    Some(Subject::Group {
+    found: &Finding,
+) -> Result<Option<Subject>, Fault> {
+    let Some(group) = row.spec.group.clone().filter(|_| found.shared.is_none()) else {
+        return Ok(None);
+    };
+    let stored: Option<GroupProblems> =
+        reader.problem_row(row.tenant, ProblemRow::Group, group.as_str())?;
+    let errors = stored.unwrap_or_default().errors;
+    let member = status.evidence.as_ref().and_then(|it| it.member.as_ref());
+    Ok(Some(Subject::Group {
         tenant: row.tenant,
-        group: row.spec.group.clone()?,
-        error: status
-            .evidence
-            .as_ref()
-            .and_then(|it| it.member.as_ref()?.error),
-        cause,
-    })
+        group,
+        error: member.and_then(|it| Some(merged_error(&errors, it.error?))),
+        cause: found.cause,
+    }))
 }
 
 /// Describes a group's problem as a whole, instead of by one of its schedules.

@@ -21,6 +21,7 @@ use punctual_model::problem::{ProblemCause, ProblemChange};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::http_target::http_target;
 use punctual_state::problems::failed_jobs::name_if_dead;
+use punctual_state::problems::groups::is_paused_by_user;
 use punctual_state::problems::{ProblemRow, has_recommended_rules};
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_state::wants_problems;
@@ -366,7 +367,11 @@ impl Finder<'_> {
         found: &Finding,
     ) -> Result<(), Fault> {
         let (tenant, mut own) = (row.tenant, found.clone());
-        let in_group = group_subject(row, status, found.cause).filter(|_| found.shared.is_none());
+        let in_group = group_subject(reader, row, status, found)?;
+        // A user who has turned a reminder off must not keep the group's problem open.
+        if in_group.is_some() && is_paused_by_user(status) {
+            return Ok(());
+        }
         let group = in_group
             .as_ref()
             .and_then(|_| GroupPart::of(row, status, found.cause));
@@ -381,9 +386,9 @@ impl Finder<'_> {
                 || Subject::Schedule(tenant, root.clone()),
                 |it| it.subject(tenant, &root),
             );
-            if let Some(cause) = cause.as_ref().filter(|it| it.shared.is_none())
+            if let Some(cause) = &cause
                 && let Some((row, status)) = reader.schedule(tenant, &root)?
-                && let Some(in_group) = group_subject(&row, &status, cause.cause)
+                && let Some(in_group) = group_subject(reader, &row, &status, cause)?
             {
                 // That problem counts only the group's own schedules.
                 (subject, problem.shown.count) = (in_group, 0);

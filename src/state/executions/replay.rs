@@ -78,8 +78,12 @@ pub(crate) fn replay(
     traceparent: Option<String>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let schedule = schedule_of(context, &done.execution)?;
-    let created = match may_run_again(context, &done.execution, schedule.as_ref(), force)? {
-        Ok(()) => run_again(context, &done, force, traceparent)?,
+    let current = schedule
+        .as_ref()
+        .and_then(|(row, _)| as_now_defined(context, &done.execution, row));
+    let dead = current.as_ref().unwrap_or(&done.execution);
+    let created = match may_run_again(context, dead, schedule.as_ref(), force)? {
+        Ok(()) => run_again(context, dead, force, traceparent)?,
         Err(refusal) => Err(refusal),
     };
     let Ok(execution) = &created else {
@@ -106,6 +110,28 @@ pub(crate) fn schedule_of(
     };
     let found = schedules::load(context, dead.tenant, &occurrence.schedule)?;
     Ok(found.filter(|(schedule, _)| schedule.incarnation == occurrence.incarnation))
+}
+
+/// The replay of a schedule group follows the repair of its schedules, so it takes their present queue and job. A
+/// triggered run may have had a payload of its own, and stays as it was.
+fn as_now_defined(
+    context: &Context<'_>,
+    dead: &Execution,
+    schedule: &Schedule,
+) -> Option<Execution> {
+    let operation = context.state.operations.get(&context.operation?)?;
+    let mut occurrence = dead
+        .occurrence
+        .clone()
+        .filter(|it| it.nominal_at.is_some())?;
+    occurrence.generation = schedule.generation;
+    let is_plain = schedule.spec.each.is_none() && !dead.is_host_run();
+    (operation.spec.selection.schedule_group.is_some() && is_plain).then(|| Execution {
+        queue: schedule.queue,
+        template: schedule.spec.template.clone(),
+        occurrence: Some(occurrence),
+        ..dead.clone()
+    })
 }
 
 /// Checks a replay's preconditions: hosts, unique key, the schedule's `max_open`, queue access and quotas.
@@ -146,11 +172,10 @@ fn may_run_again(
 
 fn run_again(
     context: &mut Context<'_>,
-    done: &FinalExecution,
+    dead: &Execution,
     force: bool,
     traceparent: Option<String>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
-    let dead = &done.execution;
     let Some(queue) = context.state.queue_name(dead.queue).cloned() else {
         return Ok(Err(Refusal::QueueNotFound));
     };

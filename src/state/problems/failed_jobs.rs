@@ -1,6 +1,6 @@
 //! Counts failed jobs that have no schedule to remember them. The counts outlast the dead letters.
 
-use super::{blockers, error_line};
+use super::{blockers, error_line, groups};
 use crate::context::Context;
 use crate::dead_letter_groups::{ErrorSignature, OVERFLOW_GROUP};
 use crate::http_target::http_target;
@@ -152,6 +152,30 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
+/// Whether somebody has acknowledged the problem of a completed schedule.
+pub(crate) fn is_acknowledged(
+    context: &Context<'_>,
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+) -> Result<bool, Fault> {
+    let (tenant, evidence) = (schedule.tenant, status.evidence.as_ref());
+    let subject = match evidence.and_then(|it| it.member.as_ref()) {
+        Some(it) => {
+            let cause = match evidence.and_then(|it| Some(&it.miss.as_ref()?.cause)) {
+                Some(MissCause::Cancelled) => ProblemCause::Cancelled,
+                _ => ProblemCause::Expired,
+            };
+            let errors = groups::load(context, tenant, &it.group)?.errors;
+            let error = it.error.map(|id| groups::merged_error(&errors, id));
+            groups::group_subject(tenant, &it.group, error, cause.as_str())
+        }
+        None => super::schedule_subject(tenant, &schedule.id),
+    };
+    let id = super::problem_id(&subject);
+    let key = keys::problem(tenant, ProblemRow::Acknowledgement, &id);
+    context.txn.contains(Family::Live, &key)
+}
+
 /// Keeps the unacknowledged miss of a completed schedule that is removed automatically.
 pub(crate) fn inherit(
     context: &mut Context<'_>,
@@ -161,24 +185,10 @@ pub(crate) fn inherit(
     let Some(miss) = status.evidence.as_ref().and_then(|it| it.miss.clone()) else {
         return Ok(());
     };
-    let tenant = schedule.tenant;
-    let subject = match status.evidence.as_ref().and_then(|it| it.member.as_ref()) {
-        Some(it) => {
-            let cause = match miss.cause {
-                MissCause::Cancelled => ProblemCause::Cancelled,
-                _ => ProblemCause::Expired,
-            };
-            super::groups::group_subject(tenant, &it.group, it.error, cause.as_str())
-        }
-        None => super::schedule_subject(tenant, &schedule.id),
-    };
-    let id = super::problem_id(&subject);
-    if context.txn.contains(
-        Family::Live,
-        &keys::problem(tenant, ProblemRow::Acknowledgement, &id),
-    )? {
+    if is_acknowledged(context, schedule, status)? {
         return Ok(());
     }
+    let tenant = schedule.tenant;
     let row = FailedJobs {
         queue: schedule.queue,
         error_group: miss.error_group,

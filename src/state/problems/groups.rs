@@ -24,6 +24,8 @@ use punctual_model::problem::{
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
+pub use error_shapes::merged_error;
+
 /// Maximum number of sets in one group. A schedule that fits none of them is indexed on its own.
 const SETS_MAX: usize = 100;
 /// Maximum number of runs that a schedule's evidence lists. Further runs are indexed on their own.
@@ -39,6 +41,12 @@ const SURGE_MIN: u64 = 100;
 pub fn group_subject(tenant: TenantNo, group: &Kind, error: Option<u64>, cause: &str) -> String {
     let fault = error.map_or_else(|| cause.to_owned(), |it| format!("{it:016x}"));
     format!("{} group {group} {fault}", tenant.0)
+}
+
+/// Whether somebody has paused the schedule. In a group, that takes it out of the group's problems and replays.
+#[must_use]
+pub fn is_paused_by_user(status: &ScheduleStatus) -> bool {
+    matches!(&status.state, ScheduleState::Paused(it) if it.by != PAUSED_BY_ITSELF)
 }
 
 /// Describes what is wrong, and returns the error if a job has failed. The diagnosis must have the same findings for all
@@ -82,6 +90,7 @@ fn condition<'a>(
         ("retrying ", retrying.is_some()),
         ("tolerated ", is_tolerated && error.is_some()),
         ("stopped ", is_stopped),
+        ("held ", is_paused_by_user(status)),
     ] {
         if applies {
             words.push_str(word);
@@ -99,7 +108,11 @@ fn condition<'a>(
     }
 }
 
-fn load(context: &Context<'_>, tenant: TenantNo, group: &Kind) -> Result<GroupProblems, Fault> {
+pub(super) fn load(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    group: &Kind,
+) -> Result<GroupProblems, Fault> {
     let key = keys::problem(tenant, ProblemRow::Group, group.as_str());
     Ok(context.get(Family::Live, &key)?.unwrap_or_default())
 }
@@ -118,15 +131,18 @@ fn store(
         return Ok(());
     }
     let (sets, now) = (&row.sets, context.now);
+    // A merged error keeps its id, and so its problem, until its last set has gone.
+    let used = sets.values().filter_map(|set| row.errors.get(&set.error?));
+    let used = Vec::from_iter(used.map(|it| it.words.clone()));
     row.errors.retain(|id, error| {
         let own = sets.iter().filter(|(_, set)| set.error == Some(*id));
-        let affected = own.clone().filter(|(name, _)| !name.starts_with(WATCHED));
+        let affected = own.filter(|(name, _)| !name.starts_with(WATCHED));
         let count: u64 = affected.map(|(_, set)| set.count).sum();
         error.low_count = error.low_count.min(count);
         if count >= error.low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN) {
             (error.low_count, error.surged_at) = (count, Some(now));
         }
-        own.count() > 0
+        used.contains(&error.words)
     });
     context.put(Family::Live, key, &row)
 }

@@ -337,7 +337,10 @@ impl Model {
             {
                 let resource = crate::control::schedule(&self.tenants[&name.0].id, &command.id);
                 let is_managed = self.control.resources.contains_key(&resource);
-                if is_managed && self.cluster.has(feature::LASTING_COMPLETION) {
+                // The generator never acknowledges a problem that exists.
+                let has_problem =
+                    present.row.spec.group.is_some() && present.status.failures_in_row > 0;
+                if has_problem || (is_managed && self.cluster.has(feature::LASTING_COMPLETION)) {
                     let kept = self.schedules.get_mut(&name).expect("it is present");
                     kept.status.due_key = Some(timer(self.now, self.now.plus(Millis::days(7))));
                     return Ok(Outcome::Done);

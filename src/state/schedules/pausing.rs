@@ -52,6 +52,7 @@ impl Apply for PauseSchedule {
             },
         };
         enter(context, &schedule, &mut status, pause);
+        crate::problems::reindex_as(context, &schedule, &mut status)?;
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.pause", target(&self.tenant, &self.id))?;

@@ -26,8 +26,8 @@ use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// How often to check whether a completed schedule is still managed by a manifest, which prevents its automatic
-/// removal.
+/// How often to check whether a completed schedule is still managed by a manifest or part of a group's problem, which
+/// prevents its automatic removal.
 const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 
 /// Deletes a schedule and cancels the executions that its overlap policy is holding back. Its history stays, as do its
@@ -83,7 +83,8 @@ impl Apply for DeleteSchedule {
 
 /// Removes a completed schedule after its `keep_for` period. This is automatic, so it is not audited.
 ///
-/// A managed schedule stays. Otherwise an edit of its manifest would recreate it and repeat its past run.
+/// A managed schedule stays. Otherwise an edit of its manifest would recreate it and repeat its past run. A schedule
+/// with a group stays while its failure is unacknowledged, because the group would seem to have recovered.
 impl Apply for RemoveSchedule {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         Some(self.tenant)
@@ -104,7 +105,12 @@ impl Apply for RemoveSchedule {
         if schedule.incarnation != self.incarnation || !is_over {
             return Err(Refusal::Superseded.into());
         }
-        if context.has(feature::LASTING_COMPLETION) && is_managed(context, &schedule)? {
+        let has_problem = schedule.spec.group.is_some()
+            && status.failures_in_row > 0
+            && !problems::failed_jobs::is_acknowledged(context, &schedule, &status)?;
+        if has_problem
+            || (context.has(feature::LASTING_COMPLETION) && is_managed(context, &schedule)?)
+        {
             disarm(context, &schedule, &mut status);
             let at = context.now.plus(MANAGED_CHECK_EVERY);
             let id = self.id.as_str();

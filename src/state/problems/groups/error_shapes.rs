@@ -10,10 +10,12 @@ use punctual_model::problem::ErrorShape;
 
 /// Stands for all errors beyond the first [`ERRORS_MAX`] of a group.
 const OTHER_ERRORS: u64 = 0;
-const ERRORS_MAX: usize = 20;
+const ERRORS_MAX: usize = 10;
 const WORDS_MAX: usize = 16;
 /// A word that differs between users.
 const ANY: u64 = 0;
+/// Any number of words that differ between users. A shape has at most one gap.
+const GAP: u64 = 1;
 /// Only a shape with this many fixed words can stand for lines that have other words in its variable places.
 const FIXED_MIN: usize = 2;
 
@@ -51,12 +53,38 @@ fn fixed_words(words: &[u64]) -> usize {
     words.iter().filter(|it| **it != ANY).count()
 }
 
-/// The places at which `words` do not fit `shape`. `None` if their type or length differs.
-fn differences(shape: &[u64], words: &[u64]) -> Option<Vec<usize>> {
-    let pairs = shape.iter().zip(words).enumerate();
-    let different = pairs.filter(|(_, (known, word))| **known != ANY && known != word);
-    (shape.len() == words.len() && shape.first() == words.first())
-        .then(|| different.map(|(place, _)| place).collect())
+/// Whether a line with these `words` is a case of `shape`.
+fn fits(shape: &[u64], words: &[u64]) -> bool {
+    let mut parts = shape.split(|it| *it == GAP);
+    if let Some((start, end)) = parts.next().zip(parts.next()) {
+        let rest = words.strip_prefix(start);
+        return rest.is_some_and(|it| it.ends_with(end));
+    }
+    let mut pairs = shape.iter().zip(words);
+    shape.len() == words.len()
+        && fixed_words(shape) >= FIXED_MIN
+        && pairs.all(|(known, word)| *known == ANY || known == word)
+}
+
+/// The shape with one gap that both fit, if they have the same type and share half of the shorter message.
+fn common_shape(a: &[u64], b: &[u64]) -> Option<Vec<u64>> {
+    let is_same = |(a, b): &(&u64, &u64)| a == b && **a != GAP;
+    let (start, a) = a.split_at_checked(a.iter().zip(b).take_while(is_same).count())?;
+    let b = b.get(start.len()..)?;
+    let same = a.iter().rev().zip(b.iter().rev()).take_while(is_same);
+    let (gap, end) = a.split_at_checked(a.len() - same.count())?;
+    let shared = start.len().checked_sub(1)? + end.len();
+    let different = gap.len().min(b.len() - end.len());
+    (shared >= different && fixed_words(start) + fixed_words(end) >= FIXED_MIN)
+        .then(|| [start, &[GAP], end].concat())
+}
+
+/// The id that stands for the error `id`, and for those that have turned out to be the same.
+#[must_use]
+pub fn merged_error(errors: &BTreeMap<u64, ErrorShape>, id: u64) -> u64 {
+    let words = errors.get(&id).map(|it| &it.words);
+    let first = errors.iter().find(|(_, it)| Some(&it.words) == words);
+    first.map_or(id, |(id, _)| *id)
 }
 
 /// Returns the id of the error that `line` is a case of, and adds the error if it is new.
@@ -66,26 +94,27 @@ pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str) -> u6
     if errors.contains_key(&id) {
         return id;
     }
-    let mut similar = BTreeMap::new();
-    let mut varying = None;
-    for (&known, shape) in errors.iter() {
-        let fixed = fixed_words(&shape.words);
-        match differences(&shape.words, &words).as_deref() {
-            Some([]) if fixed >= FIXED_MIN => return known,
-            // Two lines that differ in one word can be two errors. With a third, that word is taken to be a name.
-            Some(&[place]) if fixed > FIXED_MIN => {
-                varying = varying.or(similar.insert(place, known).map(|first| (first, place)));
-            }
-            _ => {}
-        }
+    if let Some((known, _)) = errors.iter().find(|(_, it)| fits(&it.words, &words)) {
+        return *known;
     }
-    if let Some((known, place)) = varying
-        && let Some(word) = errors
-            .get_mut(&known)
-            .and_then(|it| it.words.get_mut(place))
-    {
-        *word = ANY;
-        return known;
+    // Two similar lines can be two errors. With a third, the words in which they differ are taken to be a name.
+    let similar = errors
+        .iter()
+        .filter_map(|(id, it)| Some((*id, &it.words, common_shape(&it.words, &words)?)));
+    let similar = Vec::from_iter(similar);
+    let shared = similar.iter().find_map(|(id, own, shape)| {
+        let mut others = similar.iter().filter(|other| other.0 != *id);
+        let wider = || others.find_map(|other| common_shape(shape, other.1));
+        Some((
+            *id,
+            own.contains(&GAP).then(|| shape.clone()).or_else(wider)?,
+        ))
+    });
+    if let Some((known, shape)) = shared {
+        for error in errors.values_mut().filter(|it| fits(&shape, &it.words)) {
+            error.words.clone_from(&shape);
+        }
+        return merged_error(errors, known);
     }
     let (id, words) = match errors.len() < ERRORS_MAX {
         true => (id, words),
@@ -107,8 +136,10 @@ mod tests {
         let mut errors = BTreeMap::new();
         let ids = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it)));
         let again = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it)));
+        let [ids, again] = [ids, again]
+            .map(|all| Vec::from_iter(all.into_iter().map(|id| merged_error(&errors, id))));
         assert_eq!(ids, again, "a line keeps its error");
-        errors.len()
+        std::collections::BTreeSet::from_iter(ids).len()
     }
 
     #[test]
@@ -145,13 +176,22 @@ mod tests {
     }
 
     #[test]
-    fn names_without_digits_make_two_errors_and_unrelated_lines_a_limited_number() {
+    fn names_without_digits_make_one_error_and_unrelated_lines_a_limited_number() {
         let names = Vec::from_iter(('a'..='z').map(|it| format!("{it}nn")));
         let count = |line: fn(&String) -> String| {
             let lines = Vec::from_iter(names.iter().map(line));
             errors(&Vec::from_iter(lines.iter().map(String::as_str)))
         };
-        assert_eq!(count(|it| format!("Gone: user {it} not found")), 2);
+        assert_eq!(count(|it| format!("Gone: user {it} not found")), 1);
+        assert_eq!(
+            count(|it| format!("Smtp: cannot mail {it} {it}: server down")),
+            1
+        );
         assert_eq!(count(|it| format!("Gone: {it} {it}")), ERRORS_MAX + 1);
+        let mut lines = ["Ann Lee", "Ann Ray", "Ann de Wit", "Bob Lee", "Cy"]
+            .map(|it| format!("Smtp: cannot mail {it}: server down"))
+            .to_vec();
+        lines.push("Smtp: the template is missing".to_owned());
+        assert_eq!(errors(&Vec::from_iter(lines.iter().map(String::as_str))), 2);
     }
 }

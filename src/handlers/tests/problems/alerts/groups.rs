@@ -192,6 +192,40 @@ async fn a_retrying_run_stays_indexed_when_its_schedule_leaves_the_group() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_takes_the_present_definition_and_leaves_out_a_user_who_has_paused() {
+    let site = Site::with_users(json!({})).await;
+    let name = |id: &str| String::from_iter(id.bytes().map(|it| char::from(b'a' + it % 26)));
+    site.end_all(|id| Some(format!("cannot mail {0} {0}: server down", name(id))))
+        .await;
+    assert_eq!(site.messages().await, ["failed: group digest"]);
+    site.post("schedules/u0:pause").await;
+    assert_eq!(site.counts().await, ["failed 24"]);
+    site.send("PATCH schedules/u1", json!({"queue": "q2"}))
+        .await;
+    site.operate("replay", json!({})).await;
+    assert_eq!(site.end_all(|_| None).await, USERS - 2);
+    let moved = site.claim_as("q2", "w", json!({})).await;
+    assert_eq!(each(&moved, "schedule_id"), ["u1"]);
+    site.end("w", &moved, "complete", json!({})).await;
+    assert_eq!(site.messages().await, [CLOSED]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_reminders_stay_until_their_problem_is_acknowledged() {
+    let site = Site::with_users(json!({"rule": {"every": "24h", "max_occurrences": 1}})).await;
+    site.end_all(refused).await;
+    assert_eq!(site.idle(2, 8 * DAY).await, ["failed: group digest"]);
+    assert_eq!(site.counts().await, ["failed 25"]);
+    site.acknowledge().await;
+    site.pass(8 * DAY).await;
+    let left = site.send("GET schedule-groups", Value::Null).await;
+    assert_eq!(
+        (left["items"].clone(), site.counts().await),
+        (json!([]), Vec::new())
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn other_causes_are_one_problem_too() {
     let alarm = json!({"channels": ["ops"], "on": ["succeeded"], "not_succeeded_within": "2h"});
     for (fields, wanted) in [
