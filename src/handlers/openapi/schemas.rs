@@ -28,8 +28,10 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Batch", &["hosts"]),
     (
         "JoinSettings",
-        &["backup", "left_out_settings", "left_out_files"],
+        &["backup", "left_out_settings", "left_out_files", "person"],
     ),
+    ("Invitation", &["person"]),
+    ("NewInvitation", &["link"]),
     ("CalendarStatus", &["warnings"]),
     ("ChannelStatus", &["muted_until"]),
     ("Host", &["version", "activity", "state"]),
@@ -118,7 +120,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Plan", &["outcome"]),
     (
         "Token",
-        &["collections", "providers", "grants", "created_by"],
+        &["collections", "providers", "grants", "created_by", "person"],
     ),
     (
         "Problem",
