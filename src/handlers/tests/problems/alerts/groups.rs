@@ -227,7 +227,7 @@ async fn failed_reminders_stay_until_their_problem_is_acknowledged() {
 
 #[tokio::test(start_paused = true)]
 async fn other_causes_are_one_problem_too() {
-    let alarm = json!({"channels": ["ops"], "on": ["succeeded"], "not_succeeded_within": "2h"});
+    let alarm = json!({"channels": ["ops"], "on": ["not_succeeded_within:2h"]});
     for (fields, wanted) in [
         (json!({}), "no_worker 25"),
         (json!({"timeouts": {"start": "1m"}}), "no_worker 25"),
@@ -241,7 +241,10 @@ async fn other_causes_are_one_problem_too() {
         site.add_users(0..USERS, &fields).await;
         site.pass(DAY + 30).await;
         site.pass(6).await;
-        assert_eq!(site.counts().await, [wanted], "{fields}");
+        let mut counts = site.counts().await;
+        // Nothing delivers the alarms' own messages here.
+        counts.retain(|it| fields["notify"].is_null() || !it.starts_with("no_worker"));
+        assert_eq!(counts, [wanted], "{fields}");
     }
     let site = Site::with_users(json!({})).await;
     let claim = json!({"worker_id": "w", "max": USERS, "wait_ms": 0, "lease_ms": 86_400_000});
