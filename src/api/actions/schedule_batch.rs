@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, StreamExt as _};
 
+use self::needless_writes::Instead;
 use crate::Api;
 use crate::actions::schedules::{self, PutRequest, ScheduleBody, plan_over, put_schedule};
 use crate::actions::{WriteContext, WriteResult, unexpected};
@@ -35,7 +36,7 @@ pub struct BatchContext<'a> {
     pub tenant: TenantId,
     /// The request's audit reason and idempotency key.
     pub purpose: &'a WriteContext,
-    /// One-time schedules with an earlier time are not created.
+    /// If set, one-time schedules with an earlier time are not stored, and neither are series that have ended.
     pub skips_before: Option<Timestamp>,
 }
 
@@ -147,8 +148,17 @@ async fn put_remaining(
         let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
         // If a name occurs twice, the second item must see the first item's change.
         let is_first = !names.contains(&put.id);
-        if is_first && let Some(outcome) = needless_writes::outcome(api, batch, &mut put, &read)? {
-            set(results, i, Ok(outcome));
+        if is_first && let Some(instead) = needless_writes::decide(api, batch, &mut put, &read)? {
+            let result = match instead {
+                Instead::Nothing(outcome) => Ok(outcome),
+                Instead::Delete => {
+                    // Without an idempotency key, a retry finds no schedule, and is skipped too.
+                    let purpose = put.purpose.with_key(None);
+                    let deleted = Box::pin(deletion::delete(api, batch, &purpose, put.id)).await;
+                    deleted.map(|_| ItemOutcome::Skipped)
+                }
+            };
+            set(results, i, result.map_err(|error| errors.fit(error)));
             continue;
         }
         names.insert(put.id.clone());

@@ -20,14 +20,14 @@ use super::{credentials, providers};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_client::{Call, Client, Error, Method};
+use punctual_client::{Answer, Call, Client, Error, Method};
 use punctual_import::manifests::quote;
 use punctual_manifest::SET_BY_SERVER;
 use punctual_manifest::queue_defaults::spell_out;
 use punctual_model::control::{NATIVE, ResourceKind, ResourceName};
 use punctual_validate::convert::json::is_readable;
 use punctual_validate::declared::owner_in_spec;
-use punctual_wire::{Json, Manifest, system};
+use punctual_wire::{Json, Manifest, Page, system};
 
 const KEY_MAX: usize = 1_000;
 /// Length above which a file name is shortened, because file systems allow only 255 bytes.
@@ -313,13 +313,16 @@ impl ExportArgs {
             let view = (kind == ResourceKind::Schedule).then_some("full");
             let call = Call::new(Method::Get, format!("/v1/{path}")).query("view", view);
             let items: Vec<JsonFields> = fetch_all(async |size, cursor| {
-                client
-                    .call(
-                        call.clone()
-                            .query("page_size", size)
-                            .query("cursor", cursor),
-                    )
-                    .await
+                let call = call
+                    .clone()
+                    .query("page_size", size)
+                    .query("cursor", cursor);
+                let mut page: Answer<Page<JsonFields>> = client.call(call).await?;
+                // An application could not change a user's schedule that a manifest manages, and there may be millions.
+                page.value
+                    .items
+                    .retain(|it| !it.contains_key("schedule_key"));
+                Ok::<_, Error>(page)
             })
             .await?;
             let named = |item: JsonFields| {

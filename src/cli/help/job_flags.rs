@@ -22,7 +22,7 @@ const COMMON: &[(&str, &str)] = &[
 const GROUPS: &[(&str, &str)] = &[
     (
         "When to run",
-        "cron every at after-end time-zone start-at end-at jitter calendar roll delay due-at",
+        "cron dialect every at after-end time-zone start-at end-at jitter calendar roll delay due-at",
     ),
     ("Command", ""),
     ("HTTP job", ""),
@@ -40,7 +40,10 @@ const GROUPS: &[(&str, &str)] = &[
     ("After other jobs", "after run-if otherwise"),
     ("After other schedules", ""),
     ("On every host", ""),
-    ("Labels and history", "description label long-history"),
+    (
+        "Labels and history",
+        "description label long-history schedule-group",
+    ),
 ];
 
 fn is_among(arg: &Arg, flags: &str) -> bool {

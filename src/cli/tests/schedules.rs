@@ -32,3 +32,29 @@ fn a_preview_sends_its_dialect() {
     );
     assert!(server.seen.lock()[0].contains(r#""dialect":"quartz""#));
 }
+
+#[test]
+fn an_export_leaves_out_the_schedules_that_have_a_key() {
+    let page = |items: &str| format!(r#"{{"items":[{items}],"next_cursor":null}}"#);
+    let (none, tenants) = (page(""), page(r#"{"tenant":"default"}"#));
+    let schedules = page(
+        r#"{"schedule_id":"s","schedule_key":"k"},{"schedule_id":"own","rule":{"cron":"0 8 * * *"}}"#,
+    );
+    let mut answers = vec![(200, none.as_str()); 12];
+    // The resources and the queues are listed first.
+    (answers[2].1, answers[3].1) = (tenants.as_str(), schedules.as_str());
+    let (server, dir) = (serve(&answers), tempfile::tempdir().unwrap());
+    let (_, out, err) = punctual(
+        &server.url,
+        &[
+            "export",
+            dir.path().to_str().unwrap(),
+            "--prefix",
+            "Schedule/",
+        ],
+    );
+    assert!(
+        out.contains("own.yaml") && out.lines().count() == 1,
+        "{out}{err}"
+    );
+}

@@ -152,6 +152,42 @@ async fn skip_past_keeps_an_old_reminder_from_being_sent_again() {
 }
 
 #[tokio::test]
+async fn skip_past_removes_a_schedule_whose_new_times_are_over() {
+    let (node, past) = (TestNode::leading(), "2026-02-01T00:00:00Z");
+    let path = format!("{JOBS}/{}", id("g", "k"));
+    let write = async |rule: &Value| {
+        let item = with(keyed("g", "k"), "rule", rule.clone());
+        batch(&node, json!({"items": [item], "skip_past": "1h"}))
+            .await
+            .concat()
+    };
+    for over in [
+        json!({"at": past}),
+        json!({"cron": "0 8 * * *", "end_at": past}),
+        json!({"every": "1d", "end_at": past}),
+    ] {
+        assert_eq!(write(&over).await, "skipped", "{over}");
+        assert_eq!(
+            write(&json!({"at": "2026-04-01T00:00:00Z"})).await,
+            "created"
+        );
+        assert_eq!(write(&over).await, "skipped", "{over}");
+        node.ask("GET", &path, "").await.must(404);
+    }
+    assert_eq!(
+        write(&json!({"cron": "0 0 30 2 *"})).await,
+        "invalid_request"
+    );
+    let recent = "2026-03-01T07:59:00Z";
+    assert_eq!(write(&json!({"at": recent})).await, "created");
+    assert_eq!(
+        write(&json!({"at": recent, "time_zone": "Asia/Tokyo"})).await,
+        "skipped"
+    );
+    node.ask("GET", &path, "").await.must(200);
+}
+
+#[tokio::test]
 async fn a_result_without_a_write_still_ends_the_earlier_epoch() {
     let (node, path) = (TestNode::leading(), format!("{JOBS}:batch"));
     let send = async |epoch: u32, body: Value| {

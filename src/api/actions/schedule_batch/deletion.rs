@@ -6,6 +6,7 @@ use futures::stream::{self, StreamExt as _};
 
 use super::{BatchContext, ItemOutcome, ItemResult, REPLACED_AT_ONCE, set};
 use crate::Api;
+use crate::actions::WriteContext;
 use crate::actions::schedule_control::delete_schedule;
 use crate::actions::schedules::read_existing;
 use punctual_base::ids::ScheduleId;
@@ -27,7 +28,7 @@ pub(super) async fn delete_all(
     let mut errors = BatchErrors::default();
     let mut done = stream::iter(names.into_iter().enumerate().map(|(i, name)| async move {
         let result = match id_of(i, &name) {
-            Ok(id) => delete(api, batch, first + i, id).await,
+            Ok(id) => delete(api, batch, &batch.purpose.item(first + i), id).await,
             Err(error) => Err(error),
         };
         (first + i, result)
@@ -46,13 +47,13 @@ fn id_of(index: usize, name: &str) -> Result<ScheduleId, Error> {
     Ok(id.ok_or(Refusal::ScheduleNotFound)?)
 }
 
-async fn delete(
+pub(super) async fn delete(
     api: &Arc<Api>,
     batch: &BatchContext<'_>,
-    position: usize,
+    purpose: &WriteContext,
     id: ScheduleId,
 ) -> ItemResult {
-    let (call, purpose) = (batch.call, batch.purpose.item(position));
+    let call = batch.call;
     // As in a `DELETE`, a schedule in a queue that the token cannot access does not exist.
     let is_reached = read_existing(api, call, &batch.tenant, &id)?
         .1
@@ -64,7 +65,7 @@ async fn delete(
     {
         return Ok(ItemOutcome::Absent);
     }
-    match delete_schedule(api, call, (batch.tenant.clone(), id), &purpose).await {
+    match delete_schedule(api, call, (batch.tenant.clone(), id), purpose).await {
         Ok(_) => Ok(ItemOutcome::Deleted),
         Err(error) if error.code == Code::ScheduleNotFound => Ok(ItemOutcome::Absent),
         Err(error) => Err(error),

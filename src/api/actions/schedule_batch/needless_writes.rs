@@ -1,4 +1,4 @@
-//! Finds the items of a batch that need no log entry. An application may write all its users' schedules at every start.
+//! Finds the items of a batch that need not be stored. An application may write all its users' schedules at every start.
 
 use std::sync::Arc;
 
@@ -9,34 +9,62 @@ use crate::actions::schedules::{
 };
 use punctual_base::ids::TenantNo;
 use punctual_base::rule::When;
+use punctual_base::time::Timestamp;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Written;
-use punctual_model::schedule::ScheduleSpec;
+use punctual_model::schedule::{ScheduleSpec, ScheduleState};
+use punctual_validate::convert::schedule::ValidatedSchedule;
 use punctual_validate::problem::Error;
 use punctual_wire::v1;
 
+/// What happens to an item instead of being stored.
+pub(super) enum Instead {
+    Nothing(ItemOutcome),
+    /// The item's times are over, so the stored schedule must not run at its earlier times either.
+    Delete,
+}
+
 /// An unchanged item without a key still gets a log entry, which stores its idempotency key, as a `PUT` does.
 pub(super) fn may_be_needless(batch: &BatchContext<'_>, item: &v1::Schedule) -> bool {
-    item.schedule_key.is_some() || (batch.skips_before.is_some() && item.rule.at.is_some())
+    item.schedule_key.is_some() || may_be_over(batch, &item.rule)
+}
+
+fn may_be_over(batch: &BatchContext<'_>, rule: &punctual_wire::Rule) -> bool {
+    let can_end = rule.end_at.is_some()
+        || [&rule.at, &rule.rrule, &rule.iso8601]
+            .iter()
+            .any(|it| it.is_some());
+    batch.skips_before.is_some() && can_end
 }
 
 pub(super) fn is_too_old(batch: &BatchContext<'_>, spec: &ScheduleSpec) -> bool {
     matches!(spec.rule.when, When::At(at) if batch.skips_before.is_some_and(|limit| at < limit))
 }
 
-/// Returns the outcome of an item that is unchanged or too old. Any other item, even an invalid one, is left to the caller.
-pub(super) fn outcome(
+fn has_ended(batch: &BatchContext<'_>, new: &ValidatedSchedule, now: Timestamp) -> bool {
+    match new.spec.rule.when {
+        When::At(_) => is_too_old(batch, &new.spec),
+        _ => new.spec.rule.parents().is_none() && new.compiled.next(now).is_none(),
+    }
+}
+
+/// Decides about an item that is unchanged or over. Any other item, even an invalid one, is left to the caller.
+pub(super) fn decide(
     api: &Api,
     batch: &BatchContext<'_>,
     put: &mut PutRequest,
     (no, present): &(TenantNo, ExistingSchedule),
-) -> Result<Option<ItemOutcome>, Error> {
-    let ScheduleBody::Whole(body) = &put.body else {
+) -> Result<Option<Instead>, Error> {
+    const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
+    let (call, ScheduleBody::Whole(body)) = (batch.call, &put.body) else {
         return Ok(None);
     };
+    let may_be_over = may_be_over(batch, &body.rule);
     let is_candidate = match present {
-        Some(_) => body.schedule_key.is_some(),
-        None => batch.skips_before.is_some() && body.rule.at.is_some(),
+        Some((row, _)) => {
+            body.schedule_key.is_some() && call.rights.allows_work_in(&api.state(call), row.queue)
+        }
+        None => may_be_over,
     };
     // A retried request gets the outcome of its first attempt.
     if !is_candidate
@@ -46,35 +74,59 @@ pub(super) fn outcome(
     {
         return Ok(None);
     }
-    let calendars = Arc::clone(&api.state(batch.call).calendar_data);
+    let calendars = Arc::clone(&api.state(call).calendar_data);
     let calendars = TenantCalendars {
         calendars: &calendars,
         no: *no,
     };
     let (ids, now) = ((&put.tenant, &put.id), api.leader.now().shown());
-    let Ok(new) = define(
+    let has_no_times = |error: &Error| {
+        !error.errors.is_empty()
+            && error
+                .errors
+                .iter()
+                .all(|it| it.code == "no_future_occurrence")
+    };
+    let new = match define(
         api,
         ids,
         calendars,
         v1::Schedule::clone(body),
         present.as_ref(),
         now,
-    ) else {
-        return Ok(None);
+    ) {
+        Ok(new) if check_queues(call, &new).is_ok() => Some(new),
+        // An interval begins when it is written, which may be after its end.
+        Err(error) if has_no_times(&error) && body.rule.end_at.is_some_and(|end| end.0 <= now) => {
+            None
+        }
+        _ => return Ok(None),
     };
-    if check_queues(batch.call, &new).is_err() {
+    let is_over = may_be_over && new.as_ref().is_none_or(|new| has_ended(batch, new, now));
+    let Some((row, status)) = present else {
+        return Ok(is_over.then_some(SKIPPED));
+    };
+    if let Some(new) = new.as_ref().filter(|new| new.spec.rule == row.spec.rule) {
+        // The schedule may be completed. If it is removed meanwhile, the edit must not create it and run it again.
+        if is_over && put.expect == Expect::Any {
+            put.expect = Expect::Revision(row.revision);
+        }
+        let is_same =
+            row.spec == new.spec && api.state(call).queue_name(row.queue) == Some(&new.queue);
+        let unchanged = ItemOutcome::Stored(Written::Unchanged, row.revision);
+        return Ok(is_same.then_some(Instead::Nothing(unchanged)));
+    }
+    if !may_be_over || put.expect != Expect::Any {
         return Ok(None);
     }
-    Ok(match present {
-        None => is_too_old(batch, &new.spec).then_some(ItemOutcome::Skipped),
-        Some((row, _)) => {
-            let is_same = row.spec == new.spec
-                && api.state(batch.call).queue_name(row.queue) == Some(&new.queue);
-            // The schedule may be completed. If it is removed meanwhile, the edit must not create it and run it again.
-            if put.expect == Expect::Any && is_too_old(batch, &new.spec) {
-                put.expect = Expect::Revision(row.revision);
-            }
-            is_same.then_some(ItemOutcome::Stored(Written::Unchanged, row.revision))
-        }
-    })
+    if status.next.is_some()
+        || matches!(status.state, ScheduleState::Paused(_))
+        || matches!(row.spec.rule.when, When::AfterEnd(_))
+    {
+        return Ok(is_over.then_some(Instead::Delete));
+    }
+    // The same instant with another time zone has run already.
+    let has_run = matches!(row.spec.rule.when, When::At(_))
+        && new.is_some_and(|new| new.spec.rule.when == row.spec.rule.when);
+    Ok((is_over || has_run).then_some(SKIPPED))
 }
