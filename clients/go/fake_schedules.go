@@ -2,6 +2,7 @@ package punctual
 
 import (
 	"encoding/json"
+	"reflect"
 	"time"
 
 	"punctual/api"
@@ -70,8 +71,8 @@ func (f *Fake) writeSchedules(tenant string, content []byte) (any, error) {
 func (f *Fake) putSchedule(tenant string, schedule *api.Schedule, skipPast api.Span) string {
 	name := tenant + "/" + deref(schedule.ScheduleID)
 	before := f.schedules[name]
-	at, err := time.Parse(time.RFC3339, deref(schedule.Rule.At))
-	if limit, skips := parseSpan(skipPast); before == nil && skips && err == nil && time.Since(at) > limit {
+	if isOver(schedule.Rule, skipPast) && !reflect.DeepEqual(deref(before).Rule, schedule.Rule) {
+		delete(f.schedules, name)
 		return "skipped"
 	}
 	schedule.Tenant, schedule.Status = &tenant, or(deref(before).Status, &api.ScheduleStatus{State: api.ScheduleStateActive})
@@ -84,6 +85,14 @@ func (f *Fake) putSchedule(tenant string, schedule *api.Schedule, skipPast api.S
 		return "unchanged"
 	}
 	return "updated"
+}
+
+func isOver(rule api.Rule, skipPast api.Span) bool {
+	limit, skips := parseSpan(skipPast)
+	if at, err := time.Parse(time.RFC3339, deref(rule.At)); err == nil {
+		return skips && time.Since(at) > limit
+	}
+	return skips && rule.EndAt != nil && rule.EndAt.Before(time.Now())
 }
 
 func (f *Fake) listSchedules(tenant, group string) (any, error) {

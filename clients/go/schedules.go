@@ -34,13 +34,19 @@ type When struct {
 	Cron     string
 	Every    time.Duration
 	At       time.Time // runs once
-	Rrule    string    // an RFC 5545 recurrence
+	Rrule    string    // an RFC 5545 recurrence; it needs a DTSTART or StartAt
 	TimeZone string    // such as Europe/Berlin; default: UTC
-	// Rule has the other fields of the rule, such as Jitter or Calendars.
+	// Jitter delays each run by up to this long, to spread load.
+	Jitter time.Duration
+	// No run is scheduled before StartAt or after EndAt.
+	StartAt, EndAt time.Time
+	// MaxOccurrences ends the schedule after this many runs.
+	MaxOccurrences int64
+	// Rule has the other fields of the rule, such as Calendars.
 	Rule    *api.Rule
 	Overlap api.Overlap
 	Misfire *api.MisfirePolicy
-	// SkipPast keeps a new schedule from being created if At is further past than this. Default: one hour.
+	// The schedule is skipped if At is further past than SkipPast. Default: one hour.
 	// If it is negative, such a schedule runs at once.
 	SkipPast time.Duration
 }
@@ -48,7 +54,8 @@ type When struct {
 // Scheduled is the result of [Task.Schedule].
 type Scheduled struct {
 	Key, ScheduleID string
-	// Outcome is "created", "updated", "unchanged", or "skipped" if the one-time schedule did not exist and is long past.
+	// Outcome is "created", "updated", "unchanged", or "skipped" if At is long past or the series has ended.
+	// A skipped schedule is not stored, and its key has no further runs.
 	Outcome string
 	// Warnings are about the rule. The first of each kind is also logged.
 	Warnings []string
@@ -123,7 +130,7 @@ func (t Task[Args, Result]) Schedule(ctx context.Context, client *Client, key st
 	result := Scheduled{Key: key, ScheduleID: id}
 	err = client.inTurn(ctx, t.tenant(client), id, func(ctx context.Context) (err error) {
 		if err = client.limitKey(ctx, t.tenant(client), t.defaults); err == nil {
-			result.Outcome, result.Warnings, err = t.write(ctx, client, id, oneOfBatch{envelope, item})
+			result.Outcome, result.Warnings, err = t.write(ctx, client, id, key, oneOfBatch{envelope, item})
 		}
 		return err
 	})
@@ -185,7 +192,7 @@ func (t Task[Args, Result]) Unschedule(ctx context.Context, client *Client, key 
 	}
 	var outcome string
 	err = client.inTurn(ctx, t.tenant(client), id, func(ctx context.Context) (err error) {
-		outcome, _, err = t.write(ctx, client, id, oneOfBatch{`{"items":[],"delete":[`, []byte(`"` + id + `"`)})
+		outcome, _, err = t.write(ctx, client, id, key, oneOfBatch{`{"items":[],"delete":[`, []byte(`"` + id + `"`)})
 		return err
 	})
 	return outcome == "deleted", err
@@ -258,7 +265,7 @@ func shown(key string, schedule api.Schedule) *TaskSchedule {
 	return &TaskSchedule{key, deref(schedule.ScheduleID), status.State, deref(status.Next).NominalAt, schedule}
 }
 
-func (t Task[Args, Result]) write(ctx context.Context, client *Client, id string, body oneOfBatch) (string, []string, error) {
+func (t Task[Args, Result]) write(ctx context.Context, client *Client, id, key string, body oneOfBatch) (string, []string, error) {
 	path := "/v1/tenants/" + url.PathEscape(t.tenant(client)) + "/schedules:batch"
 	for retries := (request{}); ; {
 		var response api.ScheduleBatchResult
@@ -269,7 +276,7 @@ func (t Task[Args, Result]) write(ctx context.Context, client *Client, id string
 		}
 		item := response.Items[0]
 		if item.Result.Problem == nil {
-			return deref(item.Outcome), client.warningsOf(t.name, id, response.Warnings), nil
+			return deref(item.Outcome), client.warningsOf(t.name, id, key, response.Warnings), nil
 		} else if item.Result.Status <= http.StatusInternalServerError {
 			return "", nil, explained(t.name, &RefusedError{*item.Result.Problem})
 		}
@@ -280,13 +287,14 @@ func (t Task[Args, Result]) write(ctx context.Context, client *Client, id string
 	}
 }
 
-func (c *Client) warningsOf(task, id string, all []api.Warning) (details []string) {
+func (c *Client) warningsOf(task, id, key string, all []api.Warning) (details []string) {
 	for _, warning := range filter(all, func(one api.Warning) bool { return strings.HasPrefix(one.Detail, id) }) {
+		detail := strings.TrimPrefix(warning.Detail, id+": ")
 		// Once for each cause, because a table may have a million rows with it.
 		if _, isLogged := c.warned.LoadOrStore(fmt.Sprint(task, " ", warning.Code), true); !isLogged {
-			log.Printf("punctual: warning for the schedule %s", warning.Detail)
+			log.Printf("punctual: warning for the schedule of %s for %q: %s", task, key, detail)
 		}
-		details = append(details, strings.TrimPrefix(warning.Detail, id+": "))
+		details = append(details, detail)
 	}
 	return details
 }
@@ -314,7 +322,16 @@ func (w When) rule() api.Rule {
 	if rule.Rrule = or(optional(w.Rrule), rule.Rrule); !w.At.IsZero() {
 		rule.At = api.Ptr(w.At.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano))
 	}
+	rule.Jitter, rule.MaxOccurrences = or(optionalSpan(w.Jitter), rule.Jitter), or(optional(w.MaxOccurrences), rule.MaxOccurrences)
+	rule.StartAt, rule.EndAt = or(optionalInstant(w.StartAt), rule.StartAt), or(optionalInstant(w.EndAt), rule.EndAt)
 	return rule
+}
+
+func optionalInstant(at time.Time) *time.Time {
+	if at.IsZero() {
+		return nil
+	}
+	return api.Ptr(at.UTC().Truncate(time.Millisecond))
 }
 
 func (w When) check(o Options) error {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"os"
 	"strings"
@@ -60,6 +61,38 @@ func TestAScheduleIsWrittenReadPausedAndDeleted(t *testing.T) {
 		_, err = task.With(Options{Priority: api.Ptr[int64](10)}).Schedule(ctx, client, key, weekly, 1)
 		contains(t, err, "invalid_request: /priority")
 	})
+}
+
+func TestTheOptionsThatTheGuideNamesAreStored(t *testing.T) {
+	withNodeAndFake(t, func(t *testing.T, client *Client) {
+		task, first := newTask[int, struct{}](), time.Date(2100, 1, 1, 8, 0, 0, 0, time.UTC)
+		when := When{Rrule: "FREQ=WEEKLY", Jitter: time.Minute, StartAt: first, EndAt: first.AddDate(1, 0, 0), MaxOccurrences: 3}
+		must(task.Schedule(ctx, client, "k", when, 1))
+		rule := must(task.GetSchedule(ctx, client, "k")).Schedule.Rule
+		jitter, _ := parseSpan(*rule.Jitter)
+		equal(t, []any{jitter, rule.StartAt.Year(), rule.EndAt.Year(), *rule.MaxOccurrences}, "[1m0s 2100 2101 3]")
+	})
+}
+
+func TestARuleThatIsOverRemovesThePendingSchedule(t *testing.T) {
+	withNodeAndFake(t, func(t *testing.T, client *Client) {
+		task, past := newTask[int, struct{}](), time.Date(2020, 1, 1, 9, 0, 0, 0, time.UTC)
+		outcome := func(when When) string { return must(task.Schedule(ctx, client, "k", when, 1)).Outcome }
+		for _, over := range []When{{At: past}, {Cron: weekly.Cron, EndAt: past}} {
+			equal(t, []string{outcome(over), outcome(weekly), outcome(over)}, "[skipped created skipped]")
+			equal(t, must(task.GetSchedule(ctx, client, "k")) == nil, true)
+		}
+	})
+}
+
+func TestALoggedWarningNamesTheKey(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	task := newTask[int, struct{}]()
+	result := must(task.Schedule(ctx, connect(nil), "user:7", When{Cron: "0 8 * * *", TimeZone: "EST"}, 1))
+	log.SetOutput(os.Stderr) // waits for other goroutines' writes
+	equal(t, strings.Contains(logged.String(), task.Name()+` for "user:7": `+result.Warnings[0]), true)
 }
 
 func TestATableIsLoadedInOrderDespiteInvalidRows(t *testing.T) {

@@ -74,6 +74,14 @@ def test_repeating_any_rule_changes_nothing(task, rule):
     assert [task.schedule("k", **rule).outcome for _ in "12"] == ["created", "unchanged"]
 
 
+def test_the_options_that_the_guide_names_are_stored(task):
+    times = {"start_at": "2100-01-01T08:00:00Z", "end_at": "2101-01-01T00:00:00Z"}
+    task.schedule("k", rrule="FREQ=WEEKLY", jitter="10m", max_occurrences=3, overlap="skip", **times)
+    stored = task.get_schedule("k").schedule
+    assert [stored["rule"][name][:13] for name in times] == ["2100-01-01T08", "2101-01-01T00"]
+    assert (stored["rule"]["jitter"], stored["rule"]["max_occurrences"], stored["overlap"]["policy"]) == ("10m", 3, "skip")
+
+
 def test_an_old_reminder_is_skipped(task):
     now = datetime.now(timezone.utc)
     assert task.schedule("old", at=now - timedelta(minutes=70)).outcome == "skipped"
@@ -83,10 +91,19 @@ def test_an_old_reminder_is_skipped(task):
     assert task.schedule("old", at=now - timedelta(days=9), skip_past=None).outcome == "created"
 
 
+@pytest.mark.parametrize("over", [{"at": "2020-01-01T09:00:00Z"}, {**WEEKLY, "end_at": "2020-01-01T09:00:00Z"}])
+def test_a_rule_that_is_over_removes_the_pending_schedule(task, over):
+    assert [task.schedule("k", **rule).outcome for rule in (over, WEEKLY, over)] == ["skipped", "created", "skipped"]
+    assert task.get_schedule("k") is None
+
+
 def test_mistakes_are_explained(task):
     for options, message in [({}, "exactly one"), ({**WEEKLY, "every": 5}, "exactly one"), ({"n": 1}, "unknown option 'n'")]:
         with pytest.raises(TypeError, match=message):
             task.schedule("k", **options)
+    for kwargs in ({"m": 1}, {"n": object()}):
+        with pytest.raises(TypeError, match=f"^cannot schedule {task.name}: "):
+            task.schedule("k", **WEEKLY, kwargs=kwargs)
     with pytest.raises(ValueError, match="no time zone"):
         task.schedule("k", at=datetime(2100, 1, 1))
     with pytest.raises(TypeError, match="unique_key, which applies only to enqueue"):
@@ -177,7 +194,7 @@ def test_concurrent_calls_share_requests(mock):
     assert all(one.headers["X-Write-Epoch"] for one in server.requests)
 
 
-def test_an_item_is_repeated_after_a_passing_failure_and_gets_its_own_warnings(mock):
+def test_an_item_is_repeated_after_a_passing_failure_and_gets_its_own_warnings(mock, caplog):
     def reply(request):
         body = results(request)
         if len(server.requests) == 1:
@@ -191,6 +208,7 @@ def test_an_item_is_repeated_after_a_passing_failure_and_gets_its_own_warnings(m
     server = mock(reply)
     task = task_at(server)
     assert [one[2:] for one in asyncio.run(main())] == [("created", ()), ("created", ("runs twice",))]
+    assert "the schedule of remind for 'b': runs twice" in caplog.messages
 
 
 def test_an_old_server_is_named_and_ends_a_load(mock):

@@ -56,7 +56,10 @@ export class FakeSchedules {
     checkSubmission(jobOf(schedule));
     const name = `${tenant}/${schedule.schedule_id}`;
     const before = this.stored.get(name);
-    if (!before && skipPast && Date.now() - instantOf(schedule.rule) > millisecondsOf(skipPast)) return "skipped";
+    if (skipPast && isOver(schedule.rule, skipPast) && !isDeepStrictEqual(before?.schedule.rule, schedule.rule)) {
+      this.stored.delete(name);
+      return "skipped";
+    }
     this.stored.set(name, { schedule, isPaused: before?.isPaused ?? false });
     return !before ? "created" : isDeepStrictEqual(before.schedule, schedule) ? "unchanged" : "updated";
   }
@@ -69,6 +72,10 @@ function jobOf(schedule: Schedule): SubmitExecution {
 
 function viewOf({ schedule, isPaused }: Stored): unknown {
   return decode(encode({ ...schedule, status: { state: isPaused ? "paused" : "active", next: null } }));
+}
+
+function isOver(rule: Rule | undefined, skipPast: string): boolean {
+  return Date.now() > (rule?.at ? instantOf(rule) + millisecondsOf(skipPast) : Date.parse(rule?.end_at ?? ""));
 }
 
 /** NaN unless the rule runs once. A local time may be off by an hour on the day of a clock change. */

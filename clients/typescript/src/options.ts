@@ -124,7 +124,7 @@ export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values
 export const DEFAULT_OPTIONS = optionNames(JOB_OPTIONS, "keyLimit values retryInvalidArguments retryOn");
 export const SCHEDULE_OPTIONS = optionNames(
   [...JOB_OPTIONS].filter((name) => name !== "uniqueByArgs" && name !== "onConflict").join(" "),
-  "cron every at rrule timeZone skipPast rule schedule",
+  "cron every at rrule timeZone jitter startAt endAt maxOccurrences overlap skipPast rule schedule",
 );
 export const PERIODIC_OPTIONS = optionNames(
   JOB_OPTIONS,
@@ -139,10 +139,10 @@ export function spanOf(option: string, duration: Duration | undefined): string |
   return `${Math.max(Math.round(duration), 0)}ms`;
 }
 
-function instantOf(runAt: Date | string | undefined): string | undefined {
-  if (typeof runAt !== "object") return runAt;
-  if (Number.isNaN(runAt.getTime())) throw new RangeError("runAt is an invalid Date");
-  return runAt.toISOString();
+export function instantOf(option: string, time: Date | string | undefined): string | undefined {
+  if (typeof time !== "object") return time;
+  if (Number.isNaN(time.getTime())) throw new RangeError(`${option} is an invalid Date`);
+  return time.toISOString();
 }
 
 /** An option that is `undefined` keeps the default. */
@@ -206,7 +206,7 @@ export function submissionOf(kind: string, payload: unknown, options: EnqueueOpt
     labels: options.labels && { ...options.labels },
     requires: options.requires && { ...options.requires },
     delay: spanOf("delay", options.delay),
-    due_at: instantOf(options.runAt),
+    due_at: instantOf("runAt", options.runAt),
     unique:
       options.uniqueKey === undefined
         ? undefined

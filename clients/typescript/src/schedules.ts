@@ -2,11 +2,11 @@
 import { createHash } from "node:crypto";
 
 import { OneOfBatch, relativeToItem } from "./batching.js";
-import type { ResumeResult, Page, Rule, Schedule, ScheduleResult, ScheduleState, SubmitExecution, Warning } from "./calls.js";
+import type { Overlap, Page, ResumeResult, Rule, Schedule, ScheduleResult, ScheduleState, SubmitExecution, Warning } from "./calls.js";
 import { pages, timeoutOf, type Client } from "./client.js";
 import { Backoff, isForeign, isInvalid, PunctualError, Refused, Unavailable } from "./errors.js";
 import { decode, encode } from "./json.js";
-import { spanOf, type Duration, type JobOptions, type PeriodicOptions } from "./options.js";
+import { instantOf, spanOf, type Duration, type JobOptions, type PeriodicOptions } from "./options.js";
 import { InvalidArguments } from "./schema.js";
 import { isCloudflare } from "./transport.js";
 import { warnOnce } from "./warnings.js";
@@ -25,9 +25,19 @@ export interface ScheduleOptions
     Pick<PeriodicOptions, "cron" | "every" | "timeZone" | "rule" | "schedule"> {
   /** Runs once: at an instant, or at a local time such as "2030-05-01T09:00:00" in `timeZone`. */
   at?: Date | string;
-  /** An RFC 5545 recurrence. */
+  /** An RFC 5545 recurrence. It needs a `DTSTART` or `startAt`. */
   rrule?: string;
-  /** A new schedule is not created if its `at` is further past than this. Default: one hour. With `false`, it runs at once. */
+  /** Delays each run by up to this long, to spread load. */
+  jitter?: Duration;
+  /** No run is scheduled before this instant. */
+  startAt?: Date | string;
+  /** No run is scheduled after this instant. */
+  endAt?: Date | string;
+  /** The schedule ends after this many runs. */
+  maxOccurrences?: number;
+  /** What happens if a run is due while an earlier one is still open. */
+  overlap?: Overlap;
+  /** The schedule is skipped if its `at` is further past than this. Default: one hour. With `false`, it runs at once. */
   skipPast?: Duration | false;
 }
 
@@ -37,7 +47,7 @@ export interface ScheduleRow<Args> extends ScheduleOptions {
   args: Args;
 }
 
-/** "skipped" means that the one-time schedule did not exist and its time is long past, so nothing was written. */
+/** "skipped" means that its `at` is long past or its series has ended. It is not stored, and the key has no further runs. */
 export type ScheduleOutcome = "created" | "updated" | "unchanged" | "skipped";
 
 export interface Scheduled {
@@ -117,6 +127,7 @@ export class KeyedSchedules {
     const { skipPast = "1h" } = options;
     const envelope = `{${skipPast === false ? "" : `"skip_past":${encode(spanOf("skipPast", skipPast))},`}"items":[`;
     const [rule, others] = [this.#ruleOf(options), options.schedule && copyOf(options.schedule)];
+    const overlap = options.overlap ? { ...others?.overlap, policy: options.overlap } : others?.overlap;
     const job = jobOf();
     // A schema may reject the arguments while an earlier call for the key still runs.
     if (job instanceof Promise) job.catch(() => undefined);
@@ -126,9 +137,9 @@ export class KeyedSchedules {
       const item = {
         ...others,
         ...{ schedule_id: id, schedule_group: this.#task, schedule_key: key, rule, kind, queue, priority, payload },
-        ...{ payload_types, retry, timeouts, concurrency_key, key_slots, labels, requires },
+        ...{ payload_types, retry, timeouts, concurrency_key, key_slots, labels, requires, overlap },
       };
-      return this.#write(id, new OneOfBatch(envelope, item, onEncoded));
+      return this.#write(id, key, new OneOfBatch(envelope, item, onEncoded));
     });
     return { key, scheduleId: id, outcome: outcome as ScheduleOutcome, warnings };
   }
@@ -175,7 +186,7 @@ export class KeyedSchedules {
 
   async delete(key: string): Promise<boolean> {
     const id = scheduleId(this.#task, key);
-    const { outcome } = await this.#inTurn(id, () => this.#write(id, new OneOfBatch('{"items":[],"delete":[', id)));
+    const { outcome } = await this.#inTurn(id, () => this.#write(id, key, new OneOfBatch('{"items":[],"delete":[', id)));
     return outcome === "deleted";
   }
 
@@ -201,19 +212,23 @@ export class KeyedSchedules {
     return `/v1/tenants/${encodeURIComponent(this.#host.tenant)}/schedules`;
   }
 
-  #ruleOf({ cron, every, at, rrule, timeZone, rule: given }: ScheduleOptions): Rule {
+  #ruleOf(options: ScheduleOptions): Rule {
+    const { cron, every, at, rrule, timeZone, rule: given } = options;
     const count = [cron, every, at, rrule].filter((one) => one !== undefined).length;
     if (count > 1 || (count === 0 && !given))
       throw new TypeError(`give exactly one of cron, every, at and rrule, as in ${this.#task}.schedule(key, { every: "1d" })`);
-    if (at instanceof Date && Number.isNaN(at.getTime())) throw new RangeError("at is an invalid Date");
     const rule = given && copyOf(given);
     return {
       ...rule,
       cron: cron ?? rule?.cron,
       every: spanOf("every", every) ?? rule?.every,
-      at: (at instanceof Date ? at.toISOString() : at) ?? rule?.at,
+      at: instantOf("at", at ?? undefined) ?? rule?.at,
       rrule: rrule ?? rule?.rrule,
       time_zone: timeZone ?? rule?.time_zone,
+      jitter: spanOf("jitter", options.jitter) ?? rule?.jitter,
+      start_at: instantOf("startAt", options.startAt ?? undefined) ?? rule?.start_at,
+      end_at: instantOf("endAt", options.endAt ?? undefined) ?? rule?.end_at,
+      max_occurrences: options.maxOccurrences ?? rule?.max_occurrences,
     };
   }
 
@@ -237,14 +252,14 @@ export class KeyedSchedules {
     return call;
   }
 
-  async #write(id: string, body: OneOfBatch): Promise<{ outcome: string | null; warnings: string[] }> {
+  async #write(id: string, key: string, body: OneOfBatch): Promise<{ outcome: string | null; warnings: string[] }> {
     const { client } = this.#host;
     let retry: { backoff: Backoff; deadline: number } | undefined;
     try {
       for (;;) {
         const response = await client.call<{ items: ScheduleResult[]; warnings?: Warning[] }>("POST", `${this.#path()}:batch`, { body });
         const { outcome, result } = response.items[0]!;
-        if (!result.problem) return { outcome, warnings: this.#warningsOf(id, response.warnings) };
+        if (!result.problem) return { outcome, warnings: this.#warningsOf(id, key, response.warnings) };
         if (result.status <= 500) throw new Refused(result.status, result.problem);
         retry ??= { backoff: new Backoff(), deadline: performance.now() + timeoutOf(client) };
         const pause = retry.backoff.next();
@@ -257,14 +272,15 @@ export class KeyedSchedules {
     }
   }
 
-  #warningsOf(id: string, all: Warning[] = []): string[] {
-    const own = all.filter(({ detail }) => detail.startsWith(id));
-    for (const { code, detail } of own) {
+  #warningsOf(id: string, key: string, all: Warning[] = []): string[] {
+    const details = [];
+    for (const { code, detail } of all.filter((one) => one.detail.startsWith(id))) {
+      details.push(detail.slice(`${id}: `.length));
       // Once for each cause, because a table may have a million rows with it.
-      if (!warned.has(`${this.#task} ${code}`)) warnOnce(`schedule ${detail}`);
+      if (!warned.has(`${this.#task} ${code}`)) warnOnce(`the schedule of ${this.#task} for ${JSON.stringify(key)}: ${details.at(-1)}`);
       warned.add(`${this.#task} ${code}`);
     }
-    return own.map(({ detail }) => detail.slice(`${id}: `.length));
+    return details;
   }
 
   /** Rewrites an error about a batch for a caller that wrote one schedule. */

@@ -16,7 +16,7 @@ import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSche
 import { validate, type StandardSchema } from "./schema.js";
 import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
-import { asJson, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
+import { asJson, cannotSchedule, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
 import { only, reportUnknown } from "./warnings.js";
 
 /** The stored results of the parents whose `result` has been restored. */
@@ -216,8 +216,12 @@ export class Task<Args = void, Result = unknown> {
     const finish = ({ submission, parts, readers }: Call): SubmitExecution => withArguments(submission, parts, readers);
     const jobOf = (): SubmitExecution | Promise<SubmitExecution> => {
       const hasOwn = Object.keys(options).some((name) => PREPARE_OPTIONS.has(name));
-      const call = this.#callOf(args ?? {}, hasOwn ? only(options, SCHEDULE_OPTIONS) : undefined);
-      return call instanceof Promise ? call.then(finish) : finish(call);
+      try {
+        const call = this.#callOf(args ?? {}, hasOwn ? only(options, SCHEDULE_OPTIONS) : undefined);
+        return call instanceof Promise ? call.then(finish).catch(cannotSchedule) : finish(call);
+      } catch (error) {
+        return cannotSchedule(error);
+      }
     };
     return this.#schedules.put(key, options, jobOf, onEncoded);
   }

@@ -26,6 +26,12 @@ function invalid(task: string, problem: string): TypeError {
   return new TypeError(`cannot enqueue ${task}: ${problem}`);
 }
 
+/** Rethrows an error about arguments in the words of `task.schedule`. */
+export function cannotSchedule(error: unknown): never {
+  const verb = /^cannot enqueue /;
+  throw error instanceof TypeError && verb.test(error.message) ? new TypeError(error.message.replace(verb, "cannot schedule ")) : error;
+}
+
 /** Copies the arguments. Unless `isLenient`, throws if they would lose content. */
 export function splitArguments(task: string, args: unknown, isLenient = false): Split {
   let parts: Split;

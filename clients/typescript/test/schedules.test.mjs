@@ -72,9 +72,32 @@ for (const place of ["a node", "the fake"]) {
     assert.equal(await outcome("old", { at: ago(70), skipPast: false }), "created");
     for (const rule of [{ every: "1d" }, { rrule: "DTSTART:21000101T080000Z\nRRULE:FREQ=WEEKLY" }])
       assert.deepEqual([await outcome(Object.keys(rule)[0], rule), await outcome(Object.keys(rule)[0], rule)], ["created", "unchanged"]);
+    for (const one of [task, newTask({ schema: z.any() })])
+      await assert.rejects(one.schedule("k", WEEKLY, { f() {} }), /^TypeError: cannot schedule task/);
     await assert.rejects(task.schedule("k", "0 8 * * *"), /exactly one of cron/);
     await assert.rejects(task.schedule("k", { ...WEEKLY, args: {} }), /pass the arguments last/);
     await assert.rejects(task.schedule("k", { ...WEEKLY, priority: 10 }), /invalid_request: \/priority/);
+  });
+
+  test(`in ${place}, the options that the guide names are stored`, async () => {
+    const [task, startAt, endAt] = [newTask(), new Date("2100-01-01T08:00:00Z"), "2101-01-01T00:00:00Z"];
+    const options = { rrule: "FREQ=WEEKLY", jitter: "10m", startAt, endAt, maxOccurrences: 3, overlap: "buffer" };
+    await task.schedule("k", options);
+    const { rule, overlap } = (await task.getSchedule("k")).schedule;
+    assert.deepEqual(
+      [rule.jitter, new Date(rule.start_at), new Date(rule.end_at), rule.max_occurrences, overlap.policy],
+      ["10m", startAt, new Date(endAt), 3, "buffer"],
+    );
+    assert.equal((await task.schedule("k", { ...options, endAt: null })).outcome, "updated");
+  });
+
+  test(`in ${place}, a rule that is over removes the pending schedule`, async () => {
+    const [task, past] = [newTask(), "2020-01-01T09:00:00Z"];
+    for (const over of [{ at: past }, { ...WEEKLY, endAt: past }]) {
+      const results = await Promise.all([over, WEEKLY, over].map((options) => task.schedule("k", options)));
+      assert.deepEqual(results.map(({ outcome }) => outcome), ["skipped", "created", "skipped"]);
+      assert.equal(await task.getSchedule("k"), undefined);
+    }
   });
 
   test(`in ${place}, a table is loaded in order despite invalid rows`, async () => {
@@ -115,7 +138,8 @@ test("the job is the one that enqueue creates", async () => {
   assert.deepEqual([fake.jobs.length, (await fake.trigger(task, "k")).args], [0, args]);
 });
 
-test("concurrent calls share requests, and each gets its own retry and warnings", async () => {
+test("concurrent calls share requests, and each gets its own retry and warnings", async (t) => {
+  const warn = t.mock.method(process, "emitWarning", () => undefined);
   const server = await mockServer((request) => {
     const items = results(request);
     if (server.requests.length === 1) items[0].result = { status: 503, problem: problem(503, "no_leader").body };
@@ -126,6 +150,7 @@ test("concurrent calls share requests, and each gets its own retry and warnings"
   await Promise.all(range(10).map((n) => task.unschedule(`k${n}`)));
   assert.deepEqual(server.requests.map((request) => results(request).length), [20, 1, 10]);
   assert.deepEqual(written.slice(0, 3).map(({ warnings }) => warnings), [[], ["runs twice"], []]);
+  assert.deepEqual(warn.mock.calls.map((call) => call.arguments[0]), ['the schedule of remind for "k1": runs twice']);
   assert.ok(server.requests.every(({ headers }) => headers["x-write-epoch"]));
 });
 

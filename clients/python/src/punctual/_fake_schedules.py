@@ -49,7 +49,8 @@ class FakeSchedules:
     def _put(self, tenant: str, schedule: dict[str, Any], skip_past: str | None) -> str:
         check_submission(_job(schedule))
         before = self._stored.get(at := (tenant, schedule["schedule_id"]))
-        if before is None and skip_past and _is_past(schedule["rule"], skip_past):
+        if skip_past and _is_over(schedule["rule"], skip_past) and (before is None or before["rule"] != schedule["rule"]):
+            self._delete(at)
             return "skipped"
         self._stored[at] = schedule
         return "created" if before is None else "unchanged" if before == schedule else "updated"
@@ -70,9 +71,9 @@ def _job(schedule: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in schedule.items() if name in SubmitExecution.__annotations__}
 
 
-def _is_past(rule: Mapping[str, Any], by: str) -> bool:
-    if not rule.get("at"):
+def _is_over(rule: Mapping[str, Any], skip_past: str) -> bool:
+    if not (last := rule.get("at") or rule.get("end_at")):
         return False
-    at = datetime.fromisoformat(rule["at"].replace("Z", "+00:00"))
+    at = datetime.fromisoformat(last.replace("Z", "+00:00"))
     at = at if at.tzinfo else at.replace(tzinfo=ZoneInfo(rule["time_zone"]) if rule.get("time_zone") else timezone.utc)
-    return datetime.now(timezone.utc) - at > timedelta(milliseconds=millis(by) or 0)
+    return datetime.now(timezone.utc) - at > timedelta(milliseconds=(millis(skip_past) or 0) if rule.get("at") else 0)

@@ -43,7 +43,7 @@ def delete(schedule_id: str) -> OneOfBatch:
     return OneOfBatch({"items": []}, "delete", schedule_id)
 
 
-def result_of(task: str, response: Any) -> tuple[str, tuple[str, ...]]:
+def result_of(task: str, key: str, response: Any) -> tuple[str, tuple[str, ...]]:
     """The outcome and the warnings.
 
     Raises `Unavailable` if repeating the write may help, and `Refused` if the server rejected it.
@@ -53,12 +53,13 @@ def result_of(task: str, response: Any) -> tuple[str, tuple[str, ...]]:
     if not problem:
         prefix = f"{item.get('schedule_id')}: "
         warnings = [one for one in response.get("warnings") or () if one["detail"].startswith(prefix)]
-        for one in warnings:
+        details = tuple(one["detail"].removeprefix(prefix) for one in warnings)
+        for one, detail in zip(warnings, details):
             # Once for each cause, because a table may have a million rows with it.
             if (task, one["code"]) not in _logged and len(_logged) < _LOGGED_MAX:
                 _logged.add((task, one["code"]))
-                logging.getLogger("punctual").warning("schedule %s", one["detail"])
-        return item["outcome"], tuple(one["detail"].removeprefix(prefix) for one in warnings)
+                logging.getLogger("punctual").warning("the schedule of %s for %r: %s", task, key, detail)
+        return item["outcome"], details
     if status > 500:
         raise Unavailable(f"the server responded with status {status}: {problem.get('detail')}")
     raise Refused(status, problem)

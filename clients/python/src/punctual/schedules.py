@@ -43,7 +43,7 @@ class ScheduleOptions(RuleOptions, total=False):
     at: Union[datetime, str]
     """Runs once. A time without an offset needs `time_zone`."""
     rrule: str
-    """An RFC 5545 recurrence."""
+    """An RFC 5545 recurrence. It needs a DTSTART or `start_at`."""
     time_zone: Union[str, tzinfo, None]
     """An IANA name such as "Europe/Berlin", or a `ZoneInfo`. Default: UTC."""
     args: Sequence[Any]
@@ -51,7 +51,7 @@ class ScheduleOptions(RuleOptions, total=False):
     overlap: Overlap
     misfire: MisfirePolicy
     skip_past: Union[Duration, None]
-    """A new schedule is not created if its `at` is further past than this (default: one hour). None: it runs at once."""
+    """The schedule is skipped if its `at` is further past than this (default: one hour). None: it runs at once."""
 
 
 class Scheduled(NamedTuple):
@@ -59,7 +59,7 @@ class Scheduled(NamedTuple):
 
     key: str
     schedule_id: str
-    #: "skipped": the one-time schedule did not exist and its time is long past, so nothing was written.
+    #: "skipped": its `at` is long past or its series has ended. It is not stored, and the key has no further runs.
     outcome: Outcome
     #: The server's warnings about the rule. The first of each kind is also logged.
     warnings: tuple[str, ...]
@@ -143,7 +143,7 @@ class TaskSchedules:
         write = self._put(key, options)
         with self._turn(write.schedule_id):
             self._write_key_limits()
-            return Scheduled(key, write.schedule_id, *self._send(write.body))
+            return Scheduled(key, write.schedule_id, *self._send(key, write.body))
 
     @returns_coroutine
     def schedule_async(self, key: str, **options: Unpack[ScheduleOptions]) -> Coroutine[Any, Any, Scheduled]:
@@ -170,7 +170,8 @@ class TaskSchedules:
                     if isinstance(response, Error):
                         raise response
                     with tally.row(write.key):
-                        tally.add(self._send(write.body, None if isinstance(response, _batching.Next) else response)[0])
+                        received = None if isinstance(response, _batching.Next) else response
+                        tally.add(self._send(write.key, write.body, received)[0])
         return tally.counts()
 
     async def schedule_many_async(
@@ -191,12 +192,12 @@ class TaskSchedules:
     def unschedule(self, key: str) -> bool:
         """Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run."""
         with self._turn(name := writes.schedule_id(self.name, key)):
-            return bool(self._send(writes.delete(name))[0] == "deleted")
+            return bool(self._send(key, writes.delete(name))[0] == "deleted")
 
     async def unschedule_async(self, key: str) -> bool:
         """`unschedule` for asyncio."""
         async with self._turn_async(name := writes.schedule_id(self.name, key)):
-            return bool((await self._send_write_async(writes.delete(name)))[0] == "deleted")
+            return bool((await self._send_write_async(key, writes.delete(name)))[0] == "deleted")
 
     def get_schedule(self, key: str) -> TaskSchedule | None:
         """The schedule for this key, if there is one."""
@@ -273,7 +274,12 @@ class TaskSchedules:
             raise TypeError(
                 f'give exactly one of cron=, every=, at= and rrule=, as in {self.name}.schedule(key, every="1d")'
             )
-        schedule = self._body(tuple(given.pop("args", ())), given.pop("kwargs", {}))
+        try:
+            schedule = self._body(tuple(given.pop("args", ())), given.pop("kwargs", {}))
+        except (TypeError, ValueError) as error:
+            if str(error).startswith("cannot enqueue "):
+                error.args = (str(error).replace("enqueue", "schedule", 1),)
+            raise
         schedule.update(schedule_id=name, schedule_group=self.name, schedule_key=key)
         if overlap := given.pop("overlap", None):
             schedule["overlap"] = {"policy": overlap}
@@ -323,26 +329,26 @@ class TaskSchedules:
                 raise _waited_too_long()
             yield
 
-    def _send(self, body: _batching.OneOfBatch, response: Any = None) -> tuple[Any, tuple[str, ...]]:
+    def _send(self, key: str, body: _batching.OneOfBatch, response: Any = None) -> tuple[Any, tuple[str, ...]]:
         client = self._app.client
         backoff, until = Backoff(), time.monotonic() + client.timeout
         with writes.explaining(self.name):
             while True:
                 response = response or client.call("POST", self._batch_path(), body)
                 try:
-                    return writes.result_of(self.name, response)
+                    return writes.result_of(self.name, key, response)
                 except Unavailable as error:
                     time.sleep(_pause(backoff, until, error))
                     response = None
 
-    async def _send_write_async(self, body: _batching.OneOfBatch) -> tuple[Any, tuple[str, ...]]:
+    async def _send_write_async(self, key: str, body: _batching.OneOfBatch) -> tuple[Any, tuple[str, ...]]:
         client = self._app.async_client
         backoff, until = Backoff(), time.monotonic() + client.timeout
         with writes.explaining(self.name):
             while True:
                 response = await client.call("POST", self._batch_path(), body)
                 try:
-                    return writes.result_of(self.name, response)
+                    return writes.result_of(self.name, key, response)
                 except Unavailable as error:
                     await asyncio.sleep(_pause(backoff, until, error))
 
@@ -351,7 +357,7 @@ class TaskSchedules:
             raise write
         async with self._turn_async(write.schedule_id):
             await self._write_key_limits_async()
-            return Scheduled(write.key, write.schedule_id, *await self._send_write_async(write.body))
+            return Scheduled(write.key, write.schedule_id, *await self._send_write_async(write.key, write.body))
 
     def _call(self, method: str, key: str, action: str = "") -> TaskSchedule:
         with self._turn(name := writes.schedule_id(self.name, key)):
