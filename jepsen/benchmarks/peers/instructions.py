@@ -223,7 +223,7 @@ def check_planted_bug(binary: str, counts: Counts) -> None:
     expected = [("lone job", "syncs"), ("submit", "allocations"), ("submit", "instructions")]
     if risen(counts, planted) != expected:
         sys.exit(f"error: the planted bug {PLANTED_BUG} must raise {expected}, but gives:\n{summary(counts, planted)}")
-    print(f"The planted bug {PLANTED_BUG} is caught.")
+    sys.stdout.write(f"The planted bug {PLANTED_BUG} is caught.\n")
 
 
 def main() -> None:
@@ -234,12 +234,13 @@ def main() -> None:
     exit_on_sigterm()
     binary, recorded = os.environ["PUNCTUAL_BIN"], json.loads(BASELINE.read_text())
     setup, counts = describe_setup(binary), measure(binary, options.keep)
-    print(summary(recorded["counts"], counts), flush=True)
+    sys.stdout.write(summary(recorded["counts"], counts) + "\n")
     if options.write:
         BASELINE.write_text(json.dumps({"setup": setup, "counts": counts}, indent=2) + "\n")
         return
     status, message = verdict(recorded, setup, counts)
-    print(message, flush=True)
+    sys.stdout.write(message + "\n")
+    sys.stdout.flush()
     if status == 0 and not options.keep:
         check_planted_bug(binary, counts)
     sys.exit(status)
