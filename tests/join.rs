@@ -59,7 +59,10 @@ impl Machine {
 
     /// Runs `init` or `join`, and then the command that it prints.
     fn start(&self, line: &str) -> Process {
-        let printed = self.run(&format!("{line} {}", self.ports));
+        self.serve(&self.run(&format!("{line} {}", self.ports)))
+    }
+
+    fn serve(&self, printed: &str) -> Process {
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &format!("exec {printed}")])
@@ -106,6 +109,20 @@ async fn until(is_done: impl Fn() -> bool) {
 }
 
 #[test]
+fn a_node_runs_although_the_certificate_for_its_console_is_missing() {
+    let server = Machine::new();
+    let printed = server.run(&format!("{INIT} {}", server.ports));
+    let settings = "console_url = 'https://console.example.com'\n\
+        console_tls = { certificate_file = 'gone.pem', key_file = 'gone.key' }\n";
+    server.write(
+        "punctual.toml",
+        &format!("{settings}{}", server.read("punctual.toml")),
+    );
+    let _node = server.serve(&printed);
+    server.run("schedule put nightly --every 1d");
+}
+
+#[test]
 fn a_link_sets_up_one_laptop_until_its_person_is_revoked() {
     let [server, laptop, other] = [(); 3].map(|()| Machine::new());
     let _node = server.start(INIT);
@@ -113,7 +130,7 @@ fn a_link_sets_up_one_laptop_until_its_person_is_revoked() {
     let first = link("ada --role operator --for-tenant default");
     server.fails(&first, "a node or a host");
     laptop.interrupt(&first, &["ca.pem"]);
-    laptop.run(&first);
+    laptop.run(&format!("{}.", first.trim_end()));
     assert!(
         laptop
             .run(&format!("{first} -o json"))

@@ -77,13 +77,15 @@ impl InvitationText {
         format!("{}{}", crate::access::PREFIX, digits.concat())
     }
 
-    /// Parses an invitation or its link. Ignores white space, which terminals and mail programs add to long lines.
+    /// Parses an invitation or its link. Ignores white space, which terminals and mail programs add to long lines, and the
+    /// punctuation that follows a link in a sentence.
     #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
         }
         let word: String = text.split_whitespace().collect();
+        let word = word.trim_end_matches(['.', ',', ')']);
         let encoded = word.rsplit('/').next()?.strip_prefix(PREFIX)?;
         let json = URL_SAFE_NO_PAD.decode(encoded).ok()?;
         let mut fields: Vec<serde_json::Value> = serde_json::from_slice(&json).ok()?;

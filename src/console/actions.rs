@@ -5,6 +5,7 @@
 
 mod batch;
 mod channel;
+mod cluster;
 mod control;
 mod schedule;
 
@@ -545,35 +546,6 @@ const ACTIONS: &[Action] = &[
             &[],
         )
     },
-    action(
-        "pauseCluster",
-        "Pause everything",
-        "The cluster is paused. No schedule fires and no execution starts.",
-        &[REASON, UNTIL],
-    ),
-    action("resumeCluster", "Resume", "Resumed.", &[REASON]),
-    action(
-        "transferLeadership",
-        "Transfer leadership",
-        "Leadership transfer was requested.",
-        &[],
-    ),
-    Action {
-        is_grave: true,
-        ..action("removeMember", "Remove", "Removed.", &[])
-    },
-    action(
-        "acceptClock",
-        "Accept the leader's clock",
-        "The cluster now follows the leader's wall clock.",
-        &[],
-    ),
-    action(
-        "takeSnapshot",
-        "Take a snapshot",
-        "The snapshot was taken.",
-        &[],
-    ),
 ];
 
 impl Action {
@@ -585,6 +557,7 @@ impl Action {
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         ACTIONS
             .iter()
+            .chain(cluster::ACTIONS)
             .chain(control::ACTIONS)
             .chain(channel::ACTIONS)
             .chain(batch::ACTIONS)

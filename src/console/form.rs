@@ -13,7 +13,7 @@ pub(crate) mod people;
 mod preview;
 mod redirect;
 mod request;
-mod rule;
+pub(crate) mod rule;
 mod selection;
 pub(crate) mod size;
 pub(crate) mod subscription;
@@ -131,6 +131,8 @@ struct FormPage<'a> {
     /// The number of runs that are cancelled before the action.
     outdated_runs: usize,
     deletion_warning: Option<String>,
+    /// Whether the user may not read what the schedule runs.
+    is_job_hidden: bool,
     inputs: Vec<FormInput>,
     /// The chosen type of job, if the form offers that choice.
     job_type: Option<&'a str>,
@@ -438,6 +440,7 @@ impl<'a> ActionContext<'a> {
             inputs,
             outdated_runs: self.outdated_runs().len(),
             deletion_warning,
+            is_job_hidden: has_choice && at(&self.begin, "/view").is_some(),
             job_type: has_choice.then(|| chosen.unwrap_or_else(|| job_type::of(&self.begin))),
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),

@@ -131,7 +131,7 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
         reply.body = bytes::Bytes::new();
     }
     // A sign-in link's secret must be in no `Referer`. With `no-referrer`, the browser would also hide its form's `Origin`.
-    let referrers = match visitor.path().contains(punctual_api::invitations::PREFIX) {
+    let referrers = match visitor.path().contains("/sign-in/") {
         true => "strict-origin",
         false => "same-origin",
     };

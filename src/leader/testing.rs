@@ -13,7 +13,7 @@ pub(crate) mod clocks;
 mod fake_members;
 mod log_recorder;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -570,14 +570,13 @@ impl FakeCluster {
 
     /// Asserts that every node's state passes verification and that all are equal.
     pub fn check(&self) {
-        let mut images = BTreeSet::new();
+        let first = self.shared.replicas[0].memory().clone();
         for replica in &self.shared.replicas {
             let (view, _, _) = replica.view();
             let report = verify::verify(view.as_ref()).expect("readable");
             assert!(report.is_sound(), "{:#?}", report.problems);
-            images.insert(format!("{:?}", *replica.memory()));
+            assert_eq!(*replica.memory(), first, "all replicas are equal");
         }
-        assert_eq!(images.len(), 1, "all replicas are equal");
     }
 
     /// Lets time pass.

@@ -20,14 +20,23 @@ pub(super) struct Certificates {
 
 impl Certificates {
     pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
+        Self::with_console(config, open_console(config)?)
+    }
+
+    /// Like [`Self::open`], but leaves out a bad certificate for the console, because a failed renewal must not stop jobs.
+    pub(super) fn open_to_serve(config: &ServeConfig) -> Result<Self, BadSetting> {
+        let console = open_console(config).unwrap_or_else(|wrong| {
+            tracing::error!(
+                "browsers get a certificate warning until you fix this and restart the node: {}",
+                wrong.message
+            );
+            None
+        });
+        Self::with_console(config, console)
+    }
+
+    fn with_console(config: &ServeConfig, console: Option<Arc<Tls>>) -> Result<Self, BadSetting> {
         if let Some(path) = &config.authority_file {
-            let name = config.console_tls_name();
-            let console = open(
-                "console_tls.certificate_file",
-                &config.console_tls,
-                None,
-                name,
-            )?;
             return Self::sign(config, path, console)
                 .map_err(|why| BadSetting::of_key("authority_file", why));
         }
@@ -80,6 +89,11 @@ impl Certificates {
             .map(|tls| follow(tls).into())
             .collect()
     }
+}
+
+fn open_console(config: &ServeConfig) -> Result<Option<Arc<Tls>>, BadSetting> {
+    let (key, name) = ("console_tls.certificate_file", config.console_tls_name());
+    open(key, &config.console_tls, None, name)
 }
 
 fn open(

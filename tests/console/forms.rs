@@ -52,6 +52,18 @@ fn the_controls_write_a_rule_and_keep_an_untouched_one() {
     assert_eq!(after["cron"], "30 23 L * *");
     assert_eq!(after["jitter"], "5m");
 
+    let tokyo = "CRON_TZ=Asia/Tokyo 30 9 * * *";
+    teams.api("PUT", DUMP, &json!({"rule": {"cron": tokyo}}));
+    assert_eq!(edit([tokyo, ""], &monthly)["time_zone"], "Asia/Tokyo");
+    team.shows(
+        "/t/billing/schedules",
+        &["Last day of the month at 23:30"],
+        &[],
+    );
+    let once = json!({"at": "2040-01-01T10:00:00", "time_zone": "Asia/Tokyo"});
+    teams.api("PUT", DUMP, &json!({"rule": once}));
+    team.shows("/t/billing/schedules", &["01:00:00"], &["Asia/Tokyo"]);
+
     let live = team.post(NEW, &[monthly.as_slice(), &[("try", "rule")]].concat());
     assert!(
         live.body.contains("At 23:30, on the last day") && !live.body.contains("<form"),
@@ -146,8 +158,7 @@ fn a_failed_command_is_shown_as_text_and_unfolds_the_dead_letters() {
     let command = json!({"argv": ["ls", "<a b>"], "host": "db1"});
     let run = json!({"execution_id": "run", "command": command});
     teams.api("POST", "tenants/billing/executions", &run);
-    let claim =
-        json!({"worker_id": "w", "wait_ms": 30_000, "labels": {"host": "db1", "user": "*"}});
+    let claim = json!({"worker_id": "w", "wait_ms": 30_000, "labels": {"host": "db1", "command-user": "optional"}});
     let worker = teams.team_token("worker", &["worker"]);
     let lease = &teams.api_as(&worker, "POST", "queues/cron-db1/leases:claim", &claim)["leases"][0];
     let error = json!({"type": "ExitStatus", "message": "gone", "details": {"exit_code": 3}});

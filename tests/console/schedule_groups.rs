@@ -39,5 +39,10 @@ fn a_group_is_one_row_and_a_key_leads_to_its_schedule() {
     let page = format!("/t/billing/schedules/{id}");
     let found = admin.get("/find?q=user%3A42");
     assert_eq!(found.header("location"), Some(page.as_str()));
+    let list = "/t/billing/schedules?schedule_group=send_digest";
+    assert_eq!(
+        admin.get("/find?q=send_digest").header("location"),
+        Some(list)
+    );
     admin.shows(&page, &["<h1>user:42</h1>"], &[]);
 }

@@ -253,6 +253,13 @@ async fn pattern_for_hosts<'a>(patterns: &'a [String], client: &Client) -> Optio
 /// Prints a new token. Only the secret goes to standard output, so that it can be redirected to a file.
 fn print_secret(answer: &Answer<NewToken>, output: &Output) {
     output.response(answer, |new| {
+        if new.token.person == Some(true) {
+            let name = &new.token.token;
+            output.note(&format!(
+                "{name} is signed out everywhere; send a new link with `punctual invite person {name}`"
+            ));
+            return;
+        }
         output.note(&format!(
             "{}: save this secret; it is shown only once",
             new.token.token

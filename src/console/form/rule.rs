@@ -234,6 +234,28 @@ impl RuleControls {
     }
 }
 
+/// Says when a cron expression runs, if the controls can express it.
+pub(crate) fn cron_in_words(cron: &str) -> Option<String> {
+    let controls = RuleControls::of_cron(cron)?;
+    let days = match (controls.mode.as_str(), controls.date.as_str()) {
+        ("weekly", _) => {
+            let days = controls.days.iter().filter_map(|day| DAYS.get(*day));
+            Vec::from_iter(days.map(|it| it.1)).join(", ")
+        }
+        ("monthly", LAST) => "Last day of the month".to_owned(),
+        ("monthly", date) => format!("Day {date} of the month"),
+        _ => "Every day".to_owned(),
+    };
+    Some(format!("{days} at {}", controls.time))
+}
+
+/// The time zone that a cron expression or an rrule names in its own text.
+fn zone_in(rule: &str) -> Option<String> {
+    let (_, rest) = rule.split_once("TZ=").or(rule.split_once("TZID="))?;
+    let zone = rest.split([' ', '\t', ':', ';']).next()?;
+    Some(zone.trim_matches('"').to_owned())
+}
+
 fn number(text: &str, max: u32) -> Option<u32> {
     let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|it| is_digits && *it <= max)
@@ -292,6 +314,14 @@ impl ActionContext<'_> {
             let before = self.text_before(field, sent).filter(is_same);
             let text = before.or(own.map(|(_, text)| text)).unwrap_or_default();
             sent.set(field.place, text);
+        }
+        if controls.builds_cron()
+            && !sent.is_set(ZONE)
+            && let Some(zone) = [CRON, "/rule/rrule"]
+                .into_iter()
+                .find_map(|place| zone_in(&at(&self.begin, place)?.parse::<String>().ok()?))
+        {
+            sent.set(ZONE, zone);
         }
         if sent.is_set(PARENTS) && !self.sends_rule(sent) {
             sent.set(ZONE, String::new());
@@ -385,6 +415,24 @@ mod tests {
         let interval = RuleControls::of(EVERY, "1h30m").unwrap();
         assert_eq!((&*interval.count, &*interval.unit), ("90", "m"));
         assert_eq!(rewritten(EVERY, "1s500ms"), None);
+    }
+
+    #[test]
+    fn a_rule_is_put_into_words_and_gives_its_own_zone() {
+        for (cron, words) in [
+            ("0 2 * * *", Some("Every day at 02:00")),
+            ("30 9 * * 6,0", Some("Sat, Sun at 09:30")),
+            ("0 2 L * *", Some("Last day of the month at 02:00")),
+            ("*/5 * * * *", None),
+        ] {
+            assert_eq!(cron_in_words(cron).as_deref(), words);
+        }
+        for rule in [
+            "CRON_TZ=Asia/Tokyo 0 2 * * *",
+            "DTSTART;TZID=Asia/Tokyo:20270101T020000\nRRULE:FREQ=DAILY",
+        ] {
+            assert_eq!(zone_in(rule).as_deref(), Some("Asia/Tokyo"));
+        }
     }
 
     #[test]

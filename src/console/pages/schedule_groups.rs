@@ -61,12 +61,17 @@ pub(super) async fn read(
     Ok(rows)
 }
 
-/// The URL of the schedule with this key, or of their list if several groups have the key.
+/// The URL of the schedule with this key, or of their list if several groups have the key. A group's name finds the group.
 pub(super) async fn find(visitor: &RequestContext, tenant: &str, key: &str) -> Option<String> {
     let (path, query) = (of_tenant(tenant, "schedules"), [("schedule_key", key)]);
     let page: Page<Schedule> = visitor.try_get(&path, &query).await?;
     match page.items.as_slice() {
-        [] => None,
+        [] => {
+            let (path, query) = (of_tenant(tenant, "schedule-groups"), [("prefix", key)]);
+            let groups: Page<ScheduleGroup> = visitor.try_get(&path, &query).await?;
+            let is_group = groups.items.iter().any(|it| it.schedule_group == key);
+            is_group.then(|| filtered_list(tenant, "schedule_group", key))
+        }
         [only] => Some(format!(
             "{}/{}",
             list_address(tenant, "schedules"),

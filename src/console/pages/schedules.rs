@@ -6,8 +6,8 @@ use punctual_api::reply::Reply;
 use punctual_validate::convert::command_job::{CRONTAB_LABEL, quotes_crontab_line};
 use punctual_wire::v1::{Execution, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
-    CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult,
-    ScheduleState,
+    CommandJob, Dialect, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview,
+    PreviewResult, ScheduleState,
 };
 
 use super::chain::{ChainDiagram, rule_in_short};
@@ -17,6 +17,7 @@ use super::outcomes::Outcomes;
 use super::problems::{HealthLookup, ProblemList, ProblemRow, ScheduleHealth};
 use super::schedule_groups::{self, GroupRow};
 use super::{PagedList, of_tenant, render};
+use crate::form::rule::cron_in_words;
 use crate::formatting::{Prose, StatusBadge, encoded};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
@@ -50,6 +51,12 @@ impl ScheduleRow {
     /// The key, if the schedule has one, because its id is then a hash.
     fn title(&self) -> &str {
         self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
+    }
+
+    fn rule_in_words(&self) -> Option<String> {
+        let rule = &self.schedule.rule;
+        let is_unix = rule.dialect.is_none_or(|it| it == Dialect::Unix);
+        cron_in_words(rule.cron.as_deref().filter(|_| is_unix)?)
     }
 
     /// The whole command, if the user may read it.

@@ -236,8 +236,11 @@ impl Redemption<'_> {
             invitation.has_issued_token = self.api.rights_of(&self.machine).is_some();
             let is_new_node = invitation.is_for_node() && !invitation.has_issued_token;
             invitation.node = is_new_node.then(|| self.unused_node_id());
-            self.update(&row, invitation, "a machine uses the invitation")
-                .await?;
+            let reason = match person {
+                Some(_) => "a person uses the invitation",
+                None => "a machine uses the invitation",
+            };
+            self.update(&row, invitation, reason).await?;
         }
         let (row, mut invitation) = self.find()?;
         let node = invitation.node;

@@ -146,12 +146,7 @@ async fn a_link_lasts_a_day_and_a_session_30_days_also_without_an_authority() {
 async fn revoking_or_rotating_a_person_ends_the_sessions_and_open_links() {
     for (method, target, body, status) in [
         ("DELETE", "/v1/tokens/ada", "", 204),
-        (
-            "POST",
-            "/v1/tokens/ada:rotate",
-            r#"{"keep_old": "0s"}"#,
-            201,
-        ),
+        ("POST", "/v1/tokens/ada:rotate", "{}", 201),
     ] {
         let (node, root) = cluster().await;
         let used = invite(&node, &root, &ada()).await;
@@ -160,7 +155,9 @@ async fn revoking_or_rotating_a_person_ends_the_sessions_and_open_links() {
             .await
             .must(200);
         let open = invite(&node, &root, &ada()).await;
-        ask(&node, &root, method, target, body).await.must(status);
+        let ended = ask(&node, &root, method, target, body).await;
+        assert_eq!(ended.body["secret"].as_str().unwrap_or_default(), "");
+        ended.must(status);
         // Inviting the same name again revives nothing.
         sign_in(&node, &invite(&node, &root, &ada()).await, 4)
             .await
