@@ -2132,7 +2132,7 @@ type Invitation struct {
 	ID string `json:"id"`
 
 	// The name of the invited person.
-	Person *string `json:"person"`
+	Person *string `json:"person,omitempty"`
 
 	// `node`, `host` or `person`.
 	Purpose string `json:"purpose"`
@@ -2199,7 +2199,7 @@ type JoinSettings struct {
 	Peers []string `json:"peers"`
 
 	// For a person: the name and permissions.
-	Person *Token `json:"person"`
+	Person *Token `json:"person,omitempty"`
 
 	// The time of the leader's system clock.
 	ServerTime *time.Time `json:"server_time"`
@@ -2704,7 +2704,7 @@ type NewInvitation struct {
 	Invitation Invitation `json:"invitation"`
 
 	// For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too.
-	Link *string `json:"link"`
+	Link *string `json:"link,omitempty"`
 
 	// The argument of `punctual join`.
 	Secret string `json:"secret"`
@@ -2937,7 +2937,7 @@ type OpenProblem struct {
 	Pending *bool `json:"pending,omitempty"`
 
 	// The schedule group, if the problem stands for all its schedules with the same cause and error.
-	ScheduleGroup *string `json:"schedule_group"`
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// Up to ten of the affected schedules.
 	Schedules []string `json:"schedules"`
@@ -3029,7 +3029,7 @@ type Operation struct {
 	MaxFailed int64 `json:"max_failed"`
 
 	// The schedule group that `update_schedules` sets.
-	NewScheduleGroup *string `json:"new_schedule_group"`
+	NewScheduleGroup *string `json:"new_schedule_group,omitempty"`
 
 	// The operation's id. `null` in a dry run.
 	Operation *string `json:"operation"`
@@ -3060,7 +3060,7 @@ type Operation struct {
 	ScanCursor *string `json:"scan_cursor,omitempty"`
 
 	// The schedule group to which the operation is limited.
-	ScheduleGroup *string `json:"schedule_group"`
+	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// The settings that `update_schedules` changes, except the jitter and the schedule group.
 	Set *ScheduleChanges `json:"set"`
@@ -5627,7 +5627,7 @@ type Token struct {
 	Payloads bool `json:"payloads"`
 
 	// `true` if the token stands for an invited person, whose sessions are derived from it.
-	Person *bool `json:"person"`
+	Person *bool `json:"person,omitempty"`
 
 	// External providers that the token can use in those collections, in the same format.
 	Providers []string `json:"providers,omitempty"`

@@ -1702,7 +1702,7 @@ export interface Invitation {
   /** The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation. */
   id: string;
   /** The name of the invited person. */
-  person: string | null;
+  person?: string | null;
   /** `node`, `host` or `person`. */
   purpose: string;
   /** The tenant of the invited host. */
@@ -1755,7 +1755,7 @@ export interface JoinSettings {
   /** For a node: the peer addresses of the running members. */
   peers: string[];
   /** For a person: the name and permissions. */
-  person: Token | null;
+  person?: Token | null;
   /** The time of the leader's system clock. */
   server_time: Instant | null;
   /** The URLs of the nodes. */
@@ -2172,7 +2172,7 @@ export interface NewInvitation {
   /** The invitation's name and purpose. */
   invitation: Invitation;
   /** For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too. */
-  link: string | null;
+  link?: string | null;
   /** The argument of `punctual join`. */
   secret: string;
 }
@@ -2354,7 +2354,7 @@ export interface OpenProblem {
   /** Whether the problem is so new that it may end by itself. Channels are notified only if it lasts. */
   pending?: boolean;
   /** The schedule group, if the problem stands for all its schedules with the same cause and error. */
-  schedule_group: string | null;
+  schedule_group?: string | null;
   /** Up to ten of the affected schedules. */
   schedules: string[];
   /** When it began, if that is known. */
@@ -2421,7 +2421,7 @@ export interface Operation {
   /** The operation pauses itself when more than this percentage of its executions fail their first attempt. */
   max_failed: number;
   /** The schedule group that `update_schedules` sets. */
-  new_schedule_group: string | null;
+  new_schedule_group?: string | null;
   /** The operation's id. `null` in a dry run. */
   operation: string | null;
   /** Who paused the operation, when and why. If it paused itself, `by` is `operation`. */
@@ -2444,7 +2444,7 @@ export interface Operation {
    */
   scan_cursor?: string | null;
   /** The schedule group to which the operation is limited. */
-  schedule_group: string | null;
+  schedule_group?: string | null;
   /** The settings that `update_schedules` changes, except the jitter and the schedule group. */
   set: ScheduleChanges | null;
   /** The operation's state. */
@@ -4478,7 +4478,7 @@ export interface Token {
   /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
   /** `true` if the token stands for an invited person, whose sessions are derived from it. */
-  person: boolean | null;
+  person?: boolean | null;
   /** External providers that the token can use in those collections, in the same format. */
   providers?: string[] | null;
   /** Queues that the token can access, in the same format as `tenants`; `null` means all. */

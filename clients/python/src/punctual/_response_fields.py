@@ -25,7 +25,7 @@ RESPONSE_FIELDS = {
     "PUT /v1/feed": "enabled retention {}",
     "GET /v1/forecast": "busiest examined minutes",
     "GET /v1/invitations": "items next_cursor",
-    "POST /v1/invitations": "invitation link secret",
+    "POST /v1/invitations": "invitation secret",
     "POST /v1/invitations:redeem": "authority cluster_name http_calls",
     "GET /v1/kinds": "items next_cursor",
     "GET /v1/kinds/*/brake": "max_failed mode notify probe_every ramp warnings window {}",

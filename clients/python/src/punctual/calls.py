@@ -1681,7 +1681,7 @@ class Invitation(TypedDict):
     """The name of the invited host."""
     id: str
     """The name in the audit log. `DELETE /v1/tokens/{token}` with this name revokes the invitation."""
-    person: str | None
+    person: NotRequired[str | None]
     """The name of the invited person."""
     purpose: str
     """`node`, `host` or `person`."""
@@ -1736,7 +1736,7 @@ class JoinSettings(TypedDict):
     """For a node, except in a check: its `node_id`."""
     peers: list[str]
     """For a node: the peer addresses of the running members."""
-    person: Token | None
+    person: NotRequired[Token | None]
     """For a person: the name and permissions."""
     server_time: Instant | None
     """The time of the leader's system clock."""
@@ -2148,7 +2148,7 @@ class NewInvitation(TypedDict):
 
     invitation: Invitation
     """The invitation's name and purpose."""
-    link: str | None
+    link: NotRequired[str | None]
     """For a person: the link that signs a browser in. It contains the secret, and `punctual join` accepts it too."""
     secret: str
     """The argument of `punctual join`."""
@@ -2336,7 +2336,7 @@ class OpenProblem(TypedDict):
     """The kind of thing that `name` names."""
     pending: NotRequired[bool]
     """Whether the problem is so new that it may end by itself. Channels are notified only if it lasts."""
-    schedule_group: str | None
+    schedule_group: NotRequired[str | None]
     """The schedule group, if the problem stands for all its schedules with the same cause and error."""
     schedules: list[str]
     """Up to ten of the affected schedules."""
@@ -2384,7 +2384,7 @@ Operation = TypedDict("Operation", {
     "managed": "NotRequired[int | None]",
     "matched": "int",
     "max_failed": "int",
-    "new_schedule_group": "str | None",
+    "new_schedule_group": "NotRequired[str | None]",
     "operation": "str | None",
     "paused": "Paused | None",
     "ramp": "Span | None",
@@ -2394,7 +2394,7 @@ Operation = TypedDict("Operation", {
     "refused": "int",
     "sample": "list[str]",
     "scan_cursor": "NotRequired[str | None]",
-    "schedule_group": "str | None",
+    "schedule_group": "NotRequired[str | None]",
     "set": "ScheduleChanges | None",
     "state": "OperationState",
     "tenant": "str",
@@ -4484,7 +4484,7 @@ class Token(TypedDict):
     """The token that this one was derived from. This token ends when its parent does."""
     payloads: bool
     """Whether the token can read payloads, results, progress and errors."""
-    person: bool | None
+    person: NotRequired[bool | None]
     """`true` if the token stands for an invited person, whose sessions are derived from it."""
     providers: NotRequired[list[str] | None]
     """External providers that the token can use in those collections, in the same format."""
