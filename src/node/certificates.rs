@@ -35,7 +35,10 @@ impl Certificates {
         Self::with_console(config, console)
     }
 
-    fn with_console(config: &ServeConfig, console: Option<Arc<Tls>>) -> Result<Self, BadSetting> {
+    pub(super) fn with_console(
+        config: &ServeConfig,
+        console: Option<Arc<Tls>>,
+    ) -> Result<Self, BadSetting> {
         if let Some(path) = &config.authority_file {
             return Self::sign(config, path, console)
                 .map_err(|why| BadSetting::of_key("authority_file", why));

@@ -214,17 +214,24 @@ fn run_node(
 pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
     let token = TokenFile::read(config).err();
     let token = token.map(|why| BadSetting::of_key("admin_token_file", why));
-    let shown = Certificates::open(config).err();
+    let shown = Certificates::with_console(config, None).err();
     let issuers = punctual_oidc::Sso::new(&config.oidc).err();
     let issuers = issuers.map(|(key, why)| BadSetting::of_key(key, why));
     token.into_iter().chain(shown).chain(issuers).collect()
 }
 
-/// Returns a warning for each configured certificate that expires soon, or that clients would reject.
+/// Returns a warning for each configured certificate that expires soon, that clients would reject, or that the node would
+/// leave out.
 #[must_use]
 pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String> {
-    let all = Certificates::open(config).map_or(Vec::new(), |opened| opened.all());
-    all.iter().flat_map(|tls| tls.warnings(now)).collect()
+    match Certificates::open(config) {
+        Ok(opened) => opened
+            .all()
+            .iter()
+            .flat_map(|tls| tls.warnings(now))
+            .collect(),
+        Err(wrong) => vec![wrong.message],
+    }
 }
 
 fn runtime(name: &'static str, threads: usize) -> Result<tokio::runtime::Runtime, NodeError> {
