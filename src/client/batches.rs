@@ -189,7 +189,7 @@ impl V1<'_> {
         let call = Client::with_body(Method::Post, path, &Items { items })?
             .query("batch", Some(batch))
             .query("added_by", added_by);
-        let results: Answer<SubmitBatchResult> = self.client.call(call).await?;
+        let results: Answer<SubmitBatchResult> = self.client.call_in_order(call).await?;
         let is_whole = results.value.items.len() == items.len();
         let results = results.require(is_whole, "a result for each item")?;
         if !self.client.enqueue_hooks.is_empty() {

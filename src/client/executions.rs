@@ -108,7 +108,9 @@ impl V1<'_> {
     /// Submits a job. `body` is a [`punctual_wire::SubmitExecution`] or JSON of that form. With `dry_run`, nothing is
     /// stored, and the response shows what would happen.
     ///
-    /// Concurrent submissions of a client and its clones share batch requests; a lone one is sent at once.
+    /// Concurrent submissions of a client and its clones share batch requests; a lone one is sent at once. Submissions
+    /// to one [sequence](punctual_wire::SubmitExecution::with_sequence) are sent one at a time, in the order in which
+    /// their futures were first polled.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request`, naming each invalid field; 409 `id_conflict` or `unique_key_held`,
@@ -127,7 +129,7 @@ impl V1<'_> {
 
     async fn submit(self, mut call: Call) -> Result<Answer<Execution>, Error> {
         call.is_batchable = true;
-        let made: Answer<Execution> = self.client.call(call).await?;
+        let made: Answer<Execution> = self.client.call_in_order(call).await?;
         let has_id = !made.value.execution_id.is_empty();
         made.require(has_id, "an execution id")
     }
@@ -142,14 +144,32 @@ impl V1<'_> {
         body: &B,
         dry_run: bool,
     ) -> Result<Answer<Execution>, Error> {
+        self.submit_latest_within(body, None, dry_run).await
+    }
+
+    /// Like [`V1::submit_latest`], where each submission restarts the `delay`. With `max_wait`, the job is due no later than
+    /// this after the first submission that it replaces.
+    ///
+    /// # Errors
+    /// As [`V1::submit_execution`].
+    pub async fn submit_latest_within<B: Serialize + ?Sized + Sync>(
+        self,
+        body: &B,
+        max_wait: Option<Duration>,
+        dry_run: bool,
+    ) -> Result<Answer<Execution>, Error> {
         let call = Client::with_body(Method::Post, self.client.tenant_path("executions"), body)?;
-        let call = call.query("keep_latest", Some(true));
+        let max_wait = max_wait.map(|wait| format!("{}ms", wait.as_millis()));
+        let call = call
+            .query("keep_latest", Some(true))
+            .query("max_wait", max_wait);
         self.client
             .call(call.query("dry_run", dry_run.then_some(true)))
             .await
     }
 
     /// Submits up to 1,000 executions. Each is accepted or rejected on its own, and the results are in the same order.
+    /// After a rejected item, the later items of its sequence are rejected with `sequence_gap`.
     ///
     /// # Errors
     /// [`Error::Problem`] when the whole request is rejected. A rejected item has its error in its own result.
@@ -159,7 +179,7 @@ impl V1<'_> {
     ) -> Result<Answer<SubmitBatchResult>, Error> {
         let path = self.client.tenant_path("executions:batch");
         let call = Client::with_body(Method::Post, path, &Items { items })?;
-        let results: Answer<SubmitBatchResult> = self.client.call(call).await?;
+        let results: Answer<SubmitBatchResult> = self.client.call_in_order(call).await?;
         let is_whole = results.value.items.len() == items.len();
         results.require(is_whole, "a result for each item")
     }
@@ -203,6 +223,25 @@ impl V1<'_> {
         filter: &ExecutionFilter,
         contains: Option<&str>,
     ) -> Result<Answer<Page<Execution>>, Error> {
+        self.client.call(self.list_call(filter, contains)).await
+    }
+
+    /// [`V1::search_executions`], limited to one sequence: first the dead letter that holds it, if there is one, and then its
+    /// unfinished jobs in the order in which they will run.
+    ///
+    /// # Errors
+    /// As [`V1::list_executions`].
+    pub async fn list_sequence(
+        self,
+        key: &str,
+        filter: &ExecutionFilter,
+        contains: Option<&str>,
+    ) -> Result<Answer<Page<Execution>>, Error> {
+        let call = self.list_call(filter, contains);
+        self.client.call(call.query("sequence", Some(key))).await
+    }
+
+    fn list_call(self, filter: &ExecutionFilter, contains: Option<&str>) -> Call {
         let call = filter
             .list
             .page_request(self.client.tenant_path("executions"));
@@ -215,9 +254,7 @@ impl V1<'_> {
             .query("finished_to", filter.finished_to)
             .query("prefix", filter.prefix.as_deref());
         let call = call.query("operation", filter.operation.as_deref());
-        self.client
-            .call(call.query("group", filter.group.as_deref()))
-            .await
+        call.query("group", filter.group.as_deref())
     }
 
     /// Runs a dead letter again, as a new execution. If it was already replayed, this returns the earlier replay,

@@ -77,6 +77,7 @@ mod request;
 mod retry;
 mod scan_request;
 mod schedules;
+mod sequences;
 mod servers;
 mod sso;
 pub mod task;
@@ -164,6 +165,8 @@ pub struct Client {
     has_long_retries: bool,
     /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
+    /// Keeps submissions to a sequence in order. It is `None` in the clone that submits for a call whose turn has come.
+    sequences: Option<Arc<sequences::Sequences>>,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::LeaderTracker>>,
     epoch: Arc<epoch::WriteEpoch>,
@@ -225,6 +228,7 @@ impl Client {
             options,
             forces: false,
             batcher: Some(Arc::default()),
+            sequences: Some(Arc::default()),
             leader: None,
             epoch: epoch::WriteEpoch::new(None),
             unknown: Arc::default(),

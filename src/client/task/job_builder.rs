@@ -1,6 +1,6 @@
 //! Provides the builder that sets the options of a single job and submits it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 
 use super::JobHandle;
 use crate::{Client, Error};
+use punctual_wire::v1::Execution;
 use punctual_wire::{
-    Execution, Json, KeyLimits, OnConflict, Problem, RunIf, Span, SubmitExecution, Unique,
+    Json, KeyLimits, OnConflict, OnFailure, Problem, RunIf, Sequence, Span, SubmitExecution, Unique,
 };
 
 const CACHED_KEYS_MAX: usize = 10_000;
@@ -32,6 +33,11 @@ pub struct NewJob<R> {
     /// `configure` uses the server's default conflict policy instead.
     returns_existing: bool,
     on_conflict: Option<OnConflict>,
+    /// Added to `body` last, because `configure` could overwrite it there.
+    sequence: Option<String>,
+    on_failure: Option<OnFailure>,
+    keeps_latest: bool,
+    max_wait: Option<Duration>,
     result: PhantomData<fn() -> R>,
 }
 
@@ -47,6 +53,10 @@ impl<R> NewJob<R> {
             key_limit,
             returns_existing: false,
             on_conflict: None,
+            sequence: None,
+            on_failure: None,
+            keeps_latest: false,
+            max_wait: None,
             result: PhantomData,
         }
     }
@@ -106,6 +116,34 @@ impl<R> NewJob<R> {
         self
     }
 
+    /// Replaces a waiting job that has the same unique key. With a `delay`, this debounces: each job restarts the delay.
+    pub const fn keep_latest(mut self) -> Self {
+        self.keeps_latest = true;
+        self
+    }
+
+    /// With [`NewJob::keep_latest`], makes the job due no later than this after the first job that it replaces.
+    pub const fn max_wait(mut self, time: Duration) -> Self {
+        self.max_wait = Some(time);
+        self
+    }
+
+    /// Starts the job only after all earlier jobs of the sequence with this key have ended.
+    ///
+    /// A client and its clones submit the jobs of a sequence in the order in which their `enqueue` futures are first polled.
+    /// `join_all` polls in list order, but spawned tasks start in any order. A future that has been polled delays the later
+    /// ones until it completes or is dropped.
+    pub fn sequence(mut self, key: impl Into<String>) -> Self {
+        self.sequence = Some(key.into());
+        self
+    }
+
+    /// Sets whether the job's sequence holds (the default) or continues if the job fails permanently.
+    pub const fn sequence_on_failure(mut self, policy: OnFailure) -> Self {
+        self.on_failure = Some(policy);
+        self
+    }
+
     /// Sets any other field of the submission, such as `labels` or `priority`.
     pub fn configure(mut self, change: impl FnOnce(&mut SubmitExecution)) -> Self {
         change(&mut self.body);
@@ -123,7 +161,18 @@ impl<R> NewJob<R> {
                     .into(),
             ));
         }
+        if self.keeps_latest || self.max_wait.is_some() {
+            return Err(Error::Settings(
+                "a submission cannot store keep_latest or max_wait; use enqueue instead".into(),
+            ));
+        }
         self.body.payload = self.payload?;
+        // A policy without a key has no effect, as in the other libraries.
+        if let Some(key) = self.sequence {
+            let mut sequence = Sequence::new(key);
+            sequence.on_failure = self.on_failure;
+            self.body = self.body.with_sequence(&sequence);
+        }
         let default = self.returns_existing.then_some(OnConflict::ReturnExisting);
         match &mut self.body.unique {
             Some(unique) => {
@@ -164,9 +213,43 @@ impl<R> NewJob<R> {
     /// [`Error::Settings`] when the arguments would not arrive intact; [`Error::Problem`] with the code `unique_key_held` when a
     /// job of another task has the unique key; otherwise as [`Client::submit_execution`].
     pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
+        // The job takes its place before it stores its key limit, because later jobs could overtake it meanwhile.
+        let key = self.sequence.as_deref().or(self.body.sequence_key());
+        let keys = BTreeSet::from_iter(key.map(str::to_owned));
+        let turn = client.wait_for_turn(keys).await?;
+        let sender = turn.as_ref().map_or(client, |(_, sender)| sender.as_ref());
+        Ok(JobHandle {
+            id: self.submit(sender).await?,
+            client: client.clone(),
+            result: PhantomData,
+        })
+    }
+
+    async fn submit(mut self, client: &Client) -> Result<String, Error> {
         let chosen = self
             .on_conflict
             .or_else(|| self.body.unique.as_ref()?.on_conflict);
+        let (keeps_latest, max_wait) =
+            (std::mem::take(&mut self.keeps_latest), self.max_wait.take());
+        if max_wait.is_some() && !keeps_latest {
+            return Err(Error::Settings(
+                "max_wait needs keep_latest; set keep_latest".into(),
+            ));
+        }
+        if keeps_latest {
+            if self.body.unique.is_none() {
+                return Err(Error::Settings(
+                    "keep_latest needs a unique key; set unique_key".into(),
+                ));
+            }
+            if chosen.is_some_and(|it| it != OnConflict::BufferOne) {
+                return Err(Error::Settings(
+                    "keep_latest decides what happens to a duplicate; omit on_conflict".into(),
+                ));
+            }
+            self.on_conflict = Some(OnConflict::BufferOne);
+            self.returns_existing = false;
+        }
         let checks_holder = self.returns_existing && chosen.is_none();
         let body = self.prepare(client).await?;
         let id = match &body.unique {
@@ -175,11 +258,19 @@ impl<R> NewJob<R> {
                 call_hooks(client, &id, &body);
                 id
             }
-            _ if !checks_holder && client.enqueue_hooks.is_empty() => {
+            _ if !keeps_latest && !checks_holder && client.enqueue_hooks.is_empty() => {
                 client.submit_for_id(&body).await?
             }
             unique => {
-                let answer = client.submit_execution(&body, false).await?;
+                let answer = match keeps_latest {
+                    true => {
+                        client
+                            .v1()
+                            .submit_latest_within(&body, max_wait, false)
+                            .await?
+                    }
+                    false => client.v1().submit_execution(&body, false).await?,
+                };
                 if let Some(unique) = unique.as_ref().filter(|_| checks_holder) {
                     check_holder(&answer.value, &body, &unique.key)?;
                 }
@@ -189,11 +280,7 @@ impl<R> NewJob<R> {
                 answer.value.execution_id
             }
         };
-        Ok(JobHandle {
-            client: client.clone(),
-            id,
-            result: PhantomData,
-        })
+        Ok(id)
     }
 }
 

@@ -168,3 +168,35 @@ async fn the_enqueue_hook_gets_the_new_members_of_a_batch() {
     client.add_to_batch("b", &jobs, None).await.unwrap();
     assert_eq!(Vec::from_iter(seen.try_iter()), ["new 3"]);
 }
+
+#[test]
+fn a_sequence_survives_later_changes_to_the_required_labels() {
+    let job = INVOICE
+        .with(&1)
+        .sequence("account:42")
+        .sequence_on_failure(wire::OnFailure::Continue)
+        .configure(|body| body.requires = Some([("gpu".into(), "yes".into())].into()));
+    let sent = serde_json::to_value(job.into_submission().unwrap()).unwrap();
+    let sequence = json!({"key": "account:42", "on_failure": "continue"});
+    assert_eq!(sent["sequence"], sequence);
+    assert_eq!(sent["requires"], json!({"gpu": "yes"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn debouncing_sends_its_longest_wait_and_rejects_incomplete_options() {
+    let (client, script) = client("a:1", [created_response()]);
+    let job = || INVOICE.with(&1).delay(SECOND).max_wait(SECOND * 60);
+    let whole = || job().unique_key("k").keep_latest();
+    whole().enqueue(&client).await.unwrap();
+    assert!(urls(&script)[0].ends_with("/executions?keep_latest=true&max_wait=60000ms"));
+    assert_eq!(body(&script, 0)["unique"]["on_conflict"], "buffer_one");
+    for (job, fix) in [
+        (job().unique_key("k"), "set keep_latest"),
+        (job().keep_latest(), "set unique_key"),
+        (whole().on_conflict(OnConflict::Reject), "omit on_conflict"),
+    ] {
+        let error = job.enqueue(&client).await.err().unwrap().to_string();
+        assert!(error.contains(fix), "{error}");
+    }
+    assert!(whole().into_submission().is_err());
+}
