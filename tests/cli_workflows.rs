@@ -449,3 +449,22 @@ fn a_schedule_shows_its_jitter() {
         punctual schedule get spread | grep '^jitter  *50s$'",
     );
 }
+
+#[test]
+fn a_file_of_jobs_is_listed_and_explained_in_the_order_of_its_sequence() {
+    let node = Node::start();
+    node.assert_prints(
+        r#"
+        printf '{"execution_id": "event-%s"}\n' 8 9 10 11 |
+            punctual execution submit --kind apply --sequence account:42 --lines -
+        punctual execution submit --kind apply --id event-other --sequence account:43
+        punctual execution list --sequence account:42 | grep -o '^event-[a-z0-9]*' | paste -sd ' ' -
+        "#,
+        "\nevent-8 event-9 event-10 event-11\n",
+    );
+    node.assert_prints("punctual execution explain event-11", "event-8");
+    node.assert_prints(
+        "punctual execution get event-11",
+        "account:42 (on failure: hold)",
+    );
+}

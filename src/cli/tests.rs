@@ -20,6 +20,7 @@ mod limits_and_pauses;
 mod problems;
 mod reference;
 mod schedules;
+mod sequences;
 mod tokens;
 
 /// An HTTP server that sends scripted responses in order, and records the requests.

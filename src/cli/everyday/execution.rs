@@ -13,12 +13,13 @@ use self::show::show;
 use crate::args::span;
 use crate::everyday::dead_letters;
 use crate::everyday::explain;
+use crate::everyday::job_lines::{self, LinesArgs};
 use crate::everyday::logs;
 use crate::everyday::retry;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_client::{Answer, Client};
+use punctual_client::{Answer, Client, ExecutionFilter};
 use punctual_wire::v1::Execution;
 use punctual_wire::{
     Cancel, CancelMode, Cancelled, DeadLetterChoice, ExecutionState, Instant, Replay, Reschedule,
@@ -110,24 +111,37 @@ pub(crate) enum ExecutionCommand {
 
 /// The arguments of `punctual execution submit`.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "command", "argv", "file", "post", "get", "call"]))]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "command", "argv", "file", "post", "get", "call", "lines"]))]
 #[command(after_help = "\
 Examples:
   punctual execution submit --kind mail --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual execution submit --kind report --queue reports --delay 2h --unique-key monthly
+  punctual execution submit --kind apply --sequence account:42 --payload-lines events.jsonl
   punctual execution submit --post https://example.com/hook --body '{\"a\": 1}' --wait")]
 pub(crate) struct SubmitArgs {
     #[command(flatten)]
     job: JobArgs,
+    #[command(flatten)]
+    input: LinesArgs,
+    /// Start only after all earlier executions with this sequence key have ended.
+    #[arg(long, value_name = "KEY")]
+    sequence: Option<String>,
+    /// What the sequence does if this job fails permanently: hold (default) until it is replayed or discarded, or continue.
+    #[arg(long, value_name = "POLICY", requires = "sequence")]
+    on_failure: Option<String>,
     /// If an execution with the same unique key is still waiting, replace it. If one is running, run after it.
-    #[arg(long, requires = "unique_key", conflicts_with = "on_conflict")]
+    #[arg(long, requires = "unique_key", conflicts_with_all = ["on_conflict", "lines", "payload_lines"])]
     keep_latest: bool,
+    /// With --keep-latest, each submission restarts the --delay. Postpone the job at most this long after the first one.
+    #[arg(long, value_name = "DURATION", requires = "keep_latest", value_parser = span,
+          conflicts_with_all = ["on_conflict", "lines", "payload_lines"])]
+    max_wait: Option<Duration>,
     /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
-          default_missing_value = WAIT, value_parser = span)]
+          default_missing_value = WAIT, value_parser = span, conflicts_with_all = ["lines", "payload_lines"])]
     wait: Option<Duration>,
     /// Show what would change without changing it.
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long, conflicts_with_all = ["wait", "lines", "payload_lines"])]
     dry_run: bool,
 }
 
@@ -203,7 +217,31 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
             .or(answer.value.waiting_for);
     }
     output.response(&answer, |e| show(e, output));
+    if !output.is_json() && holds_its_sequence(&answer.value, client).await {
+        output.note(&format!(
+            "this dead letter holds its sequence; to continue, run `punctual execution replay {execution}` or \
+             `punctual execution discard {execution}`"
+        ));
+    }
     Ok(Code::Ok)
+}
+
+/// The dead letter that holds a sequence comes first in its list.
+async fn holds_its_sequence(execution: &Execution, client: &Client) -> bool {
+    let (Some(sequence), ExecutionState::DeadLettered) = (&execution.sequence, execution.state)
+    else {
+        return false;
+    };
+    let mut filter = ExecutionFilter::default();
+    filter.list.page_size = Some(1);
+    let page = client
+        .v1()
+        .list_sequence(&sequence.key, &filter, None)
+        .await;
+    page.is_ok_and(|page| {
+        let first = page.value.items.first();
+        first.is_some_and(|first| first.execution_id == execution.execution_id)
+    })
 }
 
 async fn cancel(
@@ -282,9 +320,20 @@ async fn discard(
 }
 
 async fn submit(submit: SubmitArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
-    let body = submit.job.body()?;
+    let mut body = submit.job.body()?;
+    body.set_in("sequence", "key", submit.sequence);
+    body.set_in("sequence", "on_failure", submit.on_failure);
+    if submit.input.is_given() {
+        let jobs = submit.input.jobs(&body)?;
+        return job_lines::send(&jobs, None, None, client, output).await;
+    }
     let answer = match submit.keep_latest {
-        true => client.v1().submit_latest(&body, submit.dry_run).await?,
+        true => {
+            client
+                .v1()
+                .submit_latest_within(&body, submit.max_wait, submit.dry_run)
+                .await?
+        }
         false => client.v1().submit_execution(&body, submit.dry_run).await?,
     };
     crate::flags::http_job::show_warnings(&answer, output);

@@ -6,6 +6,7 @@ pub(crate) mod compare;
 pub(crate) mod dead_letters;
 pub(crate) mod execution;
 pub(crate) mod explain;
+pub(crate) mod job_lines;
 pub(crate) mod logs;
 pub(crate) mod preview;
 pub(crate) mod problem;

@@ -35,9 +35,16 @@ const GROUPS: &[(&str, &str)] = &[
         "Concurrency and placement",
         "overlap concurrency-key key-slots priority requires prefers prefers-wait",
     ),
-    ("Duplicates", "id unique-key on-conflict keep-latest"),
+    (
+        "Duplicates",
+        "id unique-key on-conflict keep-latest max-wait",
+    ),
     ("Notifications", ""),
-    ("After other jobs", "after run-if otherwise"),
+    (
+        "After other jobs",
+        "after run-if otherwise sequence on-failure",
+    ),
+    ("Many jobs", "lines payload-lines"),
     ("After other schedules", ""),
     ("On every host", ""),
     (

@@ -17,6 +17,9 @@ pub(crate) struct ListExecutionsArgs {
     /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,
+    /// List this sequence in order: the dead letter that holds it, if any, and then its unfinished executions.
+    #[arg(long, value_name = "KEY")]
+    sequence: Option<String>,
     /// Only dead letters in this group, as shown by `execution dead-letters`.
     #[arg(long)]
     group: Option<String>,
@@ -60,7 +63,13 @@ pub(super) async fn run(
             list: list.list.filter(size, cursor),
         };
         let contains = list.list.contains.as_deref();
-        async move { client.v1().search_executions(&filter, contains).await }
+        let sequence = list.sequence.as_deref();
+        async move {
+            match sequence {
+                Some(key) => client.v1().list_sequence(key, &filter, contains).await,
+                None => client.v1().search_executions(&filter, contains).await,
+            }
+        }
     };
     let headings = [
         "EXECUTION",

@@ -16,6 +16,10 @@ pub(super) fn show(e: &Execution, output: &Output) {
             c.reason.as_deref().unwrap_or_default()
         )
     });
+    let sequence = e.sequence.as_ref().map(|it| {
+        let policy = it.on_failure.unwrap_or_default();
+        format!("{} (on failure: {})", it.key, policy.as_str())
+    });
     output.record(&[
         ("execution", e.execution_id.clone()),
         ("state", e.state.as_str().to_owned()),
@@ -34,6 +38,7 @@ pub(super) fn show(e: &Execution, output: &Output) {
         ("queue", e.queue.clone()),
         ("payload", e.payload.as_ref().map(brief).unwrap_or_default()),
         ("after", e.after.join(", ")),
+        ("sequence", sequence.unwrap_or_default()),
         ("nominal", format_time(e.nominal_at)),
         ("due", format_time(e.due_at)),
         ("started", format_time(e.started_at)),
