@@ -26,6 +26,7 @@ mod queues;
 mod schedule_groups;
 mod schedules;
 mod search;
+mod sequence;
 mod versions;
 
 use askama::Template;

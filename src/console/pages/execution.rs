@@ -7,6 +7,7 @@ use punctual_wire::{Attempt, CommandJob, ExecutionState, Explanation, Json};
 use serde_json::Value;
 
 use super::log::LogFragment;
+use super::sequence::{HeldSequence, awaited_turn};
 use super::{of_tenant, render};
 use crate::formatting::{StatusBadge, encoded, measured};
 use crate::job_report::JobReport;
@@ -19,6 +20,9 @@ struct ExecutionPage<'a> {
     f: &'a Layout,
     it: Execution,
     explained: Option<Explanation>,
+    held: Option<HeldSequence>,
+    /// The execution that this one waits for in its sequence.
+    blocker: Option<String>,
     progress: Option<Progress>,
     /// `None` if the page has no log; otherwise the log, or why it cannot be read.
     log: Option<Result<LogFragment, String>>,
@@ -34,9 +38,18 @@ pub(super) async fn page(
 ) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
     let it: Execution = visitor.get(&path, &[]).await?;
-    let explained = match it.state.is_final() {
+    let explained: Option<Explanation> = match it.state.is_final() {
         true => None,
         false => visitor.try_get(&format!("{path}:explain"), &[]).await,
+    };
+    let turn = explained.as_ref().and_then(awaited_turn);
+    let blocker = turn.and_then(|gate| gate.blockers.first().cloned());
+    let waits_for_turn = turn.is_some();
+    let held = match &it.sequence {
+        Some(sequence) if waits_for_turn || it.state == ExecutionState::DeadLettered => {
+            HeldSequence::of(visitor, tenant, &sequence.key).await
+        }
+        _ => None,
     };
     // A token that may not read payloads gets `View::Basic`, and may not read logs either. Requesting the log anyway
     // would add a denial to the audit log.
@@ -57,10 +70,17 @@ pub(super) async fn page(
     let frame = Layout::new(visitor, "Executions", format!("{name} · {id}")).await;
     render(&ExecutionPage {
         f: &frame.every(if it.state.is_final() { 0 } else { 5 }),
-        actions: actions(visitor, it.state, [("tenant", tenant), ("execution", id)]),
+        actions: actions(
+            visitor,
+            it.state,
+            waits_for_turn,
+            [("tenant", tenant), ("execution", id)],
+        ),
         progress: Progress::of(&it.progress).filter(|_| it.state != ExecutionState::Succeeded),
         it,
         explained,
+        held,
+        blocker,
         log,
         attempt: visitor.param("attempt").unwrap_or_default(),
     })
@@ -69,10 +89,12 @@ pub(super) async fn page(
 fn actions(
     visitor: &RequestContext,
     state: ExecutionState,
+    waits_for_turn: bool,
     named: [(&str, &str); 2],
 ) -> Vec<Button> {
     let button = |call| visitor.button(call, &named);
     match state {
+        _ if waits_for_turn => vec![button("cancelExecution").named("Cancel the job")],
         ExecutionState::Waiting | ExecutionState::BackingOff => vec![
             button("retryExecutionNow"),
             button("rescheduleExecution"),

@@ -6,6 +6,7 @@ use punctual_base::time::{Timestamp, duration};
 use punctual_wire::v1::Execution;
 
 use super::cross_tenant::{self, TenantRows};
+use super::sequence::HeldSequence;
 use super::{PagedList, render};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
@@ -13,7 +14,7 @@ use crate::visitor::{PageError, RequestContext};
 
 const TIME: &str = "24h or 2027-03-01 09:00";
 /// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
-const FILTERS: [(&str, &str, &str); 11] = [
+const FILTERS: [(&str, &str, &str); 12] = [
     ("contains", "Name or id contains", "any"),
     ("label", "Label", "customer=42"),
     ("schedule", "Schedule", "any"),
@@ -25,6 +26,7 @@ const FILTERS: [(&str, &str, &str); 11] = [
     ("finished_to", "Finished before", ""),
     ("prefix", "Id starts with", ""),
     ("operation", "Created by operation", ""),
+    ("sequence", "Sequence", ""),
 ];
 /// The list shows the deliveries of notifications only with one of these parameters.
 const ASKS_FOR_NOTIFICATIONS: [&str; 5] = ["notifications", "label", "kind", "prefix", "operation"];
@@ -49,6 +51,8 @@ struct ExecutionListPage<'a> {
     f: &'a Layout,
     list: PagedList<TenantRows<Execution>>,
     invalid: Option<String>,
+    is_sequence: bool,
+    held: Option<HeldSequence>,
     state: &'a str,
     notifications: &'a str,
     states: Vec<(&'a str, &'a str)>,
@@ -64,7 +68,11 @@ struct ExecutionListPage<'a> {
 pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let param = |name| visitor.param(name).unwrap_or_default();
     let names = FILTERS.iter().map(|(name, ..)| *name).chain(["state"]);
-    let values = names.filter_map(|name| Some((name, visitor.param(name)?.trim())));
+    let values = names.filter_map(|name| match name {
+        // Spaces can be part of a key.
+        "sequence" => Some((name, visitor.param(name)?)),
+        _ => Some((name, visitor.param(name)?.trim())),
+    });
     let values: Vec<_> = values
         .map(
             |(name, text)| match name.ends_with("_from") || name.ends_with("_to") {
@@ -93,6 +101,11 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     let filters = FILTERS
         .iter()
         .map(|(name, label, example)| (*name, *label, *example, param(name)));
+    let sequence = param("sequence");
+    let held = match tenant.is_empty() || sequence.is_empty() {
+        true => None,
+        false => HeldSequence::of(visitor, tenant, sequence).await,
+    };
     let f = &Layout::new(visitor, "Executions", "Executions")
         .await
         .for_list();
@@ -102,6 +115,8 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         selection: visitor.selection_address(),
         list,
         invalid,
+        is_sequence: !sequence.is_empty(),
+        held,
         state,
         states,
         filters: filters
@@ -140,7 +155,7 @@ fn cancel_all(visitor: &RequestContext, tenant: &str, query: &[(&str, &str)]) ->
     let mut places = Vec::new();
     for (name, value) in query {
         match *name {
-            "finished_from" | "finished_to" | "prefix" | "contains" => return None,
+            "finished_from" | "finished_to" | "prefix" | "contains" | "sequence" => return None,
             "state" if !value.split(',').all(is_open) => return None,
             _ => places.push(format!("/filter/{name}")),
         }
