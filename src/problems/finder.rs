@@ -20,6 +20,7 @@ mod jobs;
 mod pauses;
 mod provider_steps;
 mod recent_failures;
+mod sequences;
 
 pub use failed_jobs::{CountedJobs, Described, OnlyCounted};
 pub(crate) use groups::GroupPart;
@@ -168,6 +169,7 @@ impl<'a> Finder<'a> {
             self.indexed_work(tenant)?;
             self.suspect_groups(tenant)?;
             self.failed_jobs(tenant)?;
+            self.held_sequences(tenant)?;
             self.suspect_pauses(tenant)?;
         }
         self.untracked_dead_letters()?;

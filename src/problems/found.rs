@@ -231,7 +231,9 @@ impl FoundProblem {
 
     /// Converts to the overview's form, which keeps the objects and conditions that released clients know.
     pub fn into_concern(self) -> Concern {
-        use ProblemCause::{Failed, Hung, Late, Paused, PausedItself, Postponed, Retrying};
+        use ProblemCause::{
+            Failed, Hung, Late, Paused, PausedItself, Postponed, Retrying, SequenceHeld,
+        };
         let cause = self.cause();
         let it = self.shown;
         let (object, id, condition) = match (it.object, cause, self.error_group) {
@@ -239,7 +241,9 @@ impl FoundProblem {
                 (About::DeadLetters, group_name(group), Failed.as_str())
             }
             (object, Some(Paused | PausedItself), _) => (object, it.name, Paused.as_str()),
-            (About::Queue, cause, _) if !matches!(cause, Some(Retrying | Hung | Postponed)) => {
+            (About::Queue, cause, _)
+                if !matches!(cause, Some(Retrying | Hung | Postponed | SequenceHeld)) =>
+            {
                 (About::Queue, it.name, Late.as_str())
             }
             (About::Schedule, ..) if it.name.is_empty() => {

@@ -73,6 +73,15 @@ pub enum NextStep {
     ReplayOrDiscard {
         may_have_expired: bool,
     },
+    /// Replay the dead letter that holds a sequence.
+    ReplayHolder(ExecutionId),
+    /// Replay a queue's dead letters with one error, because they hold sequences.
+    ReplayHolders {
+        queue: String,
+        error_group: u64,
+    },
+    /// End the holds of dead letters that retention has removed.
+    DiscardHolders(Vec<ExecutionId>),
     Resubmit,
     FixLargest,
     ListProblems,

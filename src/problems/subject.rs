@@ -102,6 +102,8 @@ pub enum Subject {
         queue: String,
         kind: String,
     },
+    /// The sequences that dead letters of this queue hold.
+    HeldSequences(TenantNo, String),
     /// The deadline of the token, calendar or time zone release with this name.
     Deadline(TenantNo, ProblemCause, String),
     /// The condition of a channel, batch, host name, operation, provider, plan or group of managed resources.
@@ -164,6 +166,7 @@ impl Subject {
                 queue,
                 kind,
             } => format!("queue {queue} postponed {} {kind}", tenant.0),
+            Self::HeldSequences(tenant, queue) => format!("queue {queue} held {}", tenant.0),
             Self::Deadline(tenant, cause, name) => {
                 format!("{} deadline {} {name}", tenant.0, cause.as_str())
             }

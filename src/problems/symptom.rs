@@ -116,6 +116,12 @@ pub enum Symptom {
     RetryingJobs {
         queue: String,
     },
+    /// Dead letters hold `count` sequences. `example` is the key of one.
+    HeldSequences {
+        queue: String,
+        example: String,
+        count: u64,
+    },
     /// Dead letters without a schedule, or schedules that were removed while they had a problem.
     FailedJobs {
         job: String,

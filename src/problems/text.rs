@@ -8,8 +8,8 @@ mod groups;
 mod jobs;
 mod system;
 
+pub use advice::{continue_sequence, label_advice, next_step, outdated_runs_warning, remedy};
 pub(crate) use advice::{joined, next_step_parts};
-pub use advice::{label_advice, next_step, outdated_runs_warning, remedy};
 pub(crate) use bulletins::{bulletin_line, digest_title, managed_member, news_title};
 pub use deadlines::{deadline_detail, deadline_out, holidays_warning};
 pub use first_line::first_line;

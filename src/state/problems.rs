@@ -18,7 +18,7 @@ mod skips;
 
 pub use blockers::{Stoppage, stoppage};
 pub(crate) use other_commands::has_other_command;
-pub use punctual_store::keys::ProblemRow;
+pub use punctual_store::keys::{ProblemRow, split_held_sequence};
 pub(crate) use schedule_index::{index_pause, note_edit, reindex_as, remove_schedule, update};
 pub(crate) use skips::{note_parent_skip, note_skip};
 

@@ -81,5 +81,7 @@ words! {
         Token: "token",
         /// A calendar's list of dates ends soon, or has ended.
         Holidays: "holidays",
+        /// A dead letter holds a sequence.
+        SequenceHeld: "sequence_held",
     }
 }

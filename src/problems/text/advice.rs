@@ -23,6 +23,16 @@ pub fn next_step(step: &NextStep, symptom: &Symptom, tenant: &str) -> String {
     joined(&next_step_parts(step, symptom, tenant))
 }
 
+/// Says how to continue the sequence that a dead letter of `tenant` holds. `is_kept` is false once retention has removed it.
+#[must_use]
+pub fn continue_sequence(tenant: &str, dead_letter: &ExecutionId, is_kept: bool) -> String {
+    let step = match is_kept {
+        true => NextStep::ReplayHolder(dead_letter.clone()),
+        false => NextStep::DiscardHolders(vec![dead_letter.clone()]),
+    };
+    next_step(&step, &Symptom::Failed { count: 1 }, tenant)
+}
+
 pub(crate) fn next_step_parts(
     step: &NextStep,
     symptom: &Symptom,
@@ -279,6 +289,25 @@ impl Advice<'_> {
                     "; if they have expired, submit the work again and acknowledge this problem",
                 )
             }
+            N::ReplayHolder(id) => self
+                .say("to continue, ")
+                .act("replayExecution", ["execution", "replay", id.as_str()], None)
+                .say(", or discard that dead letter to skip the job"),
+            N::ReplayHolders { queue, error_group } => self
+                .say("to replay the jobs with this error and continue their sequences, ")
+                .run(&format!(
+                    "operation start replay --queue {queue} --group {}",
+                    group_name(*error_group)
+                )),
+            N::DiscardHolders(ids) => self
+                .say(match ids.len() {
+                    1 => "retention has removed the failed job, so it cannot be replayed; to continue without it, ",
+                    _ => "retention has removed the failed jobs, so they cannot be replayed; to continue without them, ",
+                })
+                .run(&format!(
+                    "execution discard {}",
+                    Vec::from_iter(ids.iter().map(ExecutionId::as_str)).join(" ")
+                )),
             N::Resubmit => self
                 .say("submit the work again if it is still needed, then acknowledge this problem"),
             N::FixLargest => self.say("fix the problems with the largest counts first"),

@@ -7,10 +7,14 @@ use punctual_model::problem::ProblemCause;
 /// A key can have 512 bytes, and must leave room for the error.
 const KEY_CHARACTERS: usize = 60;
 
-/// Names `count` schedules of a group. Keys are any text, so they are quoted.
+/// Keys are any text, so they are quoted.
+pub(super) fn quoted(key: &str) -> String {
+    format!("{:?}", shorten(key, KEY_CHARACTERS))
+}
+
+/// Names `count` schedules of a group.
 pub(super) fn who(group: &GroupPart, count: u64, has_examples: bool) -> String {
-    let quoted = |it: &String| format!("{:?}", shorten(it, KEY_CHARACTERS));
-    let examples = Vec::from_iter(group.examples.iter().map(quoted)).join(", ");
+    let examples = Vec::from_iter(group.examples.iter().map(|it| quoted(it))).join(", ");
     let name = &group.name;
     match count {
         0 | 1 => format!("{examples} of group {name}"),

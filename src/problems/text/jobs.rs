@@ -150,6 +150,18 @@ pub(super) fn predicate(symptom: &Symptom) -> String {
         S::RetryingJobs { queue } => {
             format!("in queue {queue} failed repeatedly and will be retried")
         }
+        S::HeldSequences {
+            queue,
+            example,
+            count,
+        } => {
+            let key = super::groups::quoted(example);
+            let held = match count {
+                1 => format!("holds the sequence {key}"),
+                _ => format!("hold {count} sequences, including {key}"),
+            };
+            format!("in queue {queue} failed and {held}")
+        }
         S::System(symptom) => super::system::describe(symptom),
     }
 }

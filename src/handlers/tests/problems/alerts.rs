@@ -5,6 +5,7 @@ mod groups;
 mod news;
 mod one_off_jobs;
 mod rules;
+mod sequences;
 
 use serde_json::{Value, json};
 
