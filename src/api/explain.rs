@@ -12,6 +12,7 @@ mod chains_and_hosts;
 mod execution;
 mod queue;
 mod schedule;
+mod sequence;
 mod workers;
 
 pub use execution::{brief, explain_execution};

@@ -71,7 +71,7 @@ bounds! {
     REQUEST_ID_CHARACTERS: 1 ..= 200 "characters", "Length of a claim's `request_id`, which should contain 128 random bits.";
     NAME_CHARACTERS: 1 ..= 128 "characters", "Length of the name of a tenant, queue, schedule, execution or job kind.";
     WORKER_ID_CHARACTERS: 1 ..= 200 "characters", "Name of a worker.";
-    KEY_BYTES: 1 ..= 256 "bytes", "Concurrency, unique and idempotency keys.";
+    KEY_BYTES: 1 ..= 256 "bytes", "Concurrency, unique, sequence and idempotency keys.";
     SCHEDULE_KEY_BYTES: 1 ..= 512 "bytes", "Key of a schedule in its schedule group.";
     DESCRIPTION_BYTES: 0 ..= 1_024 "bytes", "Description of a schedule or calendar.";
     REASON_BYTES: 0 ..= 1_024 "bytes", "Length of the `reason` that a request gives for a change.";
@@ -93,7 +93,7 @@ bounds! {
     COMMAND_SECRETS: 0 ..= 32 "items", "Secrets that one command uses.";
     SUCCESS_CODES: 0 ..= 32 "items", "Further exit codes that count as a command's success.";
     COMMAND_ARGUMENT_BYTES: 0 ..= 131_071 "bytes", "Shell line, argument or variable of a command. Linux allows no more.";
-    DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission, and `skip_past` of a batch of schedules.";
+    DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` and `max_wait` of a submission, and `skip_past` of a batch of schedules.";
     MISFIRE_THRESHOLD_MS: 3_000 ..= 31_536_000_000 "ms", "How late a run can be before it counts as missed (`misfire.threshold`). The minimum leaves time for a failover.";
     CATCH_UP_MAX: 1 ..= 10_000 "items", "`misfire.catch_up_max`.";
     CATCH_UP_WINDOW_MS: 0 ..= 31_536_000_000 "ms", "`misfire.catch_up_window`.";
@@ -434,6 +434,7 @@ fields! {
     ScheduleBatch { items: SCHEDULE_BATCH_ITEMS, delete: SCHEDULE_BATCH_ITEMS, skip_past: DELAY_MS, }
     ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, jitter: JITTER_MS, schedule_group: NAME_CHARACTERS, }
     SendResult { retry_after_ms: LIMIT_VALUE, }
+    Sequence { key: KEY_BYTES, }
     SubmitBatch { items: BATCH_ITEMS, idempotency_keys: BATCH_ITEMS, traceparents: BATCH_ITEMS, tracestates: BATCH_ITEMS, }
     SubmitExecution {
         after: AFTER,

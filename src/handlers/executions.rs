@@ -35,6 +35,9 @@ use punctual_wire::{self as wire, v1};
 
 const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
  with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
+const MAX_WAIT: &str = "With `keep_latest`: a duration, such as `5m`. The execution is due at most this long after the first of the \
+    submissions that have replaced each other, so a steady stream cannot postpone it for ever.";
+const SEQUENCE: &str = "Only this sequence, in its order: the dead letter that holds it, if any, and then its open members.";
 const BATCH: &str = "Adds the new executions to this batch, whose queue is then the default. A submission that finds an existing \
     execution adds no member.";
 const ADDED_BY: &str = "With `batch`: the id of the running execution that sends this request. A sealed batch accepts executions only \
@@ -78,6 +81,7 @@ fn writes() -> Vec<Route> {
         .param("keep_latest", "boolean", KEEP_LATEST)
         .param("batch", "string", BATCH)
         .param("added_by", "string", ADDED_BY)
+        .param("max_wait", "string", MAX_WAIT)
         .prefer("`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.")
         .repeated_early(EarlyRepeat::Hedged)
         .request::<wire::SubmitExecution>()
@@ -90,7 +94,8 @@ fn writes() -> Vec<Route> {
         batch::route()
             .param("keep_latest", "boolean", KEEP_LATEST)
             .param("batch", "string", BATCH)
-            .param("added_by", "string", ADDED_BY),
+            .param("added_by", "string", ADDED_BY)
+            .param("max_wait", "string", MAX_WAIT),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/executions/{execution}:cancel",
@@ -180,7 +185,8 @@ fn reads() -> Vec<Route> {
             "Lists executions.",
         )
         .param("state", "string", states)
-        .param("hide_notifications", "boolean", HIDE),
+        .param("hide_notifications", "boolean", HIDE)
+        .param("sequence", "string", SEQUENCE),
         list(
             "/v1/tenants/{tenant}/dead-letters",
             "listDeadLetters",

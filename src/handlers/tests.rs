@@ -66,6 +66,7 @@ mod schedule_upserts;
 mod schedule_warnings;
 mod schedules;
 mod search;
+mod sequences;
 mod simulated_workers;
 mod sso;
 mod system;

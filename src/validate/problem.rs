@@ -91,6 +91,8 @@ codes! {
     Overlap: "overlap", 409, false, "The schedule's previous execution has not finished.";
     DependencyNotFound: "dependency_not_found", 422, false, "A dependency of the execution does not exist.";
     DependencyUnmet: "dependency_unmet", 409, false, "A dependency of the execution did not end with the required result.";
+    SequenceGap: "sequence_gap", 409, true, "An earlier item of the request with the same sequence was rejected.";
+    WaitsInSequence: "waits_in_sequence", 409, false, "The execution waits for an earlier member of its sequence.";
     ScheduleCycle: "schedule_cycle", 422, false, "The schedules would wait for each other in a cycle.";
     BatchClosed: "batch_closed", 409, false, "The batch's state does not allow this change.";
     CalendarInUse: "calendar_in_use", 409, false, "The calendar is used by a schedule.";

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::object::object;
 use crate::{
     AttemptOutcome, CancelMode, Cause, CommandSummary, ExecutionState, FinalReason, Instant, Json,
-    Notify, Otherwise, Preference, RetryPolicy, RunIf, Span, Timeouts, View,
+    Notify, Otherwise, Preference, RetryPolicy, RunIf, Sequence, Span, Timeouts, View,
 };
 
 object! {
@@ -146,6 +146,9 @@ object! {
         /// The program and host, if the job is a command.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub command_summary: Option<CommandSummary>,
+        /// The sequence that the execution is a member of.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub sequence: Option<Sequence>,
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Explanation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ExplainedGate {
-    /// Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`,
+    /// Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`, `key_pause`, `queue_access`,
     /// `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`,
     /// `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
     /// `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also

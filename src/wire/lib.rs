@@ -177,12 +177,12 @@ pub use schedule::{
 };
 pub use schedule_key::schedule_id;
 pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
-pub use submission::{SubmitExecution, Unique};
+pub use submission::{Sequence, SubmitExecution, Unique};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};
 pub use worker::SignedOff;
 
 pub use punctual_base::vocabulary::{
     AttemptOutcome, BrakeMode, BrakeState, CancelMode, Cause, DayMatch, Dialect, DstGap,
-    DstOverlap, ExecutionState, FinalReason, LostReason, Misfire, OnConflict, OperationAction,
-    Otherwise, PastPolicy, QueueOrder, Role, Roll, RunIf, SkipReason,
+    DstOverlap, ExecutionState, FinalReason, LostReason, Misfire, OnConflict, OnFailure,
+    OperationAction, Otherwise, PastPolicy, QueueOrder, Role, Roll, RunIf, SkipReason,
 };

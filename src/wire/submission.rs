@@ -7,14 +7,18 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use crate::{
-    CommandJob, HttpCall, Instant, Json, Notify, OnConflict, Otherwise, PastPolicy, Preference,
-    RetryPolicy, RunIf, Span, Timeouts, View,
+    CommandJob, HttpCall, Instant, Json, Notify, OnConflict, OnFailure, Otherwise, PastPolicy,
+    Preference, RetryPolicy, RunIf, Span, Timeouts, View,
 };
 
 /// The entry of [`SubmitExecution::requires`] that holds the command as JSON. No label can have this name.
 const COMMAND_ENTRY: &str = "punctual=command";
 /// Like [`COMMAND_ENTRY`], for `payload_types`.
 const TYPES_ENTRY: &str = "punctual=payload-types";
+/// Like [`COMMAND_ENTRY`], for [`Sequence::key`].
+const SEQUENCE_ENTRY: &str = "punctual=sequence";
+/// Like [`COMMAND_ENTRY`], for [`Sequence::on_failure`].
+const ON_FAILURE_ENTRY: &str = "punctual=on-failure";
 
 /// A key that only one open execution of the tenant may hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,13 +30,47 @@ pub struct Unique {
     pub on_conflict: Option<OnConflict>,
 }
 
-/// Declares [`SubmitExecution`] and its JSON form, which also has `command` and `payload_types`. Released programs list
-/// all fields of the struct, so it cannot gain one.
+/// Runs a tenant's executions with the same key one at a time, in the order in which they were submitted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Sequence {
+    /// Names the sequence: any text of 1 to 256 bytes.
+    pub key: String,
+    /// What the sequence does if this execution becomes a dead letter. Default: `hold`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<OnFailure>,
+}
+
+impl Sequence {
+    /// The sequence with this key.
+    #[must_use]
+    pub fn new(key: impl Into<String>) -> Self {
+        Self {
+            key: key.into(),
+            on_failure: None,
+        }
+    }
+
+    /// Sets what the sequence does if the execution becomes a dead letter.
+    #[must_use]
+    pub fn with_on_failure(self, on_failure: OnFailure) -> Self {
+        Self {
+            on_failure: Some(on_failure),
+            ..self
+        }
+    }
+}
+
+/// Declares [`SubmitExecution`] and its JSON form, which also has `command`, `payload_types` and `sequence`. Released
+/// programs list all fields of the struct, so it cannot gain one.
 macro_rules! submission {
     (@convert $($(#[$_meta:meta])* pub $field:ident: $_type:ty,)+) => {
         impl From<SubmissionJson> for SubmitExecution {
             fn from(json: SubmissionJson) -> Self {
-                let plain = Self { $($field: json.$field,)+ };
+                let mut plain = Self { $($field: json.$field,)+ };
+                if let Some(sequence) = json.sequence {
+                    plain.set_sequence(sequence);
+                }
                 let plain = json.payload_types.iter().fold(plain, Self::with_payload_types);
                 json.command.iter().fold(plain, Self::with_command)
             }
@@ -40,7 +78,12 @@ macro_rules! submission {
 
         impl From<SubmitExecution> for SubmissionJson {
             fn from(mut it: SubmitExecution) -> Self {
-                Self { command: it.take_command(), payload_types: it.take_payload_types(), $($field: it.$field,)+ }
+                Self {
+                    command: it.take_command(),
+                    payload_types: it.take_payload_types(),
+                    sequence: it.take_sequence(),
+                    $($field: it.$field,)+
+                }
             }
         }
     };
@@ -62,6 +105,9 @@ macro_rules! submission {
             /// payload's size limit.
             #[serde(skip_serializing_if = "Option::is_none")]
             payload_types: Option<Json>,
+            /// Starts the execution only after all earlier executions with the same sequence key have ended.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            sequence: Option<Sequence>,
         }
 
         submission!(@convert $($fields)+);
@@ -177,6 +223,51 @@ impl SubmitExecution {
         self.requires
             .take_if(|all| all.remove(TYPES_ENTRY).is_some() && all.is_empty());
         Some(types)
+    }
+
+    /// Makes the job a member of a sequence. Call it after setting `requires`.
+    #[must_use]
+    pub fn with_sequence(mut self, sequence: &Sequence) -> Self {
+        self.set_sequence(sequence.clone());
+        self
+    }
+
+    fn set_sequence(&mut self, sequence: Sequence) {
+        let requires = self.requires.get_or_insert_default();
+        requires.insert(SEQUENCE_ENTRY.to_owned(), sequence.key);
+        match sequence.on_failure {
+            Some(it) => requires.insert(ON_FAILURE_ENTRY.to_owned(), it.as_str().to_owned()),
+            None => requires.remove(ON_FAILURE_ENTRY),
+        };
+    }
+
+    /// The key of the job's sequence, if it has one.
+    #[must_use]
+    pub fn sequence_key(&self) -> Option<&str> {
+        let key = self.requires.as_ref()?.get(SEQUENCE_ENTRY)?;
+        Some(key.as_str())
+    }
+
+    /// The job's sequence, if it has one.
+    #[must_use]
+    pub fn sequence(&self) -> Option<Sequence> {
+        let on_failure = self.requires.as_ref()?.get(ON_FAILURE_ENTRY);
+        Some(Sequence {
+            key: self.sequence_key()?.to_owned(),
+            on_failure: on_failure.and_then(|word| OnFailure::from_word(word)),
+        })
+    }
+
+    /// Removes the sequence and returns it.
+    pub fn take_sequence(&mut self) -> Option<Sequence> {
+        let requires = self.requires.as_mut()?;
+        let key = requires.remove(SEQUENCE_ENTRY)?;
+        let on_failure = requires.remove(ON_FAILURE_ENTRY);
+        self.requires.take_if(|all| all.is_empty());
+        Some(Sequence {
+            key,
+            on_failure: on_failure.and_then(|word| OnFailure::from_word(&word)),
+        })
     }
 }
 

@@ -81,6 +81,12 @@ pub(super) fn submission_to(
     now: Timestamp,
 ) -> Result<Box<SubmitExecution>, Error> {
     if let Some(target) = target {
+        if body.sequence_key().is_some() {
+            let detail = "cannot be combined with the parameter \"batch\"; submit the job without the batch, or without the sequence";
+            let mut issues = ValidationErrors::default();
+            issues.add(&at.key("sequence"), "contradiction", detail);
+            issues.finish()?;
+        }
         inherit_queue(body, &target.queue);
     }
     let mut command = actions::executions::submission(api, call, at, body, tenant, now)?;
@@ -156,6 +162,7 @@ fn follow_up(
         ("delay", job.delay.is_some()),
         ("past", job.past.is_some()),
         ("unique", job.unique.is_some()),
+        ("sequence", job.sequence_key().is_some()),
         ("after", job.after.is_some()),
         ("run_if", job.run_if.is_some()),
         ("otherwise", job.otherwise.is_some()),

@@ -6,24 +6,27 @@ use crate::Api;
 use crate::access::token_scope::{allows_execution, allows_key_holders};
 use crate::actions::admin::defaults_of;
 use crate::actions::batches::{self, SubmitDestination, submission_to};
+use crate::actions::sequences::{MemberLinks, allows_hold, holds_out_of_reach};
 use crate::actions::{WriteContext, WriteResult};
 use crate::idempotency::fingerprint;
 use crate::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::command::executions::{
     CancelExecution, CancelMode, DeleteExecution, ExecutionCommand, OnConflict, ReplayExecution,
     RescheduleExecution, SubmitExecution,
 };
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
+use punctual_problems::text::continue_sequence;
 use punctual_validate::body::canonical;
 use punctual_validate::convert;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
-use punctual_validate::problem::Error;
 use punctual_validate::problem::batches::BatchErrors;
-use punctual_wire as wire;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{self as wire, limits};
 
 /// Validates a submission and builds its command, with the fields that it takes out of `body`.
 ///
@@ -50,6 +53,9 @@ pub fn submission(
         body.timeouts = body.timeouts.take().or(defaults.timeouts);
     }
     let keep_latest = call.flag("keep_latest")?;
+    let max_wait = call.param("max_wait")?;
+    let max_wait = max_wait.map(|text| longest_wait(api, text, keep_latest));
+    let max_wait = max_wait.transpose()?;
     if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
         unique.on_conflict.get_or_insert(OnConflict::BufferOne);
     }
@@ -62,9 +68,13 @@ pub fn submission(
     let command = convert::execution::submission(&mut issues, at, body, tenant, now, metadata);
     let mut command = issues.finish_with(command)?;
     crate::http_jobs::check_feature_level(api, &command.template)?;
+    if command.sequence.is_some() {
+        check_sequence_level(api, "sequence")?;
+    }
     command.due_offset = due_offset;
     if let Some(unique) = &mut command.unique {
         unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;
+        unique.max_wait = max_wait.filter(|_| unique.keep_latest);
     }
     call.check_queue(&command.queue)?;
     if let Some(notify) = &command.template.notify {
@@ -86,6 +96,35 @@ pub fn submission(
         }
     }
     Ok(command)
+}
+
+/// Validates the query parameter `max_wait`.
+fn longest_wait(api: &Api, text: &str, keep_latest: bool) -> Result<Millis, Error> {
+    let invalid = |detail: String| Error::parameter("query:max_wait", detail);
+    if !keep_latest {
+        let detail =
+            "is valid only together with keep_latest=true; add that parameter, or remove max_wait";
+        return Err(invalid(detail.to_owned()));
+    }
+    let max = Millis(limits::DELAY_MS.max);
+    let Some(wait) = duration::parse(text).ok().filter(|wait| *wait <= max) else {
+        return Err(invalid(format!(
+            "{:?} is not a duration from 0s to {}; use a value such as 30s or 5m",
+            excerpt(text),
+            duration::format(max)
+        )));
+    };
+    check_sequence_level(api, "max_wait")?;
+    Ok(wait)
+}
+
+/// Rejects one submission while an older node could not apply it. The leader's own check would reject the whole request.
+fn check_sequence_level(api: &Api, field: &str) -> Result<(), Error> {
+    if feature::SEQUENCES.is_in(api.replica.published().level) {
+        return Ok(());
+    }
+    let detail = format!("{field} needs feature level 7 on every node; finish the upgrade");
+    Err(Error::new(Code::UpgradeUnfinished, detail))
 }
 
 /// Rejects `payload_types` while an older node could read the job. The error has the code of an older server's, so that
@@ -154,6 +193,7 @@ pub async fn submit_executions(
     let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
     let mut places = Vec::with_capacity(items.len());
     let mut errors = BatchErrors::default();
+    let links = MemberLinks::of(api, &items, purposes);
     for (i, (mut item, purpose)) in items.into_iter().zip(purposes).enumerate() {
         match submission_to(
             api,
@@ -170,8 +210,14 @@ pub async fn submit_executions(
                 if let Some(Some(own)) = trace_contexts.get(i) {
                     command.traceparent = Some(own.clone());
                 }
+                if let Some(sequence) = &mut command.sequence {
+                    sequence.previous = links.previous.get(&i).copied();
+                }
                 let command = Command::Execution(ExecutionCommand::Submit(command));
-                envelopes.push(api.envelope(call, purpose, command));
+                envelopes.push(Envelope {
+                    idempotency: purpose.key.or_else(|| links.own.get(&i).copied()),
+                    ..api.envelope(call, purpose, command)
+                });
                 places.push((i, purpose.key));
                 results.push(Ok(None));
             }
@@ -230,13 +276,21 @@ pub async fn replay_execution(
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
     let command = ExecutionCommand::Replay(ReplayExecution {
-        tenant,
-        id,
+        tenant: tenant.clone(),
+        id: id.clone(),
         force,
         traceparent: call.trace_context(api),
     });
     let command = Command::Execution(command);
-    api.submit_or_fail(call, purpose, command).await
+    let result = api.submit(call, purpose, command).await?;
+    if matches!(result, Err(Refusal::ExecutionNotFound))
+        && allows_hold(api, call, &tenant, &id)? == Some(true)
+    {
+        let advice = continue_sequence(tenant.as_str(), &id, false);
+        let detail = format!("the dead letter {id} still holds its sequence; {advice}");
+        return Err(Error::new(Code::ExecutionNotFound, detail));
+    }
+    result.map_err(Error::from)
 }
 
 /// The offset between the cluster's internal time and the wall clock. It is stored with a due time that was given as a
@@ -284,7 +338,8 @@ pub async fn process_dead_letters(
     let mut envelopes = Vec::with_capacity(ids.len());
     let mut reached = Vec::with_capacity(ids.len());
     for (i, id) in ids.into_iter().enumerate() {
-        let is_reached = allows_execution(api, call, tenant, &id)?;
+        let is_reached = allows_execution(api, call, tenant, &id)?
+            && !holds_out_of_reach(api, call, tenant, &id)?;
         reached.push(is_reached);
         if is_reached {
             let tenant = tenant.clone();
@@ -323,6 +378,9 @@ pub async fn delete_execution(
     (tenant, id): (TenantId, ExecutionId),
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
+    if holds_out_of_reach(api, call, &tenant, &id)? {
+        return Err(Refusal::ExecutionNotFound.into());
+    }
     let command = ExecutionCommand::Delete(DeleteExecution {
         tenant,
         id,

@@ -17,6 +17,7 @@ pub mod schedule_batch;
 pub mod schedule_control;
 pub mod schedule_patch;
 pub mod schedules;
+mod sequences;
 
 use std::sync::Arc;
 

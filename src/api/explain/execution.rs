@@ -30,6 +30,7 @@ impl Explainer<'_> {
             false => passing("overlap"),
         });
         conditions.push(after(execution));
+        conditions.extend(self.sequence_condition(execution)?);
         if execution.is_host_run() {
             conditions.push(self.hosts_condition(execution)?);
             return Ok(conditions);
@@ -325,6 +326,9 @@ pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> O
     };
     if let Some(first) = execution.awaited.as_ref().and_then(|a| a.blocker()) {
         return Some(format!("execution {first}"));
+    }
+    if execution.waits_in_sequence() {
+        return Some("its turn in its sequence".to_owned());
     }
     if execution.buffered {
         return Some("the execution before it".to_owned());

@@ -1,5 +1,5 @@
 //! Pages through executions as one list: first the unfinished ones, then the finished ones, each with the newest id
-//! first.
+//! first. A sequence is listed in its own order instead.
 
 use crate::{UNLISTED_LABEL, range_filter};
 use punctual_api::cursor::ListQuery;
@@ -15,6 +15,7 @@ use punctual_state::replica::Replica;
 use punctual_validate::convert::filters::{group_of, label_of};
 use punctual_validate::convert::operation::operation_of;
 use punctual_validate::problem::Error;
+use punctual_wire::limits;
 
 /// The first byte of a pagination position that points into the unfinished executions.
 const OPEN: u8 = b'o';
@@ -37,6 +38,11 @@ impl ExecutionPager<'_> {
         position: Option<&[u8]>,
         size: PageLimits,
     ) -> Result<ListPage<StoredExecution>, Error> {
+        if let Some(key) = self.query.filter("sequence") {
+            let keep = |found: &StoredExecution| self.lists(found);
+            let listing = self.listing;
+            return Ok(listing.sequence_members(self.tenant, key, position, size, keep)?);
+        }
         let (part, place) = match position.and_then(|p| p.split_first()) {
             None => (OPEN, None),
             Some((part, place)) => (*part, (!place.is_empty()).then_some(place)),
@@ -73,7 +79,7 @@ impl ExecutionPager<'_> {
         {
             return false;
         }
-        let filters = ["queue", "kind", "label", "schedule", "prefix"];
+        let filters = ["queue", "kind", "label", "schedule", "prefix", "sequence"];
         let is_hidden = found
             .execution()
             .template
@@ -152,6 +158,7 @@ pub(super) fn filters(
     query: &ListQuery,
     states: Option<Vec<ExecutionState>>,
 ) -> Result<(Selection, ExecutionSearch), Error> {
+    parsed(query, "sequence", check_sequence_key)?;
     let (due_from, due_to) = range_filter(query, "due_from", "due_to")?;
     let (finished_from, finished_to) = range_filter(query, "finished_from", "finished_to")?;
     let schedule = match query.filter("schedule") {
@@ -182,6 +189,14 @@ pub(super) fn filters(
         indexed_label: None,
     };
     Ok((selection, search))
+}
+
+fn check_sequence_key(key: &str) -> Result<(), String> {
+    let max = limits::KEY_BYTES.longest();
+    match (1..=max).contains(&key.len()) {
+        true => Ok(()),
+        false => Err(format!("must be a sequence key of 1 to {max} bytes")),
+    }
 }
 
 /// Parses the filter `name` with `read`, if it is given.

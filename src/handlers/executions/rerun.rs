@@ -33,6 +33,7 @@ pub(super) fn routes() -> Vec<Route> {
         Code::ExecutionNotFound,
         Code::AlreadyFinal,
         Code::ExecutionLeased,
+        Code::WaitsInSequence,
         Code::DependencyUnmet,
         Code::RevisionMismatch,
     ];

@@ -50,6 +50,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "each",
             "follow_up_of",
             "command_summary",
+            "sequence",
             "result_types",
             "payload_types",
             "tracestate",

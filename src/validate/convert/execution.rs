@@ -15,6 +15,7 @@ use punctual_model::command::outcome::CancelDid;
 use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::execution::{Attempt, Execution, ExecutionState};
 use punctual_model::lease::Lease;
+use punctual_model::sequence::SequenceSpec;
 use punctual_state::reader::StoredExecution;
 use punctual_wire::{self as wire, Json, limits, v1};
 
@@ -38,6 +39,8 @@ pub fn submission(
     metadata: RequestMetadata,
 ) -> Option<Box<SubmitExecution>> {
     let (command, payload_types) = (wire.take_command(), wire.take_payload_types());
+    let sequence = wire.take_sequence();
+    let sequence = sequence.map(|it| sequence_spec(issues, at, &it, wire));
     wire.queue = command_job::queue(issues, at, command.as_ref(), wire.queue.take(), false);
     let name = wire.execution_id.as_deref();
     let id = name.map(|text| execution_name(issues, &at.key("execution_id"), text));
@@ -90,7 +93,45 @@ pub fn submission(
         replay_of: None,
         after,
         batch: None,
+        sequence,
     }))
+}
+
+/// Validates the sequence of the submission `wire`, and rejects the fields that have no rule in a sequence.
+fn sequence_spec(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    sequence: &wire::Sequence,
+    wire: &wire::SubmitExecution,
+) -> SequenceSpec {
+    for (name, is_given, fix) in [
+        (
+            "after",
+            wire.after.as_ref().is_some_and(|ids| !ids.is_empty()),
+            "submit those executions earlier in the same sequence",
+        ),
+        (
+            "unique",
+            wire.unique.is_some(),
+            "prevent duplicates with \"execution_id\" or an idempotency key",
+        ),
+        (
+            "key_slots",
+            wire.key_slots.is_some(),
+            "let each member use one slot of its concurrency key",
+        ),
+    ] {
+        if is_given {
+            let detail = format!("cannot be combined with \"sequence\"; remove it, and {fix}");
+            issues.add(&at.key(name), "contradiction", detail);
+        }
+    }
+    let place = at.key("sequence");
+    SequenceSpec {
+        key: key(issues, &place.key("key"), &sequence.key),
+        on_failure: sequence.on_failure.unwrap_or_default(),
+        previous: None,
+    }
 }
 
 fn unique_key(
@@ -109,6 +150,7 @@ fn unique_key(
         key: key(issues, &place.key("key"), &u.key),
         on_conflict: u.on_conflict.unwrap_or_default(),
         keep_latest: false,
+        max_wait: None,
     }
 }
 
@@ -200,7 +242,12 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
         row.revision = Revision::new(index, 0);
     }
     if !is_new(&row) || row.state.is_final() {
-        row.state = match row.awaited.is_none() && row.due_at <= row.created_at {
+        // Only a replay can start at the front with a position above zero.
+        if let Some(place) = &mut row.sequence {
+            place.is_waiting |= place.position > 0 && row.replay_of.is_none();
+        }
+        let is_free = row.awaited.is_none() && !row.waits_in_sequence();
+        row.state = match is_free && row.due_at <= row.created_at {
             true => ExecutionState::Ready,
             false => ExecutionState::Waiting,
         };
@@ -322,6 +369,10 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         follow_up_of: links
             .and_then(|links| links.after_batch.as_ref())
             .map(ToString::to_string),
+        sequence: row
+            .sequence
+            .as_ref()
+            .map(|place| wire::Sequence::new(place.key.as_str()).with_on_failure(place.on_failure)),
         // `execution_out` fills in the rest.
         queue: String::new(),
         waiting_for: None,

@@ -23,7 +23,11 @@ pub(super) fn alike(
             continue;
         };
         // These fields make the result depend on other executions.
-        if item.execution_id.is_some() || item.unique.is_some() || item.after.is_some() {
+        if item.execution_id.is_some()
+            || item.unique.is_some()
+            || item.after.is_some()
+            || item.sequence_key().is_some()
+        {
             continue;
         }
         swap_payloads([&mut *previous, &mut *item], &mut payloads);

@@ -208,6 +208,7 @@ pub(super) const SAMPLES: &[(&str, &str, &str, &str)] = &[
     ),
     ("LogLimit", "PUT /v1/queues/default/log-limit", "{}", ""),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
+    ("Sequence", EXECUTIONS, r#"{"sequence":{}}"#, "/sequence"),
 ];
 const STEP: &str = "/v1/queues/q/steps:report";
 const TEST: &str = "/v1/policies:test";

@@ -1,0 +1,78 @@
+//! Keeps the order of a sequence's members within one request, and checks who may end a hold.
+//!
+//! A list of submissions reaches the log in order, but can span log entries, so a quota can reject one member and accept
+//! the next. A retry would then put the rejected member behind its successor. So each member names the idempotency key
+//! of the previous one, and the state machine accepts it only if an outcome is stored under that key.
+
+use std::collections::BTreeMap;
+
+use crate::Api;
+use crate::actions::WriteContext;
+use crate::idempotency::first_sixteen;
+use crate::reads::tenant_no;
+use crate::request::Call;
+use punctual_base::ids::{ExecutionId, TenantId};
+use punctual_model::command::Idempotency;
+use punctual_validate::problem::Error;
+use punctual_wire as wire;
+
+/// The idempotency keys that link the members of each sequence in a request, by the index of the item.
+#[derive(Default)]
+pub(super) struct MemberLinks {
+    /// The keys of the members that have a successor. A key is generated if the client sent none.
+    pub(super) own: BTreeMap<usize, Idempotency>,
+    /// The key of each member's predecessor.
+    pub(super) previous: BTreeMap<usize, Idempotency>,
+}
+
+impl MemberLinks {
+    pub(super) fn of(
+        api: &Api,
+        items: &[wire::SubmitExecution],
+        purposes: &[WriteContext],
+    ) -> Self {
+        let (mut links, mut latest) = (Self::default(), BTreeMap::new());
+        for (at, (item, purpose)) in items.iter().zip(purposes).enumerate() {
+            if let Some(sequence) = item.sequence_key()
+                && let Some((before, key)) = latest.insert(sequence, (at, purpose.key))
+            {
+                let key = key.unwrap_or_else(|| generated_key(api));
+                links.own.insert(before, key);
+                links.previous.insert(at, key);
+            }
+        }
+        links
+    }
+}
+
+fn generated_key(api: &Api) -> Idempotency {
+    let random = || api.runtime.random_u64().to_be_bytes();
+    Idempotency {
+        hash: first_sixteen(&[b"punctual sequence link 1\n", &random(), &random()]),
+        fingerprint: 0,
+    }
+}
+
+/// Whether the caller can access the queue of the dead letter with this id, if that dead letter holds a sequence. `None`
+/// if it holds none. A hold outlasts its dead letter, so reading the execution does not answer this.
+pub(super) fn allows_hold(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ExecutionId,
+) -> Result<Option<bool>, Error> {
+    let reader = api.state(call);
+    let held = reader.sequence_held_by(tenant_no(&reader, tenant)?, id)?;
+    let hold = held.and_then(|it| it.hold);
+    Ok(hold.map(|it| call.rights.allows_work_in(&reader, it.queue)))
+}
+
+/// Whether discarding this id would end a hold in a queue that the caller cannot access.
+pub(super) fn holds_out_of_reach(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ExecutionId,
+) -> Result<bool, Error> {
+    Ok(!call.rights.allows_all_queues() && allows_hold(api, call, tenant, id)? == Some(false))
+}
