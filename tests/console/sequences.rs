@@ -39,6 +39,11 @@ fn a_held_sequence_is_listed_in_order_and_continues_when_its_dead_letter_is_disc
         team.shows(page, &buttons, &["Cancel all that match"]);
         viewer.shows(page, &["The sequence is held"], &buttons);
     }
+    team.shows(
+        "/problems",
+        &["/do/replayExecution?", "state=dead_lettered"],
+        &[],
+    );
     let page = team.get(list).body;
     let rows = ids.map(|id| page.find(&format!("<code>{id}</code>")).expect("a row"));
     assert!(rows.is_sorted(), "{page}");

@@ -80,6 +80,11 @@ fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'st
         (ConcernObject::DeadLetters, _) => {
             return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
         }
+        // The queue's page does not show holds, and retention may have removed a single dead letter's page.
+        (ConcernObject::Queue, Some(ProblemCause::SequenceHeld)) => {
+            let list = format!("/t/{tenant}/executions?state=dead_lettered&queue={name}");
+            return Some((list, "Review"));
+        }
         (ConcernObject::Queue, _) => return Some((format!("/queues/{name}"), "See why")),
         (ConcernObject::Cluster, Some(ProblemCause::Channel)) => format!("/t/{tenant}/channels"),
         (ConcernObject::Cluster, Some(ProblemCause::Blocked)) => {
@@ -203,7 +208,9 @@ impl HealthLookup {
         let own = problems.filter(|it| it.tenant.as_deref().is_none_or(|owner| owner == tenant));
         Vec::from_iter(own.filter_map(|it| {
             let is_own = it.schedule_group.as_ref() == Some(&group.schedule_group);
-            let is_of_queue = it.object == ConcernObject::Queue && group.queues.contains(&it.name);
+            let is_of_queue = it.object == ConcernObject::Queue
+                && group.queues.contains(&it.name)
+                && it.cause != ProblemCause::SequenceHeld.as_str();
             (is_own || is_of_queue).then(|| (it.cause.clone(), is_own.then_some(it.count)))
         }))
     }
