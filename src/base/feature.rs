@@ -193,3 +193,5 @@ pub const TOKEN_RECORDS: Feature = Feature(7);
 pub const POSTPONED_JOBS: Feature = Feature(7);
 /// A schedule can belong to a schedule group, and have a key in it.
 pub const SCHEDULE_GROUPS: Feature = Feature(7);
+/// Jobs can run in strict order within a key, and debouncing can have a longest wait.
+pub const SEQUENCES: Feature = Feature(7);

@@ -120,6 +120,14 @@ words! {
         BufferOne: "buffer_one",
     }
 
+    /// What a sequence does when one of its members becomes a dead letter.
+    enum OnFailure = Hold {
+        /// Later members wait until the dead letter is replayed or discarded.
+        Hold: "hold",
+        /// The next member starts.
+        Continue: "continue",
+    }
+
     /// The action that a bulk operation applies to each matching object.
     enum OperationAction {
         /// Runs dead letters again.

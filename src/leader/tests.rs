@@ -81,6 +81,7 @@ fn submission(queue: &QueueId, due_at: Timestamp, template: JobTemplate) -> Enve
         replay_of: None,
         after: None,
         batch: None,
+        sequence: None,
     };
     envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
         submit,

@@ -13,6 +13,7 @@ use crate::batch::{Links, Membership};
 use crate::dependency::{Awaited, DependencyStatus};
 use crate::due::DueKey;
 use crate::schedule::JobTemplate;
+use crate::sequence::SequencePlace;
 use punctual_base::ids::{
     ExecutionId, OperationId, QueueNo, Revision, ScheduleId, TenantNo, WorkerId,
 };
@@ -188,9 +189,17 @@ pub struct Execution {
     /// Whether the last attempt lost its lease or timed out, so that the job may have crashed its worker. Giving the job
     /// back does not change this.
     pub is_suspect: bool,
+    /// The execution's place in its sequence, if it has one.
+    pub sequence: Option<Box<SequencePlace>>,
 }
 
 impl Execution {
+    /// Whether the execution waits for earlier members of its sequence.
+    #[must_use]
+    pub fn waits_in_sequence(&self) -> bool {
+        self.sequence.as_ref().is_some_and(|place| place.is_waiting)
+    }
+
     /// Whether losing the next lease would make the execution a dead letter.
     #[must_use]
     pub const fn ends_at_next_loss(&self) -> bool {

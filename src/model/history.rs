@@ -121,6 +121,9 @@ pub struct UniqueHolder {
     pub execution: ExecutionId,
     /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
+    /// If the newer of these executions replaced another under `max_wait`: when the first of that series was submitted, on
+    /// the cluster's replicated clock.
+    pub series_began: Option<Timestamp>,
 }
 
 /// Summarises one tenant's dead letters that have similar errors and ended in the same time bucket.

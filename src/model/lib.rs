@@ -44,6 +44,7 @@ pub mod queue;
 pub mod retention;
 pub mod rows;
 pub mod schedule;
+pub mod sequence;
 pub mod suspicion;
 pub mod tenant;
 pub mod throttle;

@@ -91,6 +91,9 @@ stored! {
     272, 1: crate::alert::HeardProblem;
     273, 1: crate::problem::GroupProblems;
     280, 1: crate::schedule::GroupCount;
+    290, 1: crate::sequence::Sequence;
+    291, 1: crate::sequence::WaitingMember;
+    292, 1: crate::sequence::Hold;
     530, 1: crate::history::DeadGroup;
 }
 

@@ -9,7 +9,7 @@
 //!    [`limits::DEPENDENTS`] rows.
 
 use crate::context::Context;
-use crate::finishing::{self, FinalOutcome};
+use crate::finishing::FinalOutcome;
 use crate::{batches, executions, quotas};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -175,13 +175,7 @@ pub(super) fn notify_dependents(context: &mut Context<'_>, ended: &Execution) ->
         if let Some(awaited) = &mut next.awaited {
             awaited.record_end(&ended.id, ended.state);
         }
-        next.retime(&context.state.cluster.corrections);
-        if next.dependency_status() == DependencyStatus::Met {
-            // Lateness and `timeouts.start` count from the time at which the dependencies were met.
-            next.due_at = next.due_at.max(context.now);
-        }
-        finishing::remove_from_indexes(context, &mut next)?;
-        executions::place(context, &mut next)?;
+        executions::place_again(context, &mut next)?;
         context.put(Family::Live, keys::execution(next.tenant, &next.id), &next)?;
     }
     Ok(())

@@ -6,7 +6,8 @@
 //!    key, a payload over [`INLINE_PAYLOAD_MAX`] and a start deadline each add one row.
 //! 2. An open, unleased execution has exactly one next event: a timer, or a place in a ready queue or a concurrency
 //!    key's waiting list. An execution that an overlap policy holds back waits for another to end, with a timer only
-//!    for its start deadline. An execution with [`dependencies`] waits for them to end.
+//!    for its start deadline. An execution with [`dependencies`] waits for them to end, and a member of one of the
+//!    [`sequences`] waits for its turn.
 
 mod due;
 pub(crate) mod replay;
@@ -21,12 +22,14 @@ use crate::chains;
 use crate::context::{Context, QueueCounterKind};
 use crate::dead_letter_groups;
 use crate::dependencies;
+use crate::finishing;
 use crate::history::HistoryBucket;
 use crate::label_index;
 use crate::memory::MemoryState;
 use crate::operations;
 use crate::prefetch::PrefetchKeys;
 use crate::quotas;
+use crate::sequences::{self, NewMember};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
@@ -72,6 +75,7 @@ pub(super) struct NewExecution {
     pub(super) buffered: bool,
     /// The execution's dependencies, as returned by [`dependencies::look_up`].
     pub(super) awaited: Option<Box<Awaited>>,
+    pub(super) sequence: Option<NewMember>,
 }
 
 /// Creates an execution, adds it to its ready queue or sets its timer, and counts it in the tenant's usage. The caller
@@ -113,11 +117,15 @@ fn create_timed(
 /// Like [`create_timed`], but without checking quotas.
 pub(super) fn insert(
     context: &mut Context<'_>,
-    new: NewExecution,
+    mut new: NewExecution,
     links: Option<Box<Links>>,
     due_offset: Option<i64>,
 ) -> Result<ExecutionId, Fault> {
+    let member = new.sequence.take();
     let mut execution = assemble(context, new);
+    if let Some(member) = member {
+        execution.sequence = Some(sequences::join(context, &execution, member)?);
+    }
     execution.due_offset = due_offset;
     execution.links = links;
     store_auxiliary_rows(context, &mut execution)?;
@@ -146,6 +154,7 @@ pub(super) fn insert(
 pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let (tenant, due_at) = (execution.tenant, execution.due_at);
     let next = match execution.dependency_status() {
+        _ if execution.waits_in_sequence() => None,
         dependency::DependencyStatus::Pending => None,
         dependency::DependencyStatus::Unmet => Some(context.now),
         dependency::DependencyStatus::Met if execution.buffered => execution.ready_deadline(),
@@ -155,6 +164,23 @@ pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Res
     let id = execution.id.as_str();
     execution.due_key = next.map(|at| context.arm(tenant, DueKind::Execution, id, at));
     context.count(execution.queue, tenant, QueueCounterKind::Waiting, 1)
+}
+
+/// Like [`place`], for a waiting execution after one that it waited for has ended.
+///
+/// # Errors
+/// As [`place`].
+pub(super) fn place_again(
+    context: &mut Context<'_>,
+    execution: &mut Execution,
+) -> Result<(), Fault> {
+    execution.retime(&context.state.cluster.corrections);
+    if execution.dependency_status() == dependency::DependencyStatus::Met {
+        // Lateness and `timeouts.start` count from the time at which the execution was free to run.
+        execution.due_at = execution.due_at.max(context.now);
+    }
+    finishing::remove_from_indexes(context, execution)?;
+    place(context, execution)
 }
 
 /// Checks that the tenant may create one more execution.
@@ -215,6 +241,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         is_watched: false,
         is_suspect: false,
         links: None,
+        sequence: None,
     };
     if execution.template.is_http_job() && context.has(feature::DELIVERY_IDS) {
         execution.delivery_id = Some(delivery_id(context.state.cluster.id, &execution));
@@ -256,11 +283,13 @@ fn store_auxiliary_rows(context: &mut Context<'_>, execution: &mut Execution) ->
         let row = match context.get::<UniqueHolder>(Family::Keys, &key)? {
             Some(held) => UniqueHolder {
                 next: Some(id),
+                series_began: None,
                 ..held
             },
             None => UniqueHolder {
                 execution: id,
                 next: None,
+                series_began: None,
             },
         };
         context.put(Family::Keys, key, &row)?;
@@ -290,7 +319,8 @@ pub(super) fn erase_final(
     dead_letter_groups::remove_from_group(context, done, (class, bucket))
 }
 
-/// Deletes a finished execution and frees its client-chosen id. Its row in the schedule's occurrence history stays.
+/// Deletes a finished execution and frees its client-chosen id. Its row in the schedule's occurrence history stays. If
+/// the execution holds a sequence, that sequence continues.
 impl Apply for DeleteExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -302,21 +332,24 @@ impl Apply for DeleteExecution {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
-        let row = keys::execution(tenant, &self.id);
-        if context.txn.contains(Family::Live, &row)? {
-            return Err(Refusal::NotFinal.into());
-        }
-        let Some((class, bucket, done)) = context.final_execution(tenant, &self.id)? else {
-            return Err(Refusal::ExecutionNotFound.into());
+        let (is_discard, held) = match deletable(context, tenant, self)? {
+            Ok((place, done)) => {
+                crate::problems::failed_jobs::resolve(context, &done)?;
+                erase_final(context, &done, place)?;
+                let held = sequences::held_by(context, &done.execution)?;
+                (self.dead_only, held)
+            }
+            // A hold outlasts its dead letter's retention, and there must still be a way to end it.
+            Err(refusal) => {
+                let held = sequences::held_by_id(&context.txn, tenant, &self.id)?;
+                (true, Some(held.ok_or(refusal)?))
+            }
         };
-        let state = done.execution.state;
-        if self.dead_only && state != ExecutionState::DeadLettered {
-            return Err(Refusal::NotDeadLettered { state }.into());
+        if let Some(sequence) = held {
+            sequences::release(context, tenant, sequence)?;
         }
-        crate::problems::failed_jobs::resolve(context, &done)?;
-        erase_final(context, &done, (class, bucket))?;
         let target = context.execution_name(tenant, &self.id);
-        let action = match self.dead_only {
+        let action = match is_discard {
             true => "execution.discard",
             false => "execution.delete",
         };
@@ -326,6 +359,26 @@ impl Apply for DeleteExecution {
             revision: context.revision(),
         })
     }
+}
+
+/// Finds the finished execution that `command` deletes, or the reason to reject the command.
+fn deletable(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    command: &DeleteExecution,
+) -> Result<Result<(HistoryBucket, FinalExecution), Refusal>, Fault> {
+    let row = keys::execution(tenant, &command.id);
+    if context.txn.contains(Family::Live, &row)? {
+        return Ok(Err(Refusal::NotFinal));
+    }
+    let Some((class, bucket, done)) = context.final_execution(tenant, &command.id)? else {
+        return Ok(Err(Refusal::ExecutionNotFound));
+    };
+    let state = done.execution.state;
+    if command.dead_only && state != ExecutionState::DeadLettered {
+        return Ok(Err(Refusal::NotDeadLettered { state }));
+    }
+    Ok(Ok(((class, bucket), done)))
 }
 
 #[cfg(test)]

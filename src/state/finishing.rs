@@ -8,7 +8,7 @@
 //!    one write each: a separately stored payload, a client-chosen id, a unique key, a dead letter's group, and
 //!    creating that group. These add two each: the schedule's status and occurrence history; completing, replanning or
 //!    pausing the schedule; a notification; a dependent. Releasing an execution that waited for the concurrency key
-//!    adds three.
+//!    adds three. A sequence adds one, and three more if its next member gets its turn.
 //! 3. The same log entry updates the schedule's open list, totals and recent outcomes, and pauses or completes the
 //!    schedule if needed.
 
@@ -18,7 +18,7 @@ use crate::label_index;
 use crate::notifications::{self, alarm};
 use crate::{
     batches, chains, dead_letter_groups, dependencies, history, operations, parked_executions,
-    problems, schedules,
+    problems, schedules, sequences,
 };
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -131,6 +131,9 @@ pub(super) fn move_to_history(
     execution.line_at = None;
     execution.parked = false;
     execution.buffered = false;
+    if let Some(member) = &mut execution.sequence {
+        member.is_waiting = false;
+    }
     if end.result.len() > RESULT_MAX {
         end.result = Vec::new();
         end.truncated = true;
@@ -158,6 +161,7 @@ pub(super) fn move_to_history(
     label_index::remove(context, execution, None);
     label_index::add(context, execution, Some((class, bucket)));
     release_keys(context, execution, place)?;
+    sequences::leave(context, &done)?;
     dependencies::notify_dependents(context, execution)?;
     batches::note_end(context, execution)?;
     chains::note_end(context, execution)?;
@@ -250,6 +254,11 @@ fn release_keys(
             true => None,
             false => context.get(Family::Keys, &key)?,
         };
+        // A series of debounced submissions belongs to the newer execution.
+        let series_began = holder
+            .as_ref()
+            .filter(|row| row.execution == execution.id)
+            .and_then(|row| row.series_began);
         let both = holder.and_then(|row| Some([row.execution, row.next?]));
         match both.into_iter().flatten().find(|id| *id != execution.id) {
             Some(execution) => context.put(
@@ -258,6 +267,7 @@ fn release_keys(
                 &UniqueHolder {
                     execution,
                     next: None,
+                    series_began,
                 },
             )?,
             None => context.delete(Family::Keys, key),

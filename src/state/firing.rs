@@ -121,6 +121,7 @@ impl Apply for TriggerSchedule {
             replay_of: None,
             buffered,
             awaited: None,
+            sequence: None,
         };
         let execution =
             executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;

@@ -73,6 +73,7 @@ mod purge;
 mod reference;
 mod retries;
 mod schedules;
+mod sequences;
 mod tenant_deletion;
 #[cfg(test)]
 mod testkit;

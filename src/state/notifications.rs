@@ -433,6 +433,7 @@ fn new_execution(
         replay_of: None,
         buffered: false,
         awaited: None,
+        sequence: None,
     }
 }
 

@@ -27,6 +27,7 @@ use punctual_model::execution::{Execution, ExecutionState, FinalExecution, Store
 use punctual_model::history::UniqueHolder;
 use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_model::sequence::Sequence;
 use punctual_store::{Direction, Family, KeyRange, View, due_keys, keys, value};
 
 /// A row of a ready queue or a concurrency key's waiting list: the time it was queued, the execution's id, and the
@@ -215,6 +216,26 @@ impl<'a> StateReader<'a> {
             read(self.store, Family::Keys, &keys::unique(tenant, key))?;
         let both = |row: UniqueHolder| std::iter::once(row.execution).chain(row.next);
         Ok(found.into_iter().flat_map(both).collect())
+    }
+
+    /// Reads a sequence. Returns `None` if it has no open member and is not held.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn sequence(&self, tenant: TenantNo, key: &str) -> Result<Option<Sequence>, Fault> {
+        read(self.store, Family::Live, &keys::sequence(tenant, key))
+    }
+
+    /// The sequence that the dead letter `id` holds, even if that dead letter has left the history.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn sequence_held_by(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+    ) -> Result<Option<Sequence>, Fault> {
+        crate::sequences::held_by_id(self.store, tenant, id)
     }
 
     /// Returns the highest priority among a tenant's ready executions in a queue.

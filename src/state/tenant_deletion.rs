@@ -16,7 +16,7 @@ use crate::history::{first_row, kept_range, past_its_tag};
 use crate::label_index;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
-use crate::{audit, batches, chains, dead_letter_groups, preconditions};
+use crate::{audit, batches, chains, dead_letter_groups, preconditions, sequences};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_base::time::Millis;
@@ -243,14 +243,14 @@ fn next_live<T: StoredRow>(
     )))
 }
 
-/// Removes one of the tenant's batch members, batches, hosts, or rows that track a chained run. Returns whether there
-/// was one.
+/// Removes one of the tenant's batch members, batches, hosts, held sequences, or rows that track a chained run. Returns
+/// whether there was one.
 fn remove_group(
     context: &mut Context<'_>,
     tenant: TenantNo,
     cursor: &mut Vec<u8>,
 ) -> Result<bool, Fault> {
-    const TAGS: [u8; 3] = [keys::BATCH, keys::HOST, keys::JOIN];
+    const TAGS: [u8; 4] = [keys::BATCH, keys::HOST, keys::SEQUENCE, keys::JOIN];
     let from = match cursor.first() {
         Some(tag) if TAGS.contains(tag) => cursor.clone(),
         // The deletion has already reached the history rows, which are deleted last.
@@ -266,6 +266,8 @@ fn remove_group(
         cursor.clone_from(&key);
         match tag {
             keys::BATCH => batches::remove(context, value::decode(&bytes)?, 1)?,
+            // No member is left, so this deletes the sequence.
+            keys::SEQUENCE => sequences::release(context, tenant, value::decode(&bytes)?)?,
             keys::JOIN => chains::joins::remove(context, value::decode(&bytes)?),
             _ => context.delete(Family::Live, key),
         }

@@ -25,6 +25,7 @@ use punctual_model::history::AuditRecord;
 use punctual_model::lease::Lease;
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
+use punctual_model::sequence::{OnFailure, SequenceSpec};
 use punctual_store::log::Position;
 use punctual_store::{
     Direction, Family, KeyRange, MemStore, StateStore, View, WriteBatch, due_keys, keys, value,
@@ -420,6 +421,20 @@ pub(crate) fn submission(due_at: Timestamp) -> SubmitExecution {
         replay_of: None,
         after: None,
         batch: None,
+        sequence: None,
+    }
+}
+
+/// A [`submission`] to the sequence `key`.
+pub(crate) fn in_sequence(key: &str, on_failure: OnFailure, due_at: Timestamp) -> SubmitExecution {
+    let sequence = Some(SequenceSpec {
+        key: key.to_owned(),
+        on_failure,
+        previous: None,
+    });
+    SubmitExecution {
+        sequence,
+        ..submission(due_at)
     }
 }
 

@@ -10,6 +10,7 @@
 //! 4. Counters equal a recount. Schedules and their open executions refer to each other.
 //! 5. No live entry is below its deletion cutoff (watermark), and no cutoff is in the future.
 //! 6. The audit log matches its hash chain.
+//! 7. Only the first member of a sequence can run. The others have no timer, and wait in the order of their positions.
 
 mod batches_and_chains;
 mod channels;
@@ -21,6 +22,7 @@ mod logs;
 mod problems;
 mod records;
 mod schedules;
+mod sequences;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use crate::testkit::{
-    LEASE, START, StateFixture, TENANT, a_batch, a_follower, a_put, complete, create, fail, minute,
-    plan, release, renew, skip, submission, submit_command,
+    LEASE, START, StateFixture, TENANT, a_batch, a_follower, a_put, complete, create, fail,
+    in_sequence, minute, plan, release, renew, skip, submission, submit_command,
 };
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
@@ -23,6 +23,7 @@ use punctual_model::execution::{Cause, INLINE_PAYLOAD_MAX};
 use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Planned, SkipReason};
+use punctual_model::sequence::OnFailure;
 
 /// The number of keys written by each named action.
 #[derive(Default)]
@@ -69,6 +70,18 @@ fn dependencies(measured: &mut WriteCounts) {
     measured.note("complete, a dependent starts", &world);
 }
 
+fn sequences(measured: &mut WriteCounts) {
+    let mut world = StateFixture::with_groups();
+    let first = world.submit(in_sequence("k", OnFailure::Hold, START));
+    measured.note("submit, first of a sequence", &world);
+    let second = world.submit(in_sequence("k", OnFailure::Hold, START));
+    measured.note("submit, waits in a sequence", &world);
+    world.succeed(&first);
+    measured.note("complete, the next of its sequence starts", &world);
+    world.succeed(&second);
+    measured.note("complete, last of a sequence", &world);
+}
+
 fn groups(measured: &mut WriteCounts) {
     let mut world = StateFixture::with_groups();
     let batch = world.create_batch(a_batch(&[]));
@@ -103,6 +116,7 @@ fn submissions(measured: &mut WriteCounts) {
             key: "u".into(),
             on_conflict: OnConflict::Reject,
             keep_latest: false,
+            max_wait: None,
         });
     });
     one("submit, start time-out", &|s| {
@@ -381,6 +395,7 @@ fn every_command_writes_what_storage_md_says() {
     overlaps(&mut measured);
     notifications(&mut measured);
     dependencies(&mut measured);
+    sequences(&mut measured);
     groups(&mut measured);
     let measured: BTreeMap<String, usize> = measured
         .0

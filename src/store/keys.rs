@@ -14,8 +14,10 @@ mod labels;
 mod logs;
 mod problems;
 mod schedule_groups;
+mod sequences;
 
 pub use self::problems::{PROBLEM, ProblemRow, missed_host, problem, problem_in, set_member};
+pub use self::sequences::*;
 pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*, schedule_groups::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};

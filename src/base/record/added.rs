@@ -310,6 +310,19 @@ const ROWS: &[Added] = &[
     row("GroupCount", "", 0, 7),
     row("Selection", "", 11, 7),
     row("ScheduleChanges", "", 5, 7),
+    row("Execution", "", 39, 7),
+    row("SubmitExecution", "", 12, 7),
+    row("SequenceSpec", "", 0, 7),
+    row("SequencePlace", "", 0, 7),
+    row("Sequence", "", 0, 7),
+    row("Hold", "", 0, 7),
+    row("WaitingMember", "", 0, 7),
+    row("OnFailure", "Hold", 0, 7),
+    row("OnFailure", "Continue", 0, 7),
+    row("Refusal", "WaitsInSequence", 0, 7),
+    row("Refusal", "SequenceGap", 0, 7),
+    row("UniqueKey", "", 3, 7),
+    row("UniqueHolder", "", 2, 7),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

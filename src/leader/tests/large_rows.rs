@@ -73,6 +73,7 @@ async fn replacing_large_jobs_takes_several_entries_and_small_ones_take_one() {
                     key: n.to_string(),
                     on_conflict: OnConflict::Replace,
                     keep_latest: false,
+                    max_wait: None,
                 });
             }
             job

@@ -8,8 +8,9 @@ use crate::command::Expect;
 use crate::dependency::After;
 use crate::due::DueEntry;
 use crate::schedule::JobTemplate;
+use crate::sequence::SequenceSpec;
 use punctual_base::ids::{ExecutionId, QueueId, TenantId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{CancelMode, OnConflict};
 
 /// Maximum number of items in one [`ProcessDue`].
@@ -45,6 +46,9 @@ pub struct UniqueKey {
     pub on_conflict: OnConflict,
     /// With [`OnConflict::BufferOne`]: the new execution replaces the one that has not started.
     pub keep_latest: bool,
+    /// With `keep_latest`: the execution is due at most this long after the first of the submissions that replaced each
+    /// other.
+    pub max_wait: Option<Millis>,
 }
 
 /// Creates an execution. If the client-chosen id already exists, the outcome is `existing` when the fingerprints match,
@@ -75,6 +79,8 @@ pub struct SubmitExecution {
     pub due_offset: Option<i64>,
     /// The batch to add the execution to.
     pub batch: Option<AddToBatch>,
+    /// The sequence to add the execution to. The API rejects it together with `unique`, `after` or `batch`.
+    pub sequence: Option<SequenceSpec>,
 }
 
 /// Cancels an execution.

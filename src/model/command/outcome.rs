@@ -288,6 +288,10 @@ pub enum Refusal {
     /// The caller has no right on the invited host with this queue. `is_unfiltered` means that a bulk operation reaches it
     /// only because it names no queue. The API decides this, not the state machine.
     InvitedHost { queue: QueueId, is_unfiltered: bool },
+    /// The execution waits for its turn in a sequence, whose first member is `blocker`.
+    WaitsInSequence { blocker: ExecutionId },
+    /// An earlier item of the same request and sequence was rejected.
+    SequenceGap,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

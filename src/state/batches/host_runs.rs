@@ -322,6 +322,7 @@ pub(super) fn start(
         replay_of: None,
         buffered: false,
         awaited: None,
+        sequence: None,
     };
     let mut links = links_of(Membership {
         batch: run.id,

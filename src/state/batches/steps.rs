@@ -317,6 +317,7 @@ fn submit(
         replay_of: None,
         buffered: false,
         awaited: None,
+        sequence: None,
     };
     let links = Links {
         after_batch: Some(batch.clone()),

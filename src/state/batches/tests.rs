@@ -243,6 +243,7 @@ fn only_a_member_can_stand_in_for_a_new_member() {
         key: "photo".to_owned(),
         on_conflict: OnConflict::ReturnExisting,
         keep_latest: false,
+        max_wait: None,
     };
     for (id, unique) in [
         (ExecutionId::new("chosen").ok(), None),

@@ -163,6 +163,7 @@ pub(super) fn dispatch(
         replay_of: None,
         buffered: false,
         awaited: None,
+        sequence: None,
     };
     row.execution = executions::create(context, new)?.ok();
     Ok(())

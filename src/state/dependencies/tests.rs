@@ -140,6 +140,7 @@ fn nothing_waits_for_itself_or_for_the_one_that_it_replaces() {
         key: "u".into(),
         on_conflict: OnConflict::Replace,
         keep_latest: false,
+        max_wait: None,
     });
     let holder = world.submit(SubmitExecution {
         unique: unique.clone(),

@@ -1,7 +1,7 @@
 //! Replays a dead letter as a new execution. Without `force`, each dead letter is replayed only once.
 
 use super::submit::submitted;
-use super::{NewExecution, create_linked};
+use super::{NewExecution, insert};
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_runs;
 use crate::context::Context;
@@ -10,6 +10,7 @@ use crate::history::HistoryBucket;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use crate::schedules;
+use crate::sequences::NewMember;
 use crate::{chains, dependencies};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -22,9 +23,9 @@ use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Creates an execution with the dead letter's payload, settings, unique key and occurrence. It may run alongside its
-/// schedule's open executions, and later runs see it as an overlap. With `force`, any finished execution can be
-/// replayed.
+/// Creates an execution with the dead letter's payload, settings, unique key, sequence and occurrence. It may run
+/// alongside its schedule's open executions, and later runs see it as an overlap. With `force`, any finished execution
+/// can be replayed.
 impl Apply for ReplayExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -82,8 +83,10 @@ pub(crate) fn replay(
         .as_ref()
         .and_then(|(row, _)| as_now_defined(context, &done.execution, row));
     let dead = current.as_ref().unwrap_or(&done.execution);
-    let created = match may_run_again(context, dead, schedule.as_ref(), force)? {
-        Ok(()) => run_again(context, dead, force, traceparent)?,
+    let member = NewMember::replaying(context, dead)?;
+    let ends_hold = member.as_ref().is_some_and(|it| it.ends_hold);
+    let created = match may_run_again(context, dead, schedule.as_ref(), force, ends_hold)? {
+        Ok(()) => run_again(context, dead, force, traceparent, member)?,
         Err(refusal) => Err(refusal),
     };
     let Ok(execution) = &created else {
@@ -140,6 +143,7 @@ fn may_run_again(
     dead: &Execution,
     schedule: Option<&(Schedule, ScheduleStatus)>,
     force: bool,
+    ends_hold: bool,
 ) -> Result<Result<(), Refusal>, Fault> {
     if let Err(refusal) = host_runs::check_replay(context, dead, force)? {
         return Ok(Err(refusal));
@@ -167,6 +171,10 @@ fn may_run_again(
         return Ok(Err(Refusal::QueueNotFound));
     };
     let allowed = context.check_queue_use(queue, dead.tenant);
+    // The members that wait in a held sequence may have filled the quotas, and only this replay lets them run.
+    if ends_hold {
+        return Ok(allowed);
+    }
     Ok(allowed.and_then(|()| super::check_quota(context, dead.tenant, context.queue(queue), None)))
 }
 
@@ -175,6 +183,7 @@ fn run_again(
     dead: &Execution,
     force: bool,
     traceparent: Option<String>,
+    sequence: Option<NewMember>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let Some(queue) = context.state.queue_name(dead.queue).cloned() else {
         return Ok(Err(Refusal::QueueNotFound));
@@ -203,9 +212,10 @@ fn run_again(
         replay_of: Some(dead.id.clone()),
         buffered: false,
         awaited,
+        sequence,
     };
     let links = chains::links_of_replay(context, dead);
-    create_linked(context, new, links)
+    insert(context, new, links, None).map(Ok)
 }
 
 #[cfg(test)]

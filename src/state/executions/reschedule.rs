@@ -14,6 +14,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::executions::RescheduleExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Execution, ExecutionState};
+use punctual_model::sequence::Sequence;
 use punctual_store::{Family, keys};
 
 /// If the execution has never run, moves its due time and start deadline. Otherwise moves its next retry, without using
@@ -41,6 +42,13 @@ impl Apply for RescheduleExecution {
             .into());
         };
         preconditions::expect(self.expect, Some(execution.revision))?;
+        if let Some(place) = execution.sequence.as_ref().filter(|it| it.is_waiting) {
+            let found =
+                context.get::<Sequence>(Family::Live, &keys::sequence(tenant, &place.key))?;
+            let gone = || Fault::invariant(format!("{} has no sequence", self.id));
+            let blocker = found.ok_or_else(gone)?.first;
+            return Err(Refusal::WaitsInSequence { blocker }.into());
+        }
         if let Some(blocker) = execution
             .awaited
             .as_ref()

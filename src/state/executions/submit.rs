@@ -5,9 +5,11 @@ use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
+use crate::sequences::{self, NewMember};
 use crate::{batches, cancel, dependencies, history};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::time::Timestamp;
 use punctual_model::command::executions::{OnConflict, SubmitExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::dependency::{After, Otherwise, RunIf};
@@ -39,6 +41,12 @@ impl Apply for SubmitExecution {
         if let Some(unique) = &self.unique {
             rows.add(Family::Keys, keys::unique(tenant, &unique.key));
         }
+        if let Some(sequence) = &self.sequence {
+            rows.add(Family::Live, keys::sequence(tenant, &sequence.key));
+            if let Some(previous) = sequence.previous {
+                rows.idempotency(tenant, previous);
+            }
+        }
     }
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
@@ -49,6 +57,9 @@ impl Apply for SubmitExecution {
             known?;
             batches::check_existing_member(context, tenant, self.batch.as_ref(), id)??;
             return Ok(submitted(Written::Existing, tenant, id.clone()));
+        }
+        if sequences::follows_gap(context, tenant, self.sequence.as_ref())? {
+            return Err(Refusal::SequenceGap.into());
         }
         let (replaced, behind) = match by_unique_key(context, tenant, self)? {
             UniqueKeyDecision::Free => (None, None),
@@ -69,6 +80,8 @@ impl Apply for SubmitExecution {
         check_quota(context, tenant, queue, replaced.as_ref())?;
         let after = self.after.as_ref().or(behind.as_ref());
         let mut awaited = dependencies::look_up(context, tenant, after)??;
+        let series_began = series_began(context, self, replaced.as_ref())?;
+        let (due_at, due_offset) = within_max_wait(self, series_began.unwrap_or(context.now));
         let written = match replaced {
             Some(holder) => {
                 if let Some(awaited) = &mut awaited {
@@ -90,17 +103,50 @@ impl Apply for SubmitExecution {
                 None => Cause::Submitted,
             },
             template: self.template.clone(),
-            due_at: self.due_at,
+            due_at,
             unique_key: self.unique.as_ref().map(|u| u.key.clone()),
             traceparent: self.traceparent.clone(),
             fingerprint: self.fingerprint,
             replay_of: self.replay_of.clone(),
             buffered: false,
             awaited,
+            sequence: self.sequence.as_ref().map(NewMember::submitted),
         };
         // The quotas were checked above, so this cannot be rejected.
-        let id = create_timed(context, new, links, self.due_offset)??;
+        let id = create_timed(context, new, links, due_offset)??;
+        if let (Some(unique), Some(_)) = (&self.unique, series_began) {
+            let key = keys::unique(tenant, &unique.key);
+            if let Some(mut holder) = context.get::<UniqueHolder>(Family::Keys, &key)? {
+                holder.series_began = series_began;
+                context.put(Family::Keys, key, &holder)?;
+            }
+        }
         Ok(submitted(written, tenant, id))
+    }
+}
+
+/// If the submission has a `max_wait` and replaces an execution, returns when the first of their series was submitted.
+fn series_began(
+    context: &Context<'_>,
+    command: &SubmitExecution,
+    replaced: Option<&Execution>,
+) -> Result<Option<Timestamp>, Fault> {
+    let unique = command.unique.as_ref().filter(|it| it.max_wait.is_some());
+    let (Some(unique), Some(replaced)) = (unique, replaced) else {
+        return Ok(None);
+    };
+    let key = keys::unique(replaced.tenant, &unique.key);
+    let holder: Option<UniqueHolder> = context.get(Family::Keys, &key)?;
+    let stored = holder.and_then(|row| row.series_began);
+    Ok(Some(stored.unwrap_or(replaced.created_at)))
+}
+
+/// Returns the new execution's `due_at` and `due_offset`. The end of `max_wait` is not a calendar time, so it has no offset.
+fn within_max_wait(command: &SubmitExecution, began: Timestamp) -> (Timestamp, Option<i64>) {
+    let max_wait = command.unique.as_ref().and_then(|unique| unique.max_wait);
+    match max_wait.map(|wait| began.plus(wait)) {
+        Some(latest) if latest < command.due_at => (latest, None),
+        _ => (command.due_at, command.due_offset),
     }
 }
 
@@ -208,3 +254,6 @@ fn by_unique_key(
         _ => UniqueKeyDecision::Rejected(Refusal::UniqueKeyHeld { holder }),
     })
 }
+
+#[cfg(test)]
+mod tests;

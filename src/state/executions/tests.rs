@@ -231,6 +231,7 @@ fn unique(world: &StateFixture, on_conflict: OnConflict) -> SubmitExecution {
             key: "u".into(),
             on_conflict,
             keep_latest: false,
+            max_wait: None,
         }),
         ..submission(world.now)
     }

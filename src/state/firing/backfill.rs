@@ -83,6 +83,7 @@ pub(crate) fn create(
         replay_of,
         buffered: false,
         awaited: None,
+        sequence: None,
     };
     let created = executions::create_linked(context, new, links)?;
     if let Ok(execution) = &created {

@@ -163,6 +163,7 @@ pub(crate) fn start(
         replay_of: None,
         buffered,
         awaited: None,
+        sequence: None,
     };
     match executions::create_linked(context, new, run.links)? {
         Ok(execution) => {

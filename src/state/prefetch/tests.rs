@@ -71,6 +71,7 @@ fn creating_granting_and_finishing_read_no_single_row() {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
         keep_latest: false,
+        max_wait: None,
     });
     let mut create = by_anyone(submit_command(named), None);
     create.idempotency = Some(Idempotency {

@@ -21,6 +21,7 @@ mod schedule_groups;
 mod schedule_names;
 mod search;
 mod selector;
+mod sequences;
 mod succeeded_times;
 
 pub use audit::{AuditRange, IndexedAuditRecord};

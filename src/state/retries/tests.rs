@@ -45,6 +45,7 @@ fn execution() -> Execution {
         delivery_id: None,
         is_watched: false,
         is_suspect: false,
+        sequence: None,
         links: None,
     }
 }

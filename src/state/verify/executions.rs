@@ -69,6 +69,8 @@ impl StateVerifier<'_> {
                 Some(&keys::STATUS) => check.status(key),
                 Some(&keys::GROUP_MEMBER) => check.group_member(key),
                 Some(&keys::GROUP_COUNT) => check.group_count(key, bytes),
+                Some(&keys::SEQUENCE) => check.sequence(key, bytes),
+                Some(&keys::SEQUENCE_MEMBER) => check.sequence_member(key, bytes),
                 Some(&keys::PROBLEM) => check.problem_row(key, bytes),
                 Some(tag) if super::batches_and_chains::TAGS.contains(tag) => {
                     check.group_row(key, bytes)
@@ -105,6 +107,7 @@ impl StateVerifier<'_> {
         }
         self.side_rows(execution)?;
         self.dependencies(execution)?;
+        self.is_in_its_sequence(execution)?;
         self.is_known(execution)
     }
 
@@ -181,6 +184,7 @@ impl StateVerifier<'_> {
                 self.problem(name, format!("the execution will not become due, because its due index entry is missing: {entry:?}"));
             }
             None if execution.dependency_status() == DependencyStatus::Pending => {}
+            None if execution.waits_in_sequence() => {}
             None if execution.is_host_run() && execution.started_at.is_some() => {
                 self.has_batch(execution)?
             }

@@ -10,6 +10,7 @@ use punctual_model::alert::HeardProblem;
 use punctual_model::execution::Execution;
 use punctual_model::problem::{Acknowledgement, FailedJobs, GroupProblems};
 use punctual_model::schedule::{ScheduleState, ScheduleStatus};
+use punctual_model::sequence::Hold;
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Direction, Family, KeyRange, keys};
 
@@ -51,6 +52,9 @@ impl StateVerifier<'_> {
                 }
                 _ => false,
             }
+        } else if let Some((tenant, name)) = keys::problem_in(key, ProblemRow::HeldSequence) {
+            let hold = self.decode::<Hold>(Family::Live, key, bytes)?;
+            self.is_held(tenant, name, hold.as_ref())?
         } else if is(ProblemRow::Backlog) {
             true
         } else if is(ProblemRow::MissedHost) {

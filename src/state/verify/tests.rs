@@ -37,6 +37,7 @@ fn populated_state() -> StateFixture {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
         keep_latest: false,
+        max_wait: None,
     });
     unique.id = ExecutionId::new("order-1").ok();
     world.submit(unique);

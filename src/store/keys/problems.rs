@@ -24,6 +24,8 @@ pub enum ProblemRow {
     SetMember = b'm',
     /// A problem that a channel has heard of. The name is the channel, a space and the problem's id.
     Heard = b'n',
+    /// See [`super::held_sequence`].
+    HeldSequence = b'o',
     /// A paused schedule without a group.
     Paused = b'p',
     /// A paused schedule with a group.

@@ -27,7 +27,7 @@ impl HotRow for Execution {
         #[rustfmt::skip]
         let Self {
             id, occurrence, template: job, unique_key, traceparent, progress, cancel, replay_of, attempts, awaited, dependents,
-            delivery_id, links, is_watched: _, is_suspect: _,
+            delivery_id, links, sequence, is_watched: _, is_suspect: _,
             tenant: _, chosen_id: _, cause: _, queue: _, payload: _, fingerprint: _, created_at: _, due_at: _, state: _,
             state_since: _, next_attempt_at: _, due_key: _, line_at: _, parked: _, attempts_started: _, lease_losses: _,
             lease_losses_in_row: _, releases: _, started_at: _, revision: _, buffered: _, operation: _, spared: _, due_offset: _,
@@ -43,7 +43,10 @@ impl HotRow for Execution {
             delivery_id.as_deref(),
         ]);
         let lists = ids(dependents) + progress.len();
-        is_plain.then_some(template(job)? + texts + lists)
+        let place = sequence
+            .as_deref()
+            .map_or(0, |place| size_of_val(place) + place.key.len());
+        is_plain.then_some(template(job)? + texts + lists + place)
     }
 }
 

@@ -58,6 +58,7 @@ fn a_dead_letter_runs_again_once_with_all_that_it_had() {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
         keep_latest: false,
+        max_wait: None,
     });
     let dead = world.submit(wanted.clone());
     exhaust_attempts(&mut world, &dead);

@@ -1,0 +1,76 @@
+//! Defines sequences: jobs with the same key, which run one at a time in the order of their submission.
+//!
+//! A sequence's row names its first member. The other members wait in a linked list of small rows, so that every change
+//! needs only point reads. A scan would slow down with each deleted row that the store has not compacted yet.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::Idempotency;
+use punctual_base::ids::{ExecutionId, Kind, QueueNo};
+use punctual_base::time::Timestamp;
+pub use punctual_base::vocabulary::OnFailure;
+
+/// The sequence that a submission joins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SequenceSpec {
+    /// Names the sequence in its tenant.
+    pub key: String,
+    pub on_failure: OnFailure,
+    /// The idempotency key of the request's previous item in this sequence. If that item was rejected, this one is too.
+    /// Otherwise a repeat of the request would put that item behind this one.
+    pub previous: Option<Idempotency>,
+}
+
+/// An execution's place in its sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SequencePlace {
+    pub key: String,
+    /// What the sequence does if this execution becomes a dead letter.
+    pub on_failure: OnFailure,
+    /// Counts from 0, and starts again after the sequence has been empty.
+    pub position: u64,
+    /// Whether the execution waits for its turn. If so, it has no timer and is in no ready queue.
+    pub is_waiting: bool,
+}
+
+/// A sequence that has an open member or is held.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    pub key: String,
+    /// The member whose turn it is, or the dead letter that holds the sequence.
+    pub first: ExecutionId,
+    /// The position of `first`.
+    pub position: u64,
+    /// Set while `first` is a dead letter.
+    pub hold: Option<Hold>,
+    /// Number of members behind `first`.
+    pub waiting: u64,
+    /// The position of the earliest waiting member, or `end` if none waits.
+    pub next: u64,
+    /// The position of the latest waiting member. It has no meaning if none waits.
+    pub last: u64,
+    /// The position that the next submission gets.
+    pub end: u64,
+}
+
+/// Describes the dead letter that holds a sequence. It outlasts that dead letter's retention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    /// When the dead letter ended, on the cluster's replicated clock.
+    pub since: Timestamp,
+    pub queue: QueueNo,
+    pub kind: Kind,
+    /// See [`crate::execution::FinalExecution::error_group`].
+    pub error_group: Option<u64>,
+}
+
+/// A member that waits for its turn, stored under its position.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingMember {
+    pub execution: ExecutionId,
+    /// The position of the waiting member before this one. It has no meaning for the earliest.
+    pub previous: u64,
+    /// The position of the waiting member after this one. For the latest it is [`Sequence::end`], so a submission
+    /// rewrites no other member.
+    pub next: u64,
+}
