@@ -41,6 +41,7 @@ mod purge;
 mod replays;
 mod retries;
 mod schedules;
+mod sequences;
 mod tenant_deletion;
 mod tests;
 mod throttles;
@@ -66,7 +67,7 @@ use punctual_model::command::leases::LeaseCommand;
 use punctual_model::command::operations::OperationCommand;
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome, Refusal};
 use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect, Idempotency};
 use punctual_model::due::{DueKey, Level};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::history::{AuditRecord, LedgerRow};
@@ -110,6 +111,8 @@ struct OpenExecution {
     lease: Option<Lease>,
     /// The payload, if it is larger than 1 KiB.
     body: Option<Vec<u8>>,
+    /// When the first of the debounced submissions that this one replaced was made.
+    series_began: Option<Timestamp>,
 }
 
 /// Limits of a concurrency key.
@@ -176,6 +179,7 @@ struct Model {
     zones: Zones,
     open: ByTenantAndName<OpenExecution>,
     chosen: ByTenantAndName<ClientChosenIdRecord>,
+    sequences: sequences::Sequences,
     batches: ByTenantAndName<batches::ModelBatch>,
     joins: ByTenantAndName<Join>,
     /// Hosts that serve all tenants are under tenant 0.
@@ -239,6 +243,7 @@ impl Model {
             zones: Zones::default(),
             open: ByTenantAndName::new(),
             chosen: ByTenantAndName::new(),
+            sequences: ByTenantAndName::new(),
             batches: ByTenantAndName::new(),
             joins: ByTenantAndName::new(),
             hosts: ByTenantAndName::new(),
@@ -295,25 +300,23 @@ impl Model {
         self.keyed(&envelope.command, envelope.idempotency)
     }
 
-    fn keyed(
-        &mut self,
-        command: &Command,
-        key: Option<punctual_model::command::Idempotency>,
-    ) -> Outcome {
+    fn stored_outcome(&self, tenant: u32, hash: [u8; 16]) -> Option<&IdempotencyRecord> {
+        let newest = half_days(self.now);
+        let mut kept = ((newest - 2).max(self.cluster.idempotency_from)..=newest).rev();
+        kept.find_map(|bucket| self.stored_outcomes.get(&(bucket, tenant, hash)))
+    }
+
+    fn keyed(&mut self, command: &Command, key: Option<Idempotency>) -> Outcome {
         let Some(key) = key else {
             return self.command(command).unwrap_or_else(Outcome::Refused);
         };
         let tenant = self.scope(command);
-        let half_day = half_days(self.now);
-        for bucket in [half_day, half_day - 1, half_day - 2] {
-            let found = self.stored_outcomes.get(&(bucket, tenant, key.hash));
-            if let Some(found) = found.filter(|_| bucket >= self.cluster.idempotency_from) {
-                return if found.fingerprint == key.fingerprint {
-                    Outcome::Replayed(Box::new(found.outcome.clone()))
-                } else {
-                    Outcome::Refused(Refusal::IdempotencyConflict)
-                };
-            }
+        if let Some(found) = self.stored_outcome(tenant, key.hash) {
+            return if found.fingerprint == key.fingerprint {
+                Outcome::Replayed(Box::new(found.outcome.clone()))
+            } else {
+                Outcome::Refused(Refusal::IdempotencyConflict)
+            };
         }
         match self.command(command) {
             Err(refusal) => Outcome::Refused(refusal),
@@ -324,7 +327,7 @@ impl Model {
                     index: self.log_index,
                 };
                 self.stored_outcomes
-                    .insert((half_day, tenant, key.hash), record);
+                    .insert((half_days(self.now), tenant, key.hash), record);
                 outcome
             }
         }

@@ -533,6 +533,9 @@ impl Model {
         } else if let Some(name) = self.hosts.keys().find(is_own).cloned() {
             self.hosts.remove(&name);
             (b'H', name)
+        } else if let Some(name) = self.sequences.keys().find(is_own).cloned() {
+            self.continue_sequence(&name);
+            (b'O', name)
         } else {
             let name = self.joins.keys().find(is_own).cloned()?;
             self.joins.remove(&name);

@@ -5,7 +5,9 @@ use super::leases::LeaseEnd;
 use super::{CommandResult, Model};
 use punctual_model::command::executions::{CancelExecution, CancelMode, DeleteExecution};
 use punctual_model::command::outcome::{CancelDid, Outcome, Refusal, Written};
-use punctual_model::execution::{AttemptOutcome, CancelRequest, ExecutionState, FinalReason};
+use punctual_model::execution::{
+    AttemptOutcome, CancelRequest, Execution, ExecutionState, FinalReason,
+};
 
 impl Model {
     pub(super) fn cancel(&mut self, command: &CancelExecution) -> CommandResult {
@@ -72,26 +74,34 @@ impl Model {
         );
     }
 
-    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> CommandResult {
-        let tenant = self.tenant(&command.tenant)?;
-        let name = (tenant, command.id.to_string());
-        if self.open.contains_key(&name) {
+    /// Removes a finished execution from the history, and returns it.
+    fn erase_final(&mut self, name: &TenantAndId, dead_only: bool) -> Result<Execution, Refusal> {
+        if self.open.contains_key(name) {
             return Err(Refusal::NotFinal);
         }
-        let (key, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
+        let (key, done) = self.find_final(name).ok_or(Refusal::ExecutionNotFound)?;
         let state = done.execution.state;
-        if command.dead_only && state != ExecutionState::DeadLettered {
+        if dead_only && state != ExecutionState::DeadLettered {
             return Err(Refusal::NotDeadLettered { state });
         }
         self.erase(&key);
         if done.execution.chosen_id {
-            self.chosen.remove(&name);
+            self.chosen.remove(name);
         }
-        let verb = if command.dead_only {
-            "discard"
-        } else {
-            "delete"
+        Ok(done.execution)
+    }
+
+    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> CommandResult {
+        let tenant = self.tenant(&command.tenant)?;
+        let name = (tenant, command.id.to_string());
+        let (verb, held) = match self.erase_final(&name, command.dead_only) {
+            Ok(ended) if command.dead_only => ("discard", self.sequence_held_by(&ended)),
+            Ok(ended) => ("delete", self.sequence_held_by(&ended)),
+            Err(why) => ("discard", Some(self.sequence_held_by_id(&name).ok_or(why)?)),
         };
+        if let Some(sequence) = held {
+            self.continue_sequence(&sequence);
+        }
         self.audit(
             tenant,
             &format!("execution.{verb}"),

@@ -9,6 +9,7 @@ use std::fmt::Debug;
 
 use super::logs::JobLogs;
 use super::notifications::alarm_entry;
+use super::sequences::{ModelSequence, Sequences};
 use super::{ByTenantAndName, ClientChosenIdRecord, HistoryRow, Model, OpenExecution};
 use crate::memory::MemoryState;
 use crate::testkit::rows;
@@ -28,6 +29,7 @@ use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::sequence::{Sequence, WaitingMember};
 use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::{Family, View, due_keys, value};
@@ -63,7 +65,9 @@ pub(super) struct ComparableState {
     queued: BTreeMap<QueueEntryKey, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: ByTenantAndName<ClientChosenIdRecord>,
-    unique: ByTenantAndName<Vec<String>>,
+    /// The ids of each unique key's executions, and when the series of the newer one began.
+    unique: ByTenantAndName<(Vec<String>, Option<Timestamp>)>,
+    sequences: Sequences,
     control: BTreeMap<Vec<u8>, Vec<u8>>,
     history: BTreeMap<Vec<u8>, HistoryRow>,
     stored_outcomes: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
@@ -90,6 +94,7 @@ impl ComparableState {
             differ_in("earlier definitions", &self.former, &other.former),
             differ_in("calendars", &self.calendars, &other.calendars),
             differ("zone data", &self.zones, &other.zones),
+            differ_in("sequences", &self.sequences, &other.sequences),
             differ_in("executions", &self.executions, &other.executions),
             self.groups.difference(&other.groups),
             differ_in("leases", &self.leases, &other.leases),
@@ -148,6 +153,7 @@ pub(super) fn of_model(model: &Model) -> ComparableState {
         operations: model.operations.clone(),
         throttles: model.throttles.values().cloned().collect(),
         chosen: model.chosen.clone(),
+        sequences: model.sequences.clone(),
         logs: model.logs.clone(),
         groups: batches_and_chains::BatchAndChainRows::of_model(model),
         control: model.control.rows(),
@@ -179,11 +185,11 @@ pub(super) fn of_model(model: &Model) -> ComparableState {
     for (name, open) in &model.open {
         add_open(&mut seen, name, open);
         if let Some(key) = &open.row.unique_key {
-            let ids = model
-                .holders(name.0, key)
-                .into_iter()
-                .map(|open| open.row.id.to_string());
-            seen.unique.insert((name.0, key.clone()), ids.collect());
+            let holders = model.holders(name.0, key);
+            let ids = holders.iter().map(|open| open.row.id.to_string());
+            let began = holders.iter().find_map(|open| open.series_began);
+            seen.unique
+                .insert((name.0, key.clone()), (ids.collect(), began));
         }
     }
     for (name, group) in &model.batches {
@@ -473,6 +479,23 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));
             }
+            b'O' => {
+                let row: Sequence = value::decode(&bytes).expect("a sequence");
+                let sequence = ModelSequence {
+                    members: vec![(row.position, row.first)],
+                    hold: row.hold,
+                    end: row.end,
+                };
+                seen.sequences.insert(named(&key), sequence);
+            }
+            // These rows come after the sequences, in the order of their positions. `verify` checks their links.
+            b'o' => {
+                let member: WaitingMember = value::decode(&bytes).expect("a member");
+                let (name, position) = key.split_at(key.len() - 8);
+                let sequence = seen.sequences.entry(named(&name[..name.len() - 1]));
+                let members = &mut sequence.or_default().members;
+                members.push((u64_at(position, 0), member.execution));
+            }
             b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' | b'Q' | b'k' | b'g' | b'm' => {}
             b'G' => {
                 let (name, numbers) = key.split_at(key.len() - 16);
@@ -512,8 +535,8 @@ fn read_keys(seen: &mut ComparableState, view: &dyn View) {
             b'U' => {
                 let holder: UniqueHolder = value::decode(&bytes).expect("a holder");
                 let ids = [holder.execution].into_iter().chain(holder.next);
-                seen.unique
-                    .insert(named(&key), ids.map(|id| id.to_string()).collect());
+                let ids = ids.map(|id| id.to_string()).collect();
+                seen.unique.insert(named(&key), (ids, holder.series_began));
             }
             b'X' => {
                 let (id, tenant) = key.split_at(key.len() - 4);

@@ -1,5 +1,6 @@
 //! Models unleased executions: their creation, ready queues and due times.
 
+use super::sequences::NewMember;
 use super::{ClientChosenIdRecord, CommandResult, Model, OpenExecution, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
@@ -41,6 +42,7 @@ pub(super) struct NewExecution {
     pub(super) buffered: bool,
     pub(super) awaited: Option<Box<Awaited>>,
     pub(super) links: Option<Box<Links>>,
+    pub(super) sequence: Option<NewMember>,
 }
 
 impl Default for NewExecution {
@@ -72,6 +74,7 @@ impl Default for NewExecution {
             buffered: false,
             awaited: None,
             links: None,
+            sequence: None,
         }
     }
 }
@@ -112,6 +115,8 @@ impl Model {
             Some(id) => id,
             None => ExecutionId::mint(self.log_index, self.slot(), TenantNo(new.tenant)),
         };
+        let member = new.sequence;
+        let sequence = member.map(|member| self.join_sequence(new.tenant, &id, member));
         let mut row = Execution {
             tenant: TenantNo(new.tenant),
             id: id.clone(),
@@ -152,6 +157,7 @@ impl Model {
             is_watched: false,
             is_suspect: false,
             links: new.links,
+            sequence,
         };
         row.delivery_id = self.delivery_id(&row);
         self.update_tally(self.operation, |tally| tally.made += 1);
@@ -169,15 +175,27 @@ impl Model {
         self.enter_batch(&row);
         self.report_start(&row);
         self.put_in_place(&mut row);
-        let lease = None;
-        self.open.insert(name, OpenExecution { row, lease, body });
+        for other in self.open.values_mut() {
+            if (other.row.tenant, &other.row.unique_key) == (row.tenant, &row.unique_key) {
+                other.series_began = None;
+            }
+        }
+        let open = OpenExecution {
+            row,
+            lease: None,
+            body,
+            series_began: None,
+        };
+        self.open.insert(name, open);
         id
     }
 
     /// Makes a never-leased execution ready if it can run now, or else sets its timer.
     pub(super) fn put_in_place(&mut self, row: &mut Execution) {
         let start = row.template.timeouts.start;
-        if row.dependency_status() != DependencyStatus::Met {
+        if row.waits_in_sequence() {
+            row.due_key = None;
+        } else if row.dependency_status() != DependencyStatus::Met {
             row.due_key = (row.dependency_status() == DependencyStatus::Unmet)
                 .then(|| timer(self.now, self.now));
         } else if row.buffered {
@@ -254,6 +272,9 @@ impl Model {
                 };
             }
         }
+        if self.follows_gap(tenant, command) {
+            return Err(Refusal::SequenceGap);
+        }
         let (leaving, after) = match self.held_by(tenant, command)? {
             UniqueKeyDecision::Existing(id) => {
                 self.check_duplicate(tenant, command.batch.as_ref(), &id)?;
@@ -266,6 +287,10 @@ impl Model {
         self.may_put_into(&command.tenant, &command.queue)?;
         self.check_quota(tenant, self.queue(&command.queue), leaving.as_ref())?;
         let mut awaited = self.awaited(tenant, after)?;
+        let series_began = self.series_began(command, leaving.as_ref());
+        let max_wait = command.unique.as_ref().and_then(|unique| unique.max_wait);
+        let latest = max_wait.map(|wait| series_began.unwrap_or(self.now).plus(wait));
+        let due_at = command.due_at.min(latest.unwrap_or(command.due_at));
         let written = match &leaving {
             Some(name) => {
                 if let Some(awaited) = &mut awaited {
@@ -289,7 +314,7 @@ impl Model {
                 _ => Cause::Submitted,
             },
             template: command.template.clone(),
-            due_at: command.due_at,
+            due_at,
             unique_key: command.unique.as_ref().map(|unique| unique.key.clone()),
             traceparent: command.traceparent.clone(),
             fingerprint: command.fingerprint,
@@ -297,9 +322,15 @@ impl Model {
             buffered: false,
             awaited,
             links,
+            sequence: command.sequence.as_ref().map(|spec| NewMember {
+                key: spec.key.clone(),
+                on_failure: spec.on_failure,
+                takes_front: false,
+            }),
         })?;
         let made = self.open.get_mut(&(tenant, id.to_string())).expect("made");
-        made.row.due_offset = command.due_offset;
+        made.row.due_offset = command.due_offset.filter(|_| due_at == command.due_at);
+        made.series_began = series_began;
         answer(written, id)
     }
 

@@ -109,6 +109,9 @@ impl Model {
         row.parked = false;
         row.buffered = false;
         row.due_key = None;
+        if let Some(place) = &mut row.sequence {
+            place.is_waiting = false;
+        }
         let retention = self.queues[&row.queue.0].spec.retention;
         let tenant = self.tenants[&name.0].spec.retention.unwrap_or_default();
         self.event(&format!("execution.{}", state.as_str()), name);
@@ -142,6 +145,7 @@ impl Model {
         }
         self.history
             .insert(key, HistoryRow::Final(Box::new(done.clone())));
+        self.leave_sequence(&done);
         self.notify_dependents(&done.execution);
         self.leave_batch(&done.execution);
         self.stop_hosts(&done.execution);

@@ -28,6 +28,7 @@ pub(super) mod limits;
 pub(super) mod logs;
 mod operations;
 mod schedules;
+pub(super) mod sequences;
 pub(super) mod tenants;
 mod tokens;
 
@@ -134,6 +135,7 @@ fn newest(model: &Model, dice: &mut TestRng) -> Option<Command> {
             Some(channels::problem(model, dice))
         }
         3 => Some(channels::command(dice)),
+        4..=11 if model.cluster.has(feature::SEQUENCES) => Some(sequences::command(model, dice)),
         18 | 19 if model.cluster.has(feature::LABEL_INDEXES) => {
             Some(label_index::command(model, dice))
         }

@@ -50,6 +50,7 @@ use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Re
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::rows::KINDS;
 use punctual_model::schedule::{GroupCount, Schedule, ScheduleStatus};
+use punctual_model::sequence::{Hold, Sequence, WaitingMember};
 use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::log::{LogBody, LogRecord, Position};
@@ -136,7 +137,7 @@ macro_rules! with_stored {
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus GroupCount Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
-            ChosenId UniqueHolder DeletedQueue Brake Channel Token DeadGroup Operation)
+            ChosenId UniqueHolder DeletedQueue Brake Channel Token DeadGroup Operation Sequence WaitingMember Hold)
     };
     (@ $kind:expr, $row:ident => $do:expr, $($type:ident)*) => {
         match $kind {

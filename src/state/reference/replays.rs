@@ -2,6 +2,7 @@
 
 use super::executions::{NewExecution, TenantAndId};
 use super::hosts::is_on_hosts;
+use super::sequences::NewMember;
 use super::{CommandResult, HistoryRow, Model, check_revision, timer};
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
@@ -65,7 +66,10 @@ impl Model {
         }
         let queue = self.may_run_again(dead)?;
         self.may_put_into(&command.tenant, &queue)?;
-        self.check_quota(tenant, self.queue(&queue), None)?;
+        let takes_front = self.sequence_held_by(dead).is_some();
+        if !takes_front {
+            self.check_quota(tenant, self.queue(&queue), None)?;
+        }
         let mut template = dead.template.clone();
         if let (Some(_), None) = (self.operation, dead.operation) {
             template.priority -= template.priority.min(1);
@@ -98,9 +102,14 @@ impl Model {
             unique_key: dead.unique_key.clone(),
             traceparent: command.traceparent.clone(),
             replay_of: Some(command.id.clone()),
+            sequence: dead.sequence.as_ref().map(|place| NewMember {
+                key: place.key.clone(),
+                on_failure: place.on_failure,
+                takes_front,
+            }),
             ..NewExecution::default()
         };
-        let id = self.create(new)?;
+        let id = self.insert(new);
         if let Some(schedule) = self.schedule_of(dead) {
             let planned = self.schedules.get_mut(&schedule).expect("there");
             planned.status.open.push(id.clone());
@@ -153,6 +162,9 @@ impl Model {
         };
         let mut row = self.open[&name].row.clone();
         check_revision(command.expect, Some(row.revision))?;
+        if let Some(blocker) = self.blocker_in_sequence(&row) {
+            return Err(Refusal::WaitsInSequence { blocker });
+        }
         if let Some(blocker) = row.awaited.as_ref().and_then(|a| a.blocker().cloned()) {
             return Err(Refusal::DependencyUnmet { blocker });
         }

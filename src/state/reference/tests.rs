@@ -4,6 +4,7 @@
 //! `histories_that_once_failed_agree` to reproduce it.
 
 mod batches_and_chains;
+mod sequences;
 
 use std::sync::Arc;
 

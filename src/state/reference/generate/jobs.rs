@@ -221,6 +221,7 @@ pub(super) fn submit(model: &Model, dice: &mut TestRng) -> ExecutionCommand {
             key: dice.word(&["u1", "u2"]).to_owned(),
             on_conflict: *dice.pick(OnConflict::ALL),
             keep_latest: dice.fork().once_in(2),
+            max_wait: None,
         }),
         traceparent: dice.once_in(4).then(|| "00-trace".to_owned()),
         fingerprint: dice.below(2) as u64,
@@ -231,6 +232,7 @@ pub(super) fn submit(model: &Model, dice: &mut TestRng) -> ExecutionCommand {
             otherwise: *dice.pick(Otherwise::ALL),
         }),
         batch: None,
+        sequence: None,
     }))
 }
 
