@@ -186,3 +186,45 @@ fn chains_batches_and_hosts_keep_their_invariants() {
         assert!(report.counters.get(name) > 0, "no {name}");
     }
 }
+
+/// Short runs of the seeds that have sequences.
+fn runs_with_sequences() -> impl Iterator<Item = SeedReport> {
+    let short = Overrides {
+        short: true,
+        ..Overrides::default()
+    };
+    (0..800).filter(|seed| seed % 8 >= 6).map(move |seed| {
+        run_seed(Seed(seed), &short, &|seed, options| {
+            WorkloadKind::Scheduler.make(seed, options)
+        })
+    })
+}
+
+#[test]
+fn sequences_keep_their_order_through_holds() {
+    let mut missing = vec!["members_started", "holds_replayed", "holds_discarded"];
+    for report in runs_with_sequences() {
+        assert_eq!(report.violations, [""; 0], "seed {}", report.seed);
+        missing.retain(|name| report.counters.get(name) == 0);
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("nothing was counted under {missing:?}");
+}
+
+#[test]
+fn a_member_that_starts_out_of_turn_is_caught() {
+    const BUG: &str = "sequence_takes_the_newest";
+    // A planted bug is switched on for a whole process, so the test starts itself again.
+    if std::env::var_os("PUNCTUAL_CANARY").is_none_or(|name| name != BUG) {
+        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+        again.arg("a_member_that_starts_out_of_turn_is_caught");
+        let output = again.env("PUNCTUAL_CANARY", BUG).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains("ok. 1 passed"), "{text}");
+        return;
+    }
+    let mut violations = runs_with_sequences().flat_map(|report| report.violations);
+    assert!(violations.any(|it| it.contains("sequence") && it.contains("started before")));
+}

@@ -75,6 +75,7 @@ impl WorkloadKind {
                 "cancels",
                 "hang_ups",
                 "leases_given_back",
+                "members_started",
             ],
             Self::Groups => &[
                 "faults",

@@ -12,6 +12,7 @@
 //! 6. Nothing happens early or late by the true time, and every node can read every entry (`ground_truth`).
 //! 7. Ready executions are not left waiting while workers ask for work (`starvation`).
 //!    In a queue with `fair_keys`, no key gets two turns while another waits (`clients::fair_keys`, every eighth seed).
+//! 8. No member of a sequence starts before all earlier ones have ended (`sequence_order`, every fourth seed).
 //!
 //! The `groups` workload has different clients, and replaces 1, 4 and 7 with the invariants in `groups`.
 
@@ -19,6 +20,7 @@ mod clients;
 mod entry_checker;
 mod ground_truth;
 mod groups;
+mod sequence_order;
 mod starvation;
 
 use std::collections::BTreeMap;

@@ -2,9 +2,11 @@
 //!
 //! Every request has a deadline, because the node that handles it may crash.
 
+mod drain;
 mod fair_keys;
 pub(super) mod groups;
 mod invited_hosts;
+mod sequences;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -29,11 +31,10 @@ use punctual_model::command::schedules::{
 use punctual_model::command::{Actor, Command, Envelope, Expect};
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
-use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 use rand::RngExt;
 use rand::rngs::SmallRng;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, WorkloadState, steady};
 use crate::sim::World;
@@ -110,6 +111,10 @@ pub(super) async fn run(workload: SchedulerWorkload, world: World) {
     }
     if workload.seed % 8 == 2 {
         world.spawn(client("inviter", 0).invite_hosts());
+    }
+    if workload.seed % 8 >= 6 {
+        let (user, stop) = (client("sequences", 0), Arc::clone(&stop));
+        world.spawn(async move { user.use_sequences(&stop).await });
     }
     let submitters = (0..count).map(|n| client("submitter", n).submit());
     let people = client("people", 0).edit();
@@ -382,6 +387,7 @@ impl Client {
             replay_of: None,
             after: None,
             batch: None,
+            sequence: None,
         };
         envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
             submit,
@@ -530,68 +536,6 @@ impl Client {
                 reports.push(item(complete()));
             }
             _ => reports.push(item(complete())),
-        }
-    }
-
-    /// Pauses the schedules, and waits until all executions have ended.
-    async fn drain(mut self) {
-        let give_up = Instant::now() + DRAIN;
-        let mut left: BTreeSet<String> = (0..STEADY).map(steady).collect();
-        left.extend((0..EDITED).map(|n| format!("edited-{n}")));
-        left.insert(CHAINED.to_owned());
-        let mut open = u64::MAX;
-        while Instant::now() < give_up {
-            if let Some(id) = left.first().cloned() {
-                if self.pause_schedule(&id).await || self.is_missing(&id) {
-                    left.remove(&id);
-                }
-            } else if let Some((_, replica)) = self.leader() {
-                let usage = replica.memory().usage.get(&TenantNo::DEFAULT).cloned();
-                open = usage.map_or(0, |usage| usage.open);
-                if open == 0 {
-                    return;
-                }
-            }
-            self.pause(50..100).await;
-        }
-        let stuck = self
-            .leader()
-            .map(|(_, replica)| self.stuck(&replica))
-            .unwrap_or_default();
-        let what = format!("{open} executions still open, schedules not held {left:?}; {stuck}");
-        *self.workload.shared.promises.undrained.lock() = Some(what);
-    }
-
-    fn is_missing(&self, id: &str) -> bool {
-        let schedule = name(ScheduleId::new(id));
-        let found = self
-            .leader()
-            .map(|(_, r)| r.read().schedule(TenantNo::DEFAULT, &schedule));
-        matches!(found, Some(Ok(None)))
-    }
-
-    /// Describes one unfinished execution, for the failure message.
-    fn stuck(&self, replica: &Replica) -> String {
-        let acked = self.workload.shared.promises.acked.lock();
-        let reader = replica.read();
-        let open = acked
-            .iter()
-            .find_map(|id| match reader.execution(TenantNo::DEFAULT, id) {
-                Ok(Some(StoredExecution::Open(execution, lease))) => Some((execution, lease)),
-                _ => None,
-            });
-        match open {
-            Some((execution, lease)) => format!(
-                "at log time {}: {} is {:?}, {} attempts, due {:?}, line {:?}, lease ends {:?}",
-                reader.now(),
-                execution.id,
-                execution.state,
-                execution.attempts_started,
-                execution.due_key,
-                execution.line_at,
-                lease.map(|lease| (lease.granted_at, reader.lease_ends_at(&lease)))
-            ),
-            None => "none of the submitted ones".to_owned(),
         }
     }
 }

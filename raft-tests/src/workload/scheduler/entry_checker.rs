@@ -20,6 +20,7 @@ use punctual_model::lease::Lease;
 use punctual_state::replica::{CommandBatchResult, Replica};
 use punctual_store::log::{LogBody, LogRecord};
 
+use super::sequence_order::SequenceOrder;
 use crate::sim::counters::Counters;
 
 type Occurrence = (TenantNo, ScheduleId, u64, Timestamp);
@@ -30,6 +31,7 @@ struct CheckerState {
     created: BTreeSet<Occurrence>,
     tokens: BTreeMap<ExecutionId, u64>,
     completed: BTreeMap<ExecutionId, u64>,
+    order: SequenceOrder,
     wrong: Vec<String>,
 }
 
@@ -97,6 +99,10 @@ impl EntryChecker {
         let mut live = before.leases.clone();
         for (envelope, outcome) in before.batch.commands.iter().zip(&answer.outcomes) {
             seen.command(&mut live, &envelope.command, outcome, counters);
+            let wrong = seen
+                .order
+                .follow(replica, &envelope.command, outcome, counters);
+            seen.wrong.extend(wrong);
         }
         seen.expiries(replica, before, answer.now);
     }
