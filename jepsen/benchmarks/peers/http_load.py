@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import secrets
@@ -62,6 +63,8 @@ class Connection:
         self.headers = f"host: 127.0.0.1\r\nauthorization: Bearer {address.token}\r\ncontent-type: application/json"
         self.worker_id = secrets.token_hex(8)
         self.reports: list[Result] = []
+        #: For each job that is submitted, more JSON fields, each after a comma.
+        self.more_fields: Iterator[str] = itertools.repeat("")
 
     def close(self) -> None:
         self.reader.close()
@@ -89,7 +92,8 @@ class Connection:
     def send_jobs(self, count: int) -> None:
         """Submits jobs with 100-byte payloads. One job is a single submission, and more are a batch."""
         texts = (os.urandom(45).hex()[1:] for _ in range(count))
-        jobs = ",".join(f'{{"kind":"noop","queue":"bench","payload":{{"text":"{text}"}}}}' for text in texts)
+        more = self.more_fields
+        jobs = ",".join(f'{{"kind":"noop","queue":"bench","payload":{{"text":"{text}"}}{next(more)}}}' for text in texts)
         self.send("POST", *((SUBMIT, jobs) if count == 1 else (f"{SUBMIT}:batch", f'{{"items":[{jobs}]}}')))
 
     def send_claim(self, count: int) -> None:
