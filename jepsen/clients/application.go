@@ -11,6 +11,7 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"reflect"
 	"strings"
 	"time"
 
@@ -24,10 +25,26 @@ type arguments struct {
 
 var task = punctual.NewTask[arguments, any]("work", punctual.Options{Queue: os.Args[1]})
 
+func appendToLedger(job *punctual.Job, name string) error {
+	key, _, isMember := strings.Cut(name, ".")
+	if !isMember {
+		return nil
+	}
+	ledger, err := os.OpenFile(key, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(ledger, name, job.ExecutionID, job.FencingToken)
+	return errors.Join(err, ledger.Close())
+}
+
 func work(ctx context.Context, job *punctual.Job, named arguments) (any, error) {
 	fmt.Println("started", named.ID, job.ExecutionID)
 	for ctx.Err() == nil {
 		if _, err := os.Stat(named.ID); err != nil {
+			if err := appendToLedger(job, named.ID); err != nil {
+				return nil, err
+			}
 			fmt.Println("finished", named.ID, job.ExecutionID)
 			return nil, nil
 		}
@@ -40,6 +57,10 @@ func submit(client *punctual.Client, name string) {
 	var options punctual.Options
 	if strings.HasPrefix(name, "timed") {
 		options.Timeout = 10 * time.Second
+	}
+	if key, _, isMember := strings.Cut(name, "."); isMember {
+		// By name, so that this program also compiles with the libraries of earlier releases.
+		reflect.ValueOf(&options).Elem().FieldByName("Sequence").SetString(key)
 	}
 	if job, err := task.With(options).Enqueue(context.Background(), client, arguments{name}); err != nil {
 		fmt.Println("failed", name, err)
@@ -85,7 +106,12 @@ func main() {
 	}
 	go func() {
 		for names := bufio.NewScanner(os.Stdin); names.Scan(); {
-			go submit(client, names.Text())
+			// Goroutines start in no particular order, so one of them submits the whole line.
+			go func(line string) {
+				for _, name := range strings.Fields(line) {
+					submit(client, name)
+				}
+			}(names.Text())
 		}
 	}()
 	worker := punctual.NewWorker(client, punctual.WorkerConfig{Slots: 10})

@@ -1,5 +1,5 @@
 // The TypeScript library's application of a deployed chaos run. src/chaos/deployed/applications.rs describes its protocol.
-import { existsSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -24,17 +24,24 @@ if (process.argv.length > 3) {
   process.exit();
 }
 
+const sequenceOf = (id) => /^(.*)\./.exec(id)?.[1];
+
 const app = new App();
 const work = app.task("work", { queue: process.argv[2] }, async ({ id }, job) => {
   console.log("started", id, job.execution_id);
   while (existsSync(id)) await sleep(100, undefined, { signal: job.signal });
+  if (sequenceOf(id)) appendFileSync(sequenceOf(id), `${id} ${job.execution_id} ${job.fencing_token}\n`);
   console.log("finished", id, job.execution_id);
 });
 
-createInterface({ input: process.stdin }).on("line", (id) =>
-  work.enqueue({ id }, id.startsWith("timed") ? { timeout: "10s" } : {}).then(
+function submit(id) {
+  const options = id.startsWith("timed") ? { timeout: "10s" } : {};
+  if (sequenceOf(id)) options.sequence = sequenceOf(id);
+  work.enqueue({ id }, options).then(
     (job) => console.log("accepted", id, job.id),
     (error) => console.log("failed", id, error.message),
-  ),
-);
+  );
+}
+
+createInterface({ input: process.stdin }).on("line", (line) => line.split(" ").forEach(submit));
 await app.run();

@@ -64,6 +64,9 @@ def work(id: str) -> None:
     while os.path.exists(id):
         job.check()
         time.sleep(0.1)
+    if key := id.rpartition(".")[0]:
+        with open(key, "a") as ledger:
+            ledger.write(f"{id} {job.execution_id} {job.fencing_token}\n")
     say(f"finished {id} {job.execution_id}")
 
 
@@ -75,9 +78,26 @@ def submit(name: str) -> None:
         say(f"failed {name} {error}")
 
 
+async def submit_member(name: str) -> None:
+    try:
+        job = await work.options(sequence=name.rpartition(".")[0]).enqueue_async(id=name)
+        say(f"accepted {name} {job.id}")
+    except punctual.Error as error:
+        say(f"failed {name} {error}")
+
+
+async def submit_members(line: str) -> None:
+    """Coroutines start in order, unlike threads."""
+    await asyncio.gather(*map(submit_member, line.split()))
+
+
 def read_names() -> None:
+    loop = asyncio.new_event_loop()
     for line in sys.stdin:
-        threading.Thread(target=submit, args=[line.strip()], daemon=True).start()
+        if "." in line:
+            loop.run_until_complete(submit_members(line))
+        else:
+            threading.Thread(target=submit, args=[line.strip()], daemon=True).start()
 
 
 threading.Thread(target=read_names, daemon=True).start()

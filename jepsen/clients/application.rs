@@ -6,10 +6,12 @@
     reason = "it is a user's program, outside the product's runtime"
 )]
 
+use std::fs::File;
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use punctual_client::task::{Task, Tasks};
+use punctual_client::task::{Task, TaskError, Tasks};
 use punctual_client::worker::{self, Worker};
 use punctual_client::{Call, Client, Error, Method};
 
@@ -27,10 +29,22 @@ async fn submit(client: Client, queue: &'static str, name: String) {
     if name.starts_with("timed") {
         task = task.timeout(Duration::from_secs(10));
     }
-    match task.enqueue(&client, &Arguments { id: name.clone() }).await {
+    let mut job = task.with(&Arguments { id: name.clone() });
+    if let Some((key, _)) = name.split_once('.') {
+        job = job.sequence(key);
+    }
+    match job.enqueue(&client).await {
         Ok(job) => println!("accepted {name} {}", job.id()),
         Err(error) => println!("failed {name} {error}"),
     }
+}
+
+fn append_to_ledger(name: &str, line: &str) -> std::io::Result<()> {
+    let Some((key, _)) = name.split_once('.') else {
+        return Ok(());
+    };
+    let mut ledger = File::options().create(true).append(true).open(key)?;
+    ledger.write_all(line.as_bytes())
 }
 
 /// Makes one request for `src/chaos/reorder`, and returns its outcome.
@@ -78,14 +92,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         while Path::new(&id).exists() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        println!("finished {id} {}", work.lease().execution_id);
+        let (execution, token) = (&work.lease().execution_id, work.lease().fencing_token);
+        append_to_ledger(&id, &format!("{id} {execution} {token}\n"))
+            .map_err(|error| TaskError::retryable("Ledger", error.to_string()))?;
+        println!("finished {id} {execution}");
         Ok(())
     });
     let worker = Worker::new(tasks.settings(10), client.clone(), tasks);
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
-        for name in std::io::stdin().lines().map_while(Result::ok) {
-            runtime.spawn(submit(client.clone(), queue, name));
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            // Spawned tasks start in no particular order, but joined futures do.
+            let submit = |name: &str| submit(client.clone(), queue, name.to_owned());
+            runtime.spawn(futures::future::join_all(line.split(' ').map(submit)));
         }
     });
     worker.run(worker::drain_on_signals()?).await?;

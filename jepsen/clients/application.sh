@@ -33,6 +33,7 @@ queue=$1
 submit() {
   local said settings='{}' options=(--kind work --queue "$queue" --payload "{\"id\":\"$1\"}" --output json)
   [[ $1 != timed* ]] || settings='{"timeouts": {"attempt": "10s"}}'
+  [[ $1 != *.* ]] || options+=(--sequence "${1%.*}")
   if said=$("$PUNCTUAL_BIN" execution submit "${options[@]}" --file - <<<"$settings" 2>&1) &&
     [[ $said =~ \"execution_id\":\ ?\"([^\"]+) ]]; then
     echo "accepted $1 ${BASH_REMATCH[1]}"
@@ -40,7 +41,9 @@ submit() {
     echo "failed $1 ${said//$'\n'/ }"
   fi
 }
-while read -r name; do submit "$name" & done <&0 &
+while read -ra names; do
+  for name in "${names[@]}"; do submit "$name"; done &
+done <&0 &
 
 # A job writes to the worker's own output, and does not outlive the worker.
 # shellcheck disable=SC2016 # the job's shell expands these
@@ -49,4 +52,5 @@ exec "$PUNCTUAL_BIN" worker --queue "$queue" --slots 10 --quiet -- sh -c '
   IFS=\" read -r _ _ _ name _
   echo "started $name $PUNCTUAL_EXECUTION_ID"
   while [ -e "$name" ] && kill -0 "$0"; do sleep 0.3; done
+  case $name in *.*) echo "$name $PUNCTUAL_EXECUTION_ID $PUNCTUAL_FENCING_TOKEN" >>"${name%.*}" ;; esac
   echo "finished $name $PUNCTUAL_EXECUTION_ID"' $$

@@ -24,25 +24,30 @@ pub struct FullOptions {
 }
 
 /// The arguments of the runs. A workload that needs a particular fault runs alone, and the others in threes.
-fn workload_runs() -> Vec<String> {
+fn workload_runs(has_clients: bool) -> Vec<String> {
     let (alone, shared): (Vec<_>, Vec<_>) = Workload::each()
         .into_iter()
         .partition(|workload| workload.nemesis().is_some());
     let groups = shared.chunks(3).chain(alone.chunks(1));
-    groups
+    let mut runs: Vec<_> = groups
         .map(|group| format!("--workload {}", names(group)))
-        .collect()
+        .collect();
+    runs.push("--workload deletes --nemesis kill-twice".to_owned());
+    runs.extend(
+        has_clients.then(|| "--workload sequences --nemesis kill,pause,partition".to_owned()),
+    );
+    runs
 }
 
-/// Runs every workload under all ordinary faults. Then runs the shipped clients, with `--reorder` and with a lasting
-/// fault, and the recovery from a backup, if this machine can.
+/// Runs every workload, most under all ordinary faults. Then runs the shipped clients with `--reorder` and with a
+/// lasting fault, and the recovery from a backup, if this machine can.
 ///
 /// # Errors
 /// Fails if a run cannot be started.
 pub async fn full(options: &FullOptions) -> ChaosResult<(Verdict, String)> {
     let FullOptions { time, seed, jobs } = options;
-    let mut runs = workload_runs();
     let has_clients = site::programs().is_ok();
+    let mut runs = workload_runs(has_clients);
     runs.extend(has_clients.then(|| "--reorder".to_owned()));
     // With one seed, all runs would get the same few faults.
     for (number, words) in (0..).zip(&mut runs) {
@@ -50,7 +55,9 @@ pub async fn full(options: &FullOptions) -> ChaosResult<(Verdict, String)> {
         *words += &format!(" --time {time} --seed {seed}");
     }
     match site::missing_support() {
-        _ if !has_clients => skip("--reorder and --lasting need scripts/chaos in a checkout"),
+        _ if !has_clients => {
+            skip("sequences, --reorder and --lasting need scripts/chaos in a checkout")
+        }
         Some(why) => skip(why),
         None => runs.push("--lasting frozen".to_owned()),
     }
@@ -89,14 +96,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_run_has_each_listed_workload_once() {
-        let runs = workload_runs();
+    fn a_full_run_has_each_workload_once() {
+        let runs = workload_runs(true);
         let selected: Vec<_> = runs.iter().flat_map(|run| parse(run).workloads()).collect();
         for workload in Workload::value_variants() {
-            let is_listed = !workload.to_possible_value().unwrap().is_hide_set();
             assert_eq!(
                 selected.iter().filter(|one| *one == workload).count(),
-                usize::from(is_listed && *workload != Workload::All),
+                usize::from(!matches!(workload, Workload::All | Workload::Applications)),
                 "{workload:?}"
             );
         }

@@ -122,7 +122,8 @@ impl Options {
             w.nemesis().is_none() && (self.servers.is_empty() || *w != Workload::Feed)
         };
         let is_wanted = |w: &Workload| self.workload.contains(w) || (has_all && is_plain(w));
-        let selectable = Workload::each().into_iter().chain([Workload::Deletes]);
+        let by_name = [Workload::Sequences, Workload::Deletes];
+        let selectable = Workload::each().into_iter().chain(by_name);
         selectable.filter(is_wanted).collect()
     }
 

@@ -104,8 +104,9 @@ pub(super) fn no_phantoms(facts: &HistoryView, row: &mut CheckResult) {
             "ran, and is unknown",
         );
     }
-    let completions =
-        possible().filter(|call| call.f == "complete" && call.result()["status"] != "lease_lost");
+    let completions = possible().filter(|call| {
+        matches!(call.f.as_str(), "complete" | "append") && call.result()["status"] != "lease_lost"
+    });
     let completed: BTreeSet<_> = completions.map(|call| id(&call.value)).collect();
     for execution in facts
         .executions

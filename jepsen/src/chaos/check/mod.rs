@@ -14,6 +14,7 @@ mod lifecycle;
 mod occurrences;
 mod provider_moves;
 mod register;
+mod sequences;
 #[cfg(test)]
 mod tests;
 mod whole_run;
@@ -189,6 +190,7 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "Nothing runs before what it depends on",
         lifecycle::dependencies,
     ),
+    ("S6", "A sequence's jobs run in order", sequences::in_order),
     (
         "T1",
         "The cluster's time never goes back",
@@ -470,7 +472,7 @@ pub(super) fn all(calls: &[HistoryOp]) -> Vec<CheckResult> {
             };
             // Without the final state, these checks would report everything as lost. The recovery check (F1) or the
             // run's self-check (V1) reports why it is missing.
-            let compares = "D1 D2 D4 D5 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
+            let compares = "D1 D2 D4 D5 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5 S6".contains(id);
             for facts in parts
                 .iter()
                 .filter(|facts| !(compares && facts.final_state.is_null()))

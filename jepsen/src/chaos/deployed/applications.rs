@@ -5,6 +5,7 @@
 //!   then prints `accepted NAME EXECUTION` or `failed NAME ERROR`.
 //! - A job prints `started NAME EXECUTION`, waits while the file NAME exists, and prints `finished NAME EXECUTION`.
 //! - If NAME begins with `timed`, the job has a timeout of ten seconds.
+//! - `workloads/sequences.rs` describes names that contain a dot.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

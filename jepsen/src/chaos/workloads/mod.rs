@@ -7,6 +7,7 @@
 mod client_actions;
 mod provider_moves;
 mod runner;
+mod sequences;
 mod worker;
 
 use clap::ValueEnum;
@@ -55,6 +56,8 @@ pub enum Workload {
     Misfire,
     /// The targets workload, plus writes of a field from the next release, during a rolling upgrade
     Upgrade,
+    /// The shipped clients append to a ledger for each sequence, while workers and leaders are killed (kill-at-due)
+    Sequences,
     /// Schedules are created and deleted. It is the example of `docs/internals/extending-chaos.md`
     #[value(hide = true)]
     Deletes,
@@ -81,16 +84,24 @@ const MOVED: &[RequiredEvent] = &[
 ];
 
 impl Workload {
-    /// The workloads that `--help` lists, and that `soak` and `full` run.
+    /// The workloads that `soak` runs: those that `--help` lists, unless they need the shipped clients.
     pub(super) fn each() -> Vec<Self> {
         let mut all = Self::value_variants().to_vec();
-        all.retain(|workload| !matches!(workload, Self::All | Self::Deletes | Self::Applications));
+        let special = [
+            Self::All,
+            Self::Sequences,
+            Self::Deletes,
+            Self::Applications,
+        ];
+        all.retain(|workload| !special.contains(workload));
         all
     }
 
     pub(super) const fn nemesis(self) -> Option<Nemesis> {
         match self {
-            Self::Failover | Self::Plans | Self::Moves => Some(Nemesis::KillAtDue),
+            Self::Failover | Self::Plans | Self::Moves | Self::Sequences => {
+                Some(Nemesis::KillAtDue)
+            }
             Self::Misfire => Some(Nemesis::Outage),
             Self::Upgrade => Some(Nemesis::Upgrade),
             Self::Deletes => Some(Nemesis::KillTwice),
@@ -107,7 +118,7 @@ impl Workload {
             Self::All | Self::Targets | Self::Failover | Self::Moves | Self::Misfire => (0, 0, 3),
             Self::Plans => (1, 700, 0),
             Self::Deletes => (2, 500, 0),
-            Self::Applications => (0, 0, 0),
+            Self::Sequences | Self::Applications => (0, 0, 0),
             Self::Queue | Self::Races | Self::Feed => (3, 900, 3),
             Self::Lease | Self::Retries => (2, 1600, 4),
             Self::Idempotency => (4, 700, 1),
@@ -142,6 +153,7 @@ impl Workload {
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
             Self::Deletes => &[("a deletion", |c| c.did("delete"))],
             Self::Moves => MOVED,
+            Self::Sequences => &[RAN, ("a killed worker", |c| c.did("kill-worker"))],
             Self::Lease => &[
                 RAN,
                 ("a stale token refused by the cluster", |c| {

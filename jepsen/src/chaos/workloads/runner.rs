@@ -117,6 +117,9 @@ impl<'a> WorkloadRunner<'a> {
         if self.workload == Workload::Moves {
             self.prepare_provider().await?;
         }
+        if self.workload == Workload::Sequences {
+            self.prepare_sequences().await?;
+        }
         if self.workload == Workload::Feed {
             // The change feed has a cost for every tenant, so enable it only in a cluster that this run started.
             if self.run.nodes.is_some() {
@@ -163,6 +166,7 @@ impl<'a> WorkloadRunner<'a> {
         tokio::join!(
             clients,
             self.run_moves(),
+            Box::pin(self.run_sequences()),
             join_all((0..workers).map(|n| Box::pin(self.work(n))))
         );
     }
