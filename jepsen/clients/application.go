@@ -34,8 +34,9 @@ func appendToLedger(job *punctual.Job, name string) error {
 	if err != nil {
 		return err
 	}
+	defer ledger.Close()
 	_, err = fmt.Fprintln(ledger, name, job.ExecutionID, job.FencingToken)
-	return errors.Join(err, ledger.Close())
+	return err
 }
 
 func work(ctx context.Context, job *punctual.Job, named arguments) (any, error) {
