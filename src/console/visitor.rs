@@ -22,6 +22,9 @@ use punctual_validate::problem::Code;
 use punctual_validate::query::parse_query;
 use punctual_wire::Problem;
 
+/// How many API requests a page makes at once, if it needs one for each row.
+pub(crate) const CONCURRENT_REQUESTS: usize = 16;
+
 /// The reason why the requested page is not rendered: an error or a redirect.
 pub(crate) enum PageError {
     /// An error to display, usually from a rejected API request.

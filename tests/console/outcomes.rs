@@ -131,7 +131,7 @@ fn schedules_that_a_shared_problem_does_not_name_are_not_green() {
     let api = |method, path: &str, body| call(&browser, method, path, &body);
     let next_day = || api("POST", "dev/clock:advance", json!({"by": "1d"}));
     let path = "tenants/default/schedules/nightly";
-    for number in 0..12 {
+    for number in 0..40 {
         api(
             "PUT",
             &format!("{path}-{number}"),
@@ -141,8 +141,20 @@ fn schedules_that_a_shared_problem_does_not_name_are_not_green() {
     next_day();
     next_day();
     browser.shows(
+        "/t/default/schedules",
+        &["nightly-39"],
+        &["</b> active", "not checked"],
+    );
+    browser.shows(
         "/schedules",
         &["nightly-11"],
         &["</b> active", "not checked"],
     );
+    // The lookups run concurrently, and each row must get its own result.
+    let yearly = json!({"rule": {"every": "365d"}, "queue": "q"});
+    api("PUT", &format!("{path}-35-yearly"), yearly);
+    let page = browser.get("/t/default/schedules").body;
+    let green = page.split("<tr").filter(|row| row.contains("</b> active"));
+    let is_yearly = Vec::from_iter(green.map(|row| row.contains("nightly-35-yearly")));
+    assert_eq!(is_yearly, [true], "{page}");
 }

@@ -15,11 +15,10 @@ use super::{FormValues, KEY, plain};
 use crate::formatting::{encoded, is_local};
 use crate::layout::Layout;
 use crate::pages::render;
-use crate::visitor::{PageError, RequestContext, problem};
+use crate::visitor::{CONCURRENT_REQUESTS, PageError, RequestContext, problem};
 
 /// Maximum number of selected executions. It equals the most rows that a page listing all tenants can have.
 const ROWS_MAX: usize = 500;
-const CONCURRENT_REQUESTS: usize = 16;
 
 struct SelectionStep {
     /// The name that identifies this action in the submitted form.

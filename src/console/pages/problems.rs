@@ -2,6 +2,7 @@
 
 use askama::Template;
 use bytes::Bytes;
+use futures::future::join_all;
 use punctual_api::reply::Reply;
 use punctual_base::vocabulary::ProblemCause;
 use punctual_base::width;
@@ -13,7 +14,7 @@ use super::render;
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
 use crate::next_step::Advice;
-use crate::visitor::{PageError, RequestContext, read};
+use crate::visitor::{CONCURRENT_REQUESTS, PageError, RequestContext, read};
 
 const PATH: &str = "/v1/problems";
 /// The query for as many problems as the API lists, including the acknowledged ones.
@@ -208,14 +209,44 @@ impl HealthLookup {
         }))
     }
 
+    /// The health of each of a tenant's schedules.
     pub(super) async fn of(
         &mut self,
         visitor: &RequestContext,
         tenant: &str,
-        schedule: &Schedule,
-    ) -> ScheduleHealth {
+        schedules: Vec<&Schedule>,
+    ) -> Vec<ScheduleHealth> {
+        let mut all = Vec::with_capacity(schedules.len());
+        // Concurrent requests share one read barrier, which is slow on a busy leader.
+        for chunk in schedules.chunks(CONCURRENT_REQUESTS) {
+            let mut pending = Vec::new();
+            for schedule in chunk {
+                let mut known = self.listed_health(tenant, schedule);
+                if known.is_none() && self.lookups >= LOOKUPS_MAX {
+                    known = Some(ScheduleHealth::Unknown);
+                }
+                self.lookups += usize::from(known.is_none());
+                pending.push(async move {
+                    match known {
+                        Some(_) => known,
+                        None => look_up(visitor, tenant, schedule).await,
+                    }
+                });
+            }
+            for found in join_all(pending).await {
+                if found.is_none() {
+                    self.lookups = LOOKUPS_MAX;
+                }
+                all.push(found.unwrap_or(ScheduleHealth::Unknown));
+            }
+        }
+        all
+    }
+
+    /// A schedule's health, unless it needs a request of its own.
+    fn listed_health(&self, tenant: &str, schedule: &Schedule) -> Option<ScheduleHealth> {
         let Some((listed, name)) = self.listed.as_ref().zip(schedule.schedule_id.as_ref()) else {
-            return ScheduleHealth::Unknown;
+            return Some(ScheduleHealth::Unknown);
         };
         let mut is_unsure = listed.more > 0;
         for ProblemRow { problem, .. } in &listed.rows {
@@ -232,7 +263,7 @@ impl HealthLookup {
             };
             match problem.tenant.as_deref() {
                 Some(owner) if owner != tenant => {}
-                Some(_) if is_named => return ScheduleHealth::Problem(problem.cause.clone()),
+                Some(_) if is_named => return Some(ScheduleHealth::Problem(problem.cause.clone())),
                 _ => {
                     is_unsure |= is_named
                         || may_be_unnamed
@@ -240,27 +271,26 @@ impl HealthLookup {
                 }
             }
         }
-        if !is_unsure {
-            return ScheduleHealth::Healthy;
-        } else if self.lookups >= LOOKUPS_MAX {
-            return ScheduleHealth::Unknown;
-        }
-        self.lookups += 1;
-        let query = [
-            ("acknowledged", "true"),
-            ("tenant", tenant),
-            ("schedule", name),
-        ];
-        let reply = visitor.call("GET", PATH, &query, &[], Bytes::new()).await;
-        let Ok(found) = read::<OpenProblems>(&reply) else {
-            self.lookups = LOOKUPS_MAX;
-            return ScheduleHealth::Unknown;
-        };
-        let first = found.items.into_iter().next();
-        first.map_or(ScheduleHealth::Healthy, |it| {
-            ScheduleHealth::Problem(it.cause)
-        })
+        (!is_unsure).then_some(ScheduleHealth::Healthy)
     }
+}
+
+/// Requests one schedule's problem. Returns `None` if the request fails.
+async fn look_up(
+    visitor: &RequestContext,
+    tenant: &str,
+    schedule: &Schedule,
+) -> Option<ScheduleHealth> {
+    let query = [
+        ("acknowledged", "true"),
+        ("tenant", tenant),
+        ("schedule", schedule.schedule_id.as_deref()?),
+    ];
+    let reply = visitor.call("GET", PATH, &query, &[], Bytes::new()).await;
+    let first = read::<OpenProblems>(&reply).ok()?.items.into_iter().next();
+    Some(first.map_or(ScheduleHealth::Healthy, |it| {
+        ScheduleHealth::Problem(it.cause)
+    }))
 }
 
 #[derive(Template)]

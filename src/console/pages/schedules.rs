@@ -236,8 +236,9 @@ async fn rows(
         more: part.more,
     });
     for part in &mut list.items {
-        for row in &mut part.items {
-            let found = health.of(visitor, &part.tenant, &row.schedule).await;
+        let schedules = part.items.iter().map(|row| &row.schedule).collect();
+        let all = health.of(visitor, &part.tenant, schedules).await;
+        for (row, found) in part.items.iter_mut().zip(all) {
             row.show(&found);
             row.add_buttons(visitor, &part.tenant);
         }
