@@ -19,6 +19,7 @@ mod outcomes;
 mod problems;
 mod schedule_groups;
 mod tenants;
+mod times;
 mod week;
 
 use crate::processes::{Process, TIMEOUT, free_address, punctual};

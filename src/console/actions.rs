@@ -106,6 +106,8 @@ pub(crate) enum FieldKind {
     Host,
     /// Names of channels: checkboxes, and a text input if there are many.
     Channels,
+    /// A date and time in the chosen time zone.
+    Time,
     /// A time zone, or unset.
     Zone,
     /// True, false, or unset.
@@ -139,8 +141,8 @@ const REASON: FormField = field(
 const UNTIL: FormField = field(
     "/until",
     "Pause until",
-    "For example 2027-03-01T09:00:00Z. If empty, it stays paused until it is resumed.",
-    FieldKind::Text,
+    "For example 2027-03-01 09:00. If empty, it stays paused until it is resumed.",
+    FieldKind::Time,
 );
 const MUTE_FOR: FormField = field(
     "/duration",
@@ -334,14 +336,14 @@ const ACTIONS: &[Action] = &[
                 field(
                     "/from",
                     "From",
-                    "Start of the range, for example 2027-03-01T00:00:00Z.",
-                    FieldKind::Text,
+                    "Start of the range, for example 2027-03-01 00:00.",
+                    FieldKind::Time,
                 ),
                 field(
                     "/to",
                     "To",
                     "End of the range (exclusive), which must be in the past.",
-                    FieldKind::Text,
+                    FieldKind::Time,
                 ),
                 field(
                     "/chain",
@@ -433,8 +435,8 @@ const ACTIONS: &[Action] = &[
             field(
                 "/due_at",
                 "New start time",
-                "For example 2027-03-01T09:00:00Z. Enter either this or a delay.",
-                FieldKind::Text,
+                "For example 2027-03-01 09:00. Enter either this or a delay.",
+                FieldKind::Time,
             ),
             DELAY,
             REASON,

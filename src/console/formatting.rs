@@ -95,21 +95,38 @@ pub(crate) struct Prose(String);
 impl Prose {
     /// Use this only for a text that quotes no user.
     pub(crate) fn of(text: &str) -> Self {
-        let instant = |word: &str| {
-            let (timestamp, rest) = word.split_at(word.find('Z')? + 1);
-            let time = time_element(Timestamp::parse_rfc3339(timestamp)?);
-            Some(format!("{time}{}", HtmlEscaped(rest)))
-        };
-        let local = |word: &str| {
-            let (time, rest) = word.split_at_checked(19)?;
-            let time = utc(Timestamp::parse_rfc3339(&format!("{time}Z"))?);
-            let rest = rest.split_once(']').map_or(rest, |(_, end)| end);
-            Some(format!("{time}{}", HtmlEscaped(rest)))
-        };
-        let word = |word: &str| {
-            let time = instant(word).or_else(|| local(word));
-            time.unwrap_or_else(|| HtmlEscaped(word).to_string())
-        };
+        Self::of_words(text, |word| {
+            in_utc(word)
+                .or_else(|| with_zone(word))
+                .or_else(|| as_local(word))
+        })
+    }
+
+    /// For a text about the clock of a rule's own time zone, whose local times must not be converted.
+    pub(crate) fn of_local(text: &str) -> Self {
+        Self::of_words(text, |word| in_utc(word).or_else(|| as_local(word)))
+    }
+
+    /// For an error, which can quote an input or give an example. Only a word in the API's own form, with milliseconds, is
+    /// converted.
+    pub(crate) fn quoting(text: &str) -> Self {
+        let is_own = |word: &str| word.find('Z') == Some("2027-03-01T09:00:00.000".len());
+        Self::of_words(text, |word| in_utc(word).filter(|_| is_own(word)))
+    }
+
+    /// For a bulk operation's filter in the audit log, such as `kind="mail" due_to="2027-03-01T09:00:00.000Z"`.
+    pub(crate) fn of_filter(text: &str) -> Self {
+        let (mut html, mut is_time) = (String::new(), false);
+        for part in text.split_inclusive('"') {
+            let time = in_utc(part).filter(|_| is_time);
+            html.push_str(&time.unwrap_or_else(|| HtmlEscaped(part).to_string()));
+            is_time = part.ends_with("from=\"") || part.ends_with("to=\"");
+        }
+        Self(html)
+    }
+
+    fn of_words(text: &str, time: impl Fn(&str) -> Option<String>) -> Self {
+        let word = |word: &str| time(word).unwrap_or_else(|| HtmlEscaped(word).to_string());
         Self(text.split_inclusive([' ', '\n']).map(word).collect())
     }
 
@@ -137,6 +154,30 @@ impl Prose {
                 .collect(),
         )
     }
+}
+
+/// Converts a word that starts with a timestamp in UTC.
+fn in_utc(word: &str) -> Option<String> {
+    element_until(word, word.find('Z')?)
+}
+
+/// Converts a word that starts like `2027-03-28T03:00:00+02:00[Europe/Zurich]`.
+fn with_zone(word: &str) -> Option<String> {
+    element_until(word, word.find(']')?)
+}
+
+fn element_until(word: &str, last: usize) -> Option<String> {
+    let (timestamp, rest) = word.split_at(last + 1);
+    let time = time_element(Timestamp::parse_rfc3339(timestamp)?);
+    Some(format!("{time}{}", HtmlEscaped(rest)))
+}
+
+/// Formats a word that starts with a local time, and drops its offset and zone.
+fn as_local(word: &str) -> Option<String> {
+    let (time, rest) = word.split_at_checked(19)?;
+    let time = utc(Timestamp::parse_rfc3339(&format!("{time}Z"))?);
+    let rest = rest.split_once(']').map_or(rest, |(_, end)| end);
+    Some(format!("{time}{}", HtmlEscaped(rest)))
 }
 
 impl HtmlSafe for Prose {}

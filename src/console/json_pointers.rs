@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_base::excerpt::excerpt;
+use punctual_base::time::{Timestamp, instant};
 use punctual_wire::Json;
 use punctual_wire::limits::JSON_DEPTH;
 use serde::Serialize;
 
 use crate::actions::{FieldKind, FormField};
-use crate::formatting;
+use crate::form::rule::{AT, ZONE};
+use crate::{formatting, zones};
 
 /// The field whose values can have line breaks and outer spaces. Such values are written as JSON strings.
 const VARIABLES: &str = "/command/env";
+
+const NOT_A_TIME: &str = "enter a date and time, such as 2027-03-01 09:00";
 
 /// A JSON value that can be edited by JSON pointer. Untouched values keep their exact text, including long numbers and
 /// field order.
@@ -91,6 +95,7 @@ impl FormField {
             return items.collect::<Vec<_>>().join(", ");
         }
         match serde_json::from_str::<String>(json.text()) {
+            Ok(text) if self.place == AT => single_time(&text, object).unwrap_or(text),
             Ok(text) if self.kind != FieldKind::Json => text,
             _ => formatting::json(&json),
         }
@@ -117,6 +122,13 @@ impl FormField {
             return Json::from_value(&words.map(item).collect::<Vec<_>>())
                 .map_err(|error| error.to_string());
         }
+        if self.kind == FieldKind::Time {
+            let time = zones::read_utc(text).ok_or(NOT_A_TIME)?;
+            return Json::from_value(&time.to_rfc3339()).map_err(|error| error.to_string());
+        }
+        if self.place == AT && instant::read(text).is_none() {
+            return Err(NOT_A_TIME.to_owned());
+        }
         let is_number = self.kind == FieldKind::Number && text.parse::<f64>().is_ok();
         if is_number || matches!(self.kind, FieldKind::Json | FieldKind::Boolean) {
             return serde_json::from_str(text)
@@ -124,6 +136,15 @@ impl FormField {
         }
         Json::from_value(&text).map_err(|error| error.to_string())
     }
+}
+
+/// The time of a one-time rule, in the time zone of its `schedule`.
+fn single_time(text: &str, schedule: &Json) -> Option<String> {
+    let zone = at(schedule, ZONE).and_then(|it| it.parse::<String>().ok());
+    zones::write_local(
+        Timestamp::parse_rfc3339(text)?,
+        zone.as_deref().unwrap_or("UTC"),
+    )
 }
 
 /// Joins lists of events in sorted order, so that an unchanged choice gives the same text.

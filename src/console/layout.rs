@@ -173,6 +173,10 @@ impl Layout {
         Prose::of_message(text)
     }
 
+    pub(crate) fn quoting(&self, text: &str) -> Prose {
+        Prose::quoting(text)
+    }
+
     pub(crate) fn number(&self, number: &u64) -> String {
         formatting::grouped(*number)
     }

@@ -29,6 +29,7 @@ mod tests;
 mod timeline;
 mod visitor;
 mod words;
+mod zones;
 
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 //! Each page makes a few API reads and renders a template. Lists show fifty rows and a link to the next page.
 
 mod batches;
+mod calendar;
 mod chain;
 mod channels;
 mod cluster;

@@ -37,7 +37,7 @@ pub(crate) fn token_in<'c>(cookies: &'c str, cluster: &str) -> Option<&'c str> {
     found.next().map(|(_, value)| value)
 }
 
-fn pairs(cookies: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn pairs(cookies: &str) -> impl Iterator<Item = (&str, &str)> {
     cookies
         .split(';')
         .filter_map(|pair| pair.trim().split_once('='))

@@ -55,7 +55,7 @@ fn times_have_one_format_and_nearby_ones_are_also_relative() {
         "&lt;Zoë&gt; since <time datetime=\"2026-12-26T11:57:00.047Z\">2026-12-26 11:57:00</time>, it said: 2026-12-26T11:57:00.047Z"
     );
     assert_eq!(
-        Prose::of("at 2027-03-28T03:00:00+02:00[Europe/Zurich].").to_string(),
+        Prose::of_local("at 2027-03-28T03:00:00+02:00[Europe/Zurich].").to_string(),
         "at 2027-03-28 03:00:00."
     );
     let lengths = [7, 1_940, 200_000, 7_260_000].map(formatting::measured);
@@ -63,6 +63,29 @@ fn times_have_one_format_and_nearby_ones_are_also_relative() {
     assert_eq!(
         [0, 999, 1_204, 1_000_000].map(formatting::grouped),
         ["0", "999", "1,204", "1,000,000"]
+    );
+}
+
+#[test]
+fn times_in_sentences_follow_the_chosen_zone_but_examples_and_labels_do_not() {
+    let (at, time) = (
+        "2027-03-28T01:00:00.000Z",
+        "<time datetime=\"2027-03-28T01:00:00.000Z\">2027-03-28 01:00:00</time>",
+    );
+    assert_eq!(
+        Prose::of("Once, at 2027-03-28T03:00:00+02:00[Europe/Zurich].").to_string(),
+        format!("Once, at {time}.")
+    );
+    assert_eq!(
+        Prose::quoting(&format!(
+            "it is: {at}, not \"{at}\" or 2026-05-01T12:00:00Z"
+        ))
+        .to_string(),
+        format!("it is: {time}, not &quot;{at}&quot; or 2026-05-01T12:00:00Z")
+    );
+    assert_eq!(
+        Prose::of_filter(&format!("kind=\"{at}\" due_to=\"{at}\"")).to_string(),
+        format!("kind=&quot;{at}&quot; due_to=&quot;{time}&quot;")
     );
 }
 

@@ -165,8 +165,9 @@ impl RequestContext {
             return None;
         }
         Some(format!(
-            "{} {}?{}",
+            "{} {} {}?{}",
             self.api.permissions_key(self.credential)?,
+            self.zone().unwrap_or_default(),
             self.path(),
             self.visit.request.query
         ))

@@ -43,7 +43,11 @@ const CONTROLS: [(&str, &str); 15] = [
 /// A warning about a schedule, with the form's controls in place of flags and JSON fields.
 pub(crate) fn warning(warning: &Warning) -> Prose {
     let replaced = |text: String, (flag, control): &(&str, &str)| text.replace(flag, control);
-    Prose::of_advice(&CONTROLS.iter().fold(warning.detail.clone(), replaced))
+    let text = CONTROLS.iter().fold(warning.detail.clone(), replaced);
+    match warning.code.as_str() {
+        "clock_change" => Prose::of_local(&text),
+        _ => Prose::of_advice(&text),
+    }
 }
 
 /// Whether a warning says that choosing a host would let a command run.

@@ -36,6 +36,7 @@ export async function scheduleForm({ base, headers, api, visitor, says, press, i
     ['Days of the week', { rule: { cron: '0 7 * * 1-5', time_zone: 'US/Eastern', jitter: '1m' } }],
     ['Interval', { rule: { every: '36h' } }],
     ['Cron', { rule: { cron: '0 0 12 ? 1 2', dialect: 'quartz' } }],
+    ['Other', { rule: { at: '2040-10-28T01:30:00.250Z', time_zone: 'Europe/Berlin' } }],
     ['Other', { rule: { iso8601: 'R5/2099-01-31T09:00:00Z/P1M' } }],
   ]) {
     const body = JSON.stringify({ ...settings, notify: { channels: ['night', 'gone'] } });
@@ -47,6 +48,28 @@ export async function scheduleForm({ base, headers, api, visitor, says, press, i
     await press(page, 'Save');
     assert.deepEqual(await definition(), { ...before, queue: 'picked' });
   }
+
+  await page.goto(`${base}/t/billing/schedules/picked`);
+  await page.getByRole('button', { name: 'UTC' }).click();
+  await says(page, 'days, Europe/Berlin');
+  // In Berlin, the first time is skipped and the second is repeated.
+  for (const [typed, until] of [['2040-03-25 02:30', '2040-03-25T01:30'], ['2040-10-28 02:30', '2040-10-28T00:30'], ['2040-10-28T02:30:00+01:00', '2040-10-28T01:30']]) {
+    await page.goto(`${base}/do/pauseSchedule?tenant=billing&schedule=picked`);
+    for (const text of ['2040-02-30 09:00', typed]) {
+      await field('Pause until (Local)').fill(text);
+      await press(page, 'Pause');
+      await says(page, text === typed ? 'Paused.' : 'enter a date and time');
+    }
+    assert.equal((await api(path)).status.paused.until, `${until}:00.000Z`);
+    await fetch(`${base}${path}:resume`, { method: 'POST', headers });
+  }
+  await page.goto(`${base}/do/backfillSchedule?tenant=billing&schedule=picked`);
+  await field('From (Local)').fill('2025-10-26T02:30:00+01:00');
+  await field('To (Local)').fill('2025-10-27');
+  await press(page, 'Preview');
+  assert.equal(await field('From (Local)').inputValue(), '2025-10-26 02:30:00');
+  const range = await page.locator('form.fields').evaluate(form => ['/from', '/to'].map(name => new FormData(form).get(name)));
+  assert.deepEqual(range, ['2025-10-26 01:30:00', '2025-10-26 23:00:00']);
   await fetch(base + path, { method: 'DELETE', headers });
   await page.context().close();
   console.log('a rule is chosen with controls and previewed while typing, and an edit keeps every kind of rule');

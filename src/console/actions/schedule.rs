@@ -121,7 +121,7 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
     text(
         "/rule/at",
         "One time only",
-        "A timestamp, or a local time such as 2027-03-01T09:00:00.",
+        "For example 2027-03-01 09:00, in the schedule's time zone.",
     ),
     text(
         "/rule/after_end",

@@ -1,4 +1,5 @@
 // Offers the browser's time zone, and previews a schedule's rule while it is edited. Forms also work without this script.
+/* global showTimes */
 
 // Puts the browser's zone first in the menu. Only a new schedule starts with it.
 function offerOwnZone(menu) {
@@ -22,6 +23,7 @@ function previewWhileTyping(form, preview) {
       const response = await fetch(location.href, { method: 'POST', body, signal, redirect: 'error' });
       if (!response.ok) throw new Error(`status ${response.status}`);
       const { body: next } = new DOMParser().parseFromString(await response.text(), 'text/html');
+      showTimes(next);
       // Screen readers announce every replacement.
       if (next.textContent.trim() !== preview.textContent.trim()) preview.replaceChildren(...next.childNodes);
     } catch {

@@ -19,10 +19,30 @@ function withChosenZone(text) {
   });
 }
 
-// Reads a date with an optional time. Without a zone of its own, it has `zone`, where '' is the browser's.
+// Reads a date with an optional time. Without a zone of its own, it has `zone`, where '' is the browser's. As in the API, a
+// time that a clock change skips moves later by the gap, and a repeated time means the first one.
 function utcOf(text, zone) {
-  const [, date, time = '00:00', own] = /^(\d{4}-\d\d-\d\d)(?:[ T]([\d:.]+)(Z|[+-]\d\d:\d\d)?)?$/.exec(text.trim()) ?? [];
-  return (date && new Date(`${date}T${time}${own ?? zone}`).toJSON()) || undefined;
+  const [, date, time = '00:00', own] = /^(\d{4}-\d\d-\d\d)(?:[ T]([\d:.]+)(Z|[+-]\d\d:\d\d)?)?$/.exec(text.trim().toUpperCase()) ?? [];
+  // Browsers read 30 February as a day in March.
+  if (!new Date(date).toJSON()?.startsWith(date)) return undefined;
+  return new Date(`${date}T${time}${own ?? zone}`).toJSON() ?? undefined;
+}
+
+// The server draws the calendar, so it needs the zone. A calendar that was drawn for another zone is loaded again.
+async function shareZone() {
+  const zone = isLocalZone() ? Intl.DateTimeFormat().resolvedOptions().timeZone : 'UTC';
+  document.cookie = `punctual-zone=${zone}; Path=/; Max-Age=31536000; SameSite=Lax`;
+  const days = document.getElementById('days');
+  if (!days) return;
+  const turn = days.dataset.turn = String(Number(days.dataset.turn ?? 0) + 1);
+  if (days.querySelector('h2').textContent.endsWith(`, ${zone}`)) return;
+  try {
+    const response = await fetch(location.href, { redirect: 'error' });
+    const next = new DOMParser().parseFromString(await response.text(), 'text/html').getElementById('days');
+    if (next && days.dataset.turn === turn) days.replaceChildren(...next.childNodes);
+  } catch {
+    // The calendar names its zone, and the next refresh tries again.
+  }
 }
 
 function showTimes(root) {
@@ -42,19 +62,25 @@ function showTimes(root) {
   }
 }
 
-// A filter's times are typed in the chosen zone, and sent in UTC so that its address means the same to everybody.
+// Times are typed in the chosen zone, and sent in UTC so that a filter's address means the same to everybody. An unedited
+// time is sent as it came, because its local text can be ambiguous.
 document.querySelector('form:has(input.when)')?.addEventListener('formdata', ({ target, formData }) => {
   for (const it of target.querySelectorAll('input.when')) {
     formData.set(it.name, it.value === it.dataset.shown ? it.defaultValue : utcOf(it.value, isLocalZone() ? '' : 'Z') ?? it.value);
   }
 });
 
+function showZone() {
+  showTimes(document);
+  shareZone();
+}
+
 Object.assign(document.getElementById('zone') ?? {}, {
   disabled: false,
   onclick() {
     localStorage.zone = isLocalZone() ? '' : 'local';
-    showTimes(document);
+    showZone();
   },
 });
-addEventListener('storage', () => showTimes(document));
-showTimes(document);
+addEventListener('storage', showZone);
+showZone();

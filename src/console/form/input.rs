@@ -113,6 +113,7 @@ impl FormInput {
         match self.field.kind {
             FieldKind::Events => event_list(self.words().filter(|word| !EVENTS.contains(word))),
             FieldKind::Channels => String::new(),
+            FieldKind::Time => crate::zones::for_input(&self.value),
             _ => self.value.clone(),
         }
     }
@@ -157,6 +158,10 @@ impl FormInput {
             |word: &&str| Choice::new(word, &crate::words::option(word), *word == self.value);
         let first = Choice::new("", unset, false);
         [first].into_iter().chain(words.iter().map(entry)).collect()
+    }
+
+    pub(super) fn is_time(&self) -> bool {
+        self.field.kind == FieldKind::Time
     }
 
     pub(super) fn has_lines(&self) -> bool {

@@ -94,7 +94,7 @@ impl RulePreview {
     }
 
     fn description(&self) -> Prose {
-        Prose::of(&self.words)
+        Prose::of_local(&self.words)
     }
 }
 

@@ -117,10 +117,11 @@ impl ActionContext<'_> {
                 }
                 continue;
             }
-            if before.map_or(text.is_empty(), |before| before == text) {
+            let is_same = before.map_or(text.is_empty(), |before| before == text);
+            if is_same && !self.moves_single_time(field, sent) {
                 continue;
             }
-            match self.value(field, &text) {
+            match self.value(field, &field.with_zone(&text, sent)) {
                 _ if !field.place.starts_with('/') => request.query.push((field.place, text)),
                 Ok(value) if value.is_null() => removed.push(self.cleared(field.place, sent)),
                 Ok(value) => body.set(field.place, value),

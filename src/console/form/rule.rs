@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use punctual_base::time::{Millis, duration};
+use punctual_base::time::{Millis, duration, instant};
 use punctual_wire::{FieldError, Json};
 
 use super::input::{Choice, FormInput};
@@ -20,7 +20,8 @@ use crate::json_pointers::{JsonNode, at};
 pub(super) const WHEN: &str = "when";
 pub(super) const CRON: &str = "/rule/cron";
 pub(super) const EVERY: &str = "/rule/every";
-pub(super) const ZONE: &str = "/rule/time_zone";
+pub(crate) const AT: &str = "/rule/at";
+pub(crate) const ZONE: &str = "/rule/time_zone";
 const PARENTS: &str = "/after_schedules";
 /// The fields of a schedule that runs after other schedules.
 const PARENT_FIELDS: [&str; 4] = [PARENTS, "/run_if", "/parents_within", "/include_upstream"];
@@ -61,6 +62,16 @@ const UNITS: [(&str, &str, u64); 4] = [
 const LAST: &str = "L";
 
 impl FormField {
+    /// Marks a single time as UTC if the form's time zone is not set, because the API would reject it.
+    pub(super) fn with_zone(&self, text: &str, sent: &FormValues) -> String {
+        let is_local =
+            self.place == AT && instant::read(text).is_some_and(|it| it.offset.is_none());
+        match is_local && sent.get(ZONE) == Some("") {
+            true => format!("{text}Z"),
+            false => text.to_owned(),
+        }
+    }
+
     /// The kind of rule for which the form shows this field; `None` if it always does.
     pub(super) fn rule_mode(&self) -> Option<&'static str> {
         match self.place {
@@ -328,6 +339,15 @@ impl ActionContext<'_> {
         }
     }
 
+    /// The form shows a single time in the rule's time zone, so another zone gives the same text another meaning.
+    pub(super) fn moves_single_time(&self, field: &FormField, sent: &FormValues) -> bool {
+        let is_changed = |zone: &FormField| {
+            let both = sent.text(zone).zip(self.text_before(zone, sent));
+            zone.place == ZONE && both.is_some_and(|(text, before)| text != before)
+        };
+        field.place == AT && sent.is_set(AT) && self.action.fields.iter().any(is_changed)
+    }
+
     /// Whether the form has a rule with times of its own.
     pub(super) fn sends_rule(&self, sent: &FormValues) -> bool {
         let mut fields = self.action.fields.iter();
@@ -360,7 +380,12 @@ impl ActionContext<'_> {
         for field in self.action.fields {
             if field.place.starts_with("/rule/") {
                 let text = values.text(field).unwrap_or_default();
-                all.set(field.place, field.value_of(&text).unwrap_or_default());
+                all.set(
+                    field.place,
+                    field
+                        .value_of(&field.with_zone(&text, values))
+                        .unwrap_or_default(),
+                );
                 if text.is_empty() {
                     for setting in hidden_settings(field.place) {
                         all.set(setting, Json::default());

@@ -3,11 +3,14 @@
 //! Each outcome has its own retention period, so the stored executions are a biased sample. Rates therefore come from the
 //! schedule's counters, and the chart shows only a period in which no run is missing.
 
+use std::ops::Range;
+
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_wire::v1::{Execution, OccurrenceRecord, Schedule};
-use punctual_wire::{ExecutionState, Page, RunIf, ScheduleDay, ScheduleDays, Totals};
+use punctual_wire::{Page, RunIf, ScheduleDay, ScheduleDays, Totals};
 
+use super::calendar::{self, DAY, Day, STATES, counts, due, start_of};
 use super::of_tenant;
 use crate::formatting::{StatusBadge, grouped, measured};
 use crate::run_chart::{RUNS, RunChart};
@@ -16,7 +19,8 @@ use crate::visitor::{PageError, RequestContext};
 /// Maximum number of skip records that are read. Consecutive skips share a record.
 const SKIPS: &str = "500";
 const SHORTEST_RETENTION: Millis = Millis::hours(1);
-const DAY: Millis = Millis::days(1);
+/// Maximum number of failed runs that are read to find their local day.
+const FAILURES: &str = "200";
 /// A day is marked as late from this start delay.
 const LATE_MS: u64 = 60_000;
 
@@ -24,7 +28,9 @@ pub(super) struct Outcomes {
     /// The figures above the chart, each with its name.
     pub(super) totals: Vec<(&'static str, String)>,
     pub(super) plot: RunChart,
-    pub(super) days: Vec<ScheduleDay>,
+    pub(super) days: Vec<Day>,
+    /// The time zone of `days`.
+    pub(super) zone: String,
     skips: Vec<OccurrenceRecord>,
     pub(super) has_more_skips: bool,
     /// Whether some finished runs are known to have been deleted.
@@ -47,18 +53,12 @@ impl Outcomes {
             it.incarnation == schedule.incarnation
                 && reason.is_some_and(|reason| was_due(schedule, reason))
         });
-        let query = [
-            (
-                "schedule",
-                schedule.schedule_id.as_deref().unwrap_or_default(),
-            ),
-            ("state", "succeeded,dead_lettered,expired,cancelled"),
-            ("page_size", &RUNS.to_string()),
-        ];
-        let list = of_tenant(schedule.tenant.as_deref().unwrap_or_default(), "executions");
-        let page: Option<Page<Execution>> = visitor.try_get(&list, &query).await;
-        let mut runs = page.unwrap_or_default().items;
-        runs.retain(|it| it.host.is_none() && it.created_at >= status.created_at);
+        let (states, size) = (
+            "succeeded,dead_lettered,expired,cancelled",
+            RUNS.to_string(),
+        );
+        let mut runs = latest(visitor, schedule, states, &size).await;
+        let shown_days = chosen_days(visitor, schedule, &days, &runs).await;
         let is_whole = width::to_u64(runs.len()) >= finished(&status.totals);
         let has_gaps = !is_whole && runs.len() < RUNS && schedule.each.is_none();
         if !is_whole {
@@ -79,24 +79,22 @@ impl Outcomes {
         Ok(Self {
             totals: [rates(schedule, &status.totals), plot.durations()].concat(),
             plot,
-            days,
+            days: shown_days,
+            zone: visitor.zone().unwrap_or("UTC").to_owned(),
             has_more_skips: skips.next_cursor.is_some(),
             skips: skips.items,
             has_gaps,
         })
     }
 
+    pub(super) fn has_estimates(&self) -> bool {
+        self.days.iter().any(|it| it.is_estimated)
+    }
+
     /// Returns a badge for the day's worst outcome, and a text summary of the day.
-    pub(super) fn day_shown(&self, day: &ScheduleDay) -> (StatusBadge, String) {
-        let ScheduleDay {
-            date,
-            succeeded,
-            failed,
-            cancelled,
-            worst_lateness_ms,
-        } = day;
-        let has_skips =
-            start_of(day).is_some_and(|start| self.skips.iter().any(|it| touches(it, start)));
+    pub(super) fn day_shown(&self, day: &Day) -> (StatusBadge, String) {
+        let (date, [succeeded, failed, cancelled]) = (&day.date, day.counts);
+        let has_skips = self.skips.iter().any(|it| touches(it, &day.span));
         let word = match (failed, succeeded, cancelled) {
             (1.., ..) => "dead_lettered",
             _ if has_skips => "missed",
@@ -107,13 +105,14 @@ impl Outcomes {
                 );
             }
             (0, 0, _) => "cancelled",
-            _ if *worst_lateness_ms >= LATE_MS => "late",
+            _ if day.worst_lateness_ms >= LATE_MS => "late",
             _ => "succeeded",
         };
-        let late = measured(*worst_lateness_ms);
+        let late = measured(day.worst_lateness_ms);
         let skips = if has_skips { "; runs were skipped" } else { "" };
+        let estimated = if day.is_estimated { " (estimated)" } else { "" };
         let text = format!(
-            "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled{skips}; longest start delay {late}"
+            "{date}{estimated}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled{skips}; longest start delay {late}"
         );
         (StatusBadge::named(word), text)
     }
@@ -155,39 +154,73 @@ fn rates(schedule: &Schedule, totals: &Totals) -> Vec<(&'static str, String)> {
     rates
 }
 
-fn start_of(day: &ScheduleDay) -> Option<Timestamp> {
-    Timestamp::parse_rfc3339(&format!("{}T00:00:00Z", day.date))
+/// Reads the schedule's latest runs that are in one of `states`.
+async fn latest(
+    visitor: &RequestContext,
+    schedule: &Schedule,
+    states: &str,
+    page_size: &str,
+) -> Vec<Execution> {
+    let name = schedule.schedule_id.as_deref().unwrap_or_default();
+    let query = [
+        ("schedule", name),
+        ("state", states),
+        ("page_size", page_size),
+    ];
+    let list = of_tenant(schedule.tenant.as_deref().unwrap_or_default(), "executions");
+    let page: Option<Page<Execution>> = visitor.try_get(&list, &query).await;
+    let created_at = schedule.status.as_ref().and_then(|it| it.created_at);
+    let mut runs = page.unwrap_or_default().items;
+    runs.retain(|it| it.host.is_none() && it.created_at >= created_at);
+    runs
 }
 
-/// The time under which the daily counters count a finished run.
-fn due(run: &Execution) -> Option<Timestamp> {
-    Some(run.due_at?.0.min(run.finished_at?.0))
+/// Arranges `days` by the visitor's time zone. `runs` are the latest finished runs.
+async fn chosen_days(
+    visitor: &RequestContext,
+    schedule: &Schedule,
+    days: &[ScheduleDay],
+    runs: &[Execution],
+) -> Vec<Day> {
+    let Some(zone) = visitor.zone() else {
+        return calendar::in_utc(days);
+    };
+    // The day of a failure matters most, and failed runs are stored longest.
+    let mut failures = Vec::new();
+    if days.iter().any(|it| it.failed > 0) {
+        failures = Box::pin(latest(visitor, schedule, "dead_lettered,expired", FAILURES)).await;
+        failures.retain(|it| runs.iter().all(|run| run.execution_id != it.execution_id));
+    }
+    let known = Vec::from_iter(runs.iter().chain(&failures));
+    let next = schedule.status.as_ref().and_then(|it| it.next.as_ref());
+    calendar::in_zone(
+        days,
+        zone,
+        &known,
+        next.map(|it| it.due_at.0),
+        visitor.now(),
+    )
 }
 
-/// Whether a skip record has a time in the day from `start`. A record stores only its first and last time, so the days
+/// Whether a skip record has a time in `day`. A record stores only its first and last time, so the days
 /// between them count only if it has at least one time for each day.
-fn touches(skip: &OccurrenceRecord, start: Timestamp) -> bool {
+fn touches(skip: &OccurrenceRecord, day: &Range<Timestamp>) -> bool {
     let Some(from) = skip.nominal_at.or(skip.triggered_at) else {
         return false;
     };
-    let (from, to, day) = (from.0, skip.to.unwrap_or(from).0, start..start.plus(DAY));
+    let (from, to) = (from.0, skip.to.unwrap_or(from).0);
     let is_daily = skip.count > to.since(from).0 / DAY.0;
-    day.contains(&from) || day.contains(&to) || (is_daily && (from..to).contains(&start))
+    day.contains(&from) || day.contains(&to) || (is_daily && (from..to).contains(&day.start))
 }
 
 /// Returns the due time from which `runs` has every run that the daily counters have. Runs with the same outcome
 /// expire oldest first.
 fn complete_from(days: &[ScheduleDay], runs: &[Execution]) -> Option<Timestamp> {
-    use ExecutionState::{Cancelled, DeadLettered, Expired, Succeeded};
     let mut from = start_of(days.first()?)?;
     for day in days {
         let start = start_of(day)?;
         let end = start.plus(DAY);
-        for (count, states) in [
-            (day.succeeded, &[Succeeded][..]),
-            (day.failed, &[DeadLettered, Expired]),
-            (day.cancelled, &[Cancelled]),
-        ] {
+        for (count, states) in counts(day).into_iter().zip(STATES) {
             let alike = runs.iter().filter(|it| states.contains(&it.state));
             let times: Vec<_> = alike
                 .filter_map(due)
