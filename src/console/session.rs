@@ -22,6 +22,9 @@ use crate::visitor::{PageError, RequestContext, problem, read};
 /// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
 
+/// Follows the token in the cookie if the visitor pasted it. Another program uses that token too, so signing out keeps it.
+const PASTED: &str = ".pasted";
+
 /// Returns the name of the session cookie. With the `__Host-` prefix, browsers send it only to this host, and only over
 /// HTTPS or to localhost. The name includes the cluster, because all ports of a host share cookies.
 fn name_of(cluster: &str) -> String {
@@ -32,6 +35,10 @@ fn name_of(cluster: &str) -> String {
 
 /// The token in a `Cookie` header.
 pub(crate) fn token_in<'c>(cookies: &'c str, cluster: &str) -> Option<&'c str> {
+    value_in(cookies, cluster).map(|value| value.trim_end_matches(PASTED))
+}
+
+fn value_in<'c>(cookies: &'c str, cluster: &str) -> Option<&'c str> {
     let name = name_of(cluster);
     let mut found = pairs(cookies).filter(|(n, value)| *n == name && value.starts_with(PREFIX));
     found.next().map(|(_, value)| value)
@@ -153,7 +160,7 @@ pub(crate) async fn sign_in(visitor: &RequestContext) -> Result<Reply, PageError
         Ok(generated) => generated.secret,
         // The entered token was itself derived from another, so it cannot derive a session token. Use it directly
         // instead.
-        Err(_) if reply.status == 403 => token,
+        Err(_) if reply.status == 403 => token + PASTED,
         Err(_) => {
             return draw(
                 visitor,
@@ -171,9 +178,11 @@ pub(crate) async fn sign_in(visitor: &RequestContext) -> Result<Reply, PageError
     ))
 }
 
-/// Clears the session cookie and revokes the session's token.
+/// Clears the session cookie and revokes its token if that was created for this browser.
 pub(crate) async fn sign_out(visitor: &RequestContext) -> Result<Reply, PageError> {
-    if let Some(token) = visitor.try_get::<Token>("/v1/tokens:self", &[]).await
+    let value = value_in(visitor.cookies(), visitor.cluster());
+    if value.is_some_and(|it| !it.ends_with(PASTED))
+        && let Some(token) = visitor.try_get::<Token>("/v1/tokens:self", &[]).await
         && token.parent.is_some()
     {
         let path = format!("/v1/tokens/{}", encoded(&token.token));

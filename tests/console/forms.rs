@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::Browser;
 use super::tenants::TenantFixture;
 
 const NEW: &str = "/do/createSchedule?tenant=billing";
@@ -183,4 +184,36 @@ fn a_failed_command_is_shown_as_text_and_unfolds_the_dead_letters() {
     for text in ["fencing token", "exit_code", "argv"] {
         assert!(technical.contains(text) && !plain.contains(text), "{text}");
     }
+}
+
+#[test]
+fn a_queue_outside_the_scope_is_an_error_of_its_field() {
+    let teams = TenantFixture::start();
+    let spec = json!({"token": "ada", "roles": ["producer"], "queues": ["billing-*"]});
+    let created = teams.api("POST", "tokens", &spec);
+    let mut ada = Browser::at(&teams.admin.listen);
+    ada.sign_in(created["secret"].as_str().expect("a secret"));
+    let page = ada.post(NEW, &[("/rule/cron", "@daily")]).body;
+    let error = "Queue</a>: you may not use the queue default; enter one of your queues: billing-*";
+    assert!(page.contains(error), "{page}");
+}
+
+#[test]
+fn signing_out_keeps_a_pasted_token() {
+    let teams = TenantFixture::start();
+    let parent = teams.team_token("ada", &["viewer"]);
+    let derived = teams.api_as(&parent, "POST", "tokens:mint", &json!({}));
+    let secret = derived["secret"].as_str().expect("a secret");
+    let mut browser = Browser::at(&teams.admin.listen);
+    let welcome = browser.post("/sign-in", &[("token", secret)]);
+    let cookie = welcome.header("set-cookie").expect("a session");
+    browser.cookie = cookie.split(';').next().unwrap_or_default().to_owned();
+    browser.shows("/t/billing/schedules", &["backup-ledger"], &[]);
+    let gone = browser.post("/sign-out", &[]);
+    assert!(
+        gone.header("set-cookie")
+            .is_some_and(|it| it.contains("Max-Age=0"))
+    );
+    let own = teams.api_as(secret, "GET", "tokens:self", &Value::Null);
+    assert_eq!(own["parent"], "ada");
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use punctual_api::reply::Reply;
+use punctual_base::excerpt::excerpt;
 use punctual_base::ids::ChannelId;
+use punctual_wire::v1::Token;
 use punctual_wire::{FieldError, Json, Problem};
 
 use super::job_type::{self, JOB_TYPE};
@@ -62,10 +64,37 @@ impl ActionContext<'_> {
             let detail = "a channel with this name exists; choose another name";
             (problem.status, problem.errors) = (409, vec![invalid("/channel", detail.to_owned())]);
         }
+        let queue_error = Box::pin(self.queue_error(sent, &problem)).await;
+        problem.errors.extend(queue_error);
         if self.action.then == RedirectTarget::Schedule {
             self.find_more_errors(sent, &mut problem.errors).await;
         }
         Err(problem)
+    }
+
+    /// The API names no field if a job's queue is outside the token's scope, and an empty field also means a queue.
+    async fn queue_error(&self, sent: &FormValues, problem: &Problem) -> Option<FieldError> {
+        // The error about the queue of the notifications starts alike, but goes on.
+        let queue = problem
+            .detail
+            .strip_prefix("the token does not have access to the queue ")?;
+        let has_field = self.action.fields.iter().any(|it| it.place == "/queue");
+        if !has_field || queue.contains(' ') {
+            return None;
+        }
+        let own: Token = self.visitor.try_get("/v1/tokens:self", &[]).await?;
+        let allowed = own
+            .queues
+            .map(|names| format!(": {}", excerpt(&names.join(", "))));
+        let allowed = allowed.unwrap_or_default();
+        let (place, fix) = match sent.is_set("/command/host") && queue.starts_with("cron-") {
+            true => ("/command/host", "choose a host whose queue is one of yours"),
+            false => ("/queue", "enter one of your queues"),
+        };
+        Some(invalid(
+            place,
+            format!("you may not use the queue {queue}; {fix}{allowed}"),
+        ))
     }
 
     /// Repeats the request as a dry run without the invalid fields, until no other field is rejected.
