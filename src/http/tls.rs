@@ -78,6 +78,17 @@ impl CertificateFiles {
         })
     }
 
+    /// Loads what [`Self::read`] returned. With a `name`, it accepts only a certificate for that name.
+    fn load_for(
+        &self,
+        texts: &Result<PemContents, String>,
+        name: Option<&str>,
+    ) -> Result<LoadedCertificate, String> {
+        let texts = texts.as_ref().map_err(String::clone)?;
+        name.map_or(Ok(()), |name| check_name(self, texts, name))?;
+        self.load(texts)
+    }
+
     fn load(&self, texts: &PemContents) -> Result<LoadedCertificate, String> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain = certificates(&self.certificate, &texts.certificate)?;
@@ -102,7 +113,7 @@ impl CertificateFiles {
             None => (for_clients(certified).map_err(|e| e.to_string())?, None),
         };
         Ok(LoadedCertificate {
-            acceptor: Arc::new(server).into(),
+            acceptor: Some(Arc::new(server).into()),
             connector,
             ends_at,
             mistake: mistake.map(|why| format!("the certificate in {certificate} {why}")),
@@ -147,8 +158,10 @@ fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
 }
 
 /// The TLS configuration that new connections use.
+#[derive(Default)]
 struct LoadedCertificate {
-    acceptor: TlsAcceptor,
+    /// `None` until the files have been usable once.
+    acceptor: Option<TlsAcceptor>,
     /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,
     ends_at: Option<Timestamp>,
@@ -176,25 +189,29 @@ impl Tls {
     /// # Errors
     /// A message that describes the problem with the files.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
-        Self::open_for(files, None)
+        let (tls, error) = Self::open_for(files, None);
+        error.map_or(Ok(tls), Err)
     }
 
-    /// Like [`Self::open`]. With a `name`, it accepts only certificates for that name, also when it reloads.
-    ///
-    /// # Errors
-    /// A message that describes the problem with the files.
-    pub fn open_for(files: CertificateFiles, name: Option<&str>) -> Result<Self, String> {
-        let texts = files.read()?;
-        name.map_or(Ok(()), |name| check_name(&files, &texts, name))?;
-        Ok(Self {
-            loaded: RwLock::new(files.load(&texts)?),
+    /// Like [`Self::open`]. With a `name`, it accepts only certificates for that name, also when it reloads. If the files
+    /// are unusable, it also returns the problem, and has no certificate until [`Self::reload`] finds one.
+    #[must_use]
+    pub fn open_for(files: CertificateFiles, name: Option<&str>) -> (Self, Option<String>) {
+        let texts = files.read();
+        let (loaded, error) = match files.load_for(&texts, name) {
+            Ok(loaded) => (loaded, None),
+            Err(why) => (LoadedCertificate::default(), Some(why)),
+        };
+        let tls = Self {
+            loaded: RwLock::new(loaded),
             files,
             signer: None,
-            seen: Mutex::new(Ok(texts)),
+            seen: Mutex::new(texts),
             reminded: Mutex::new(None),
             name: name.map(str::to_owned),
             additional: None,
-        })
+        };
+        (tls, error)
     }
 
     /// Presents `additional`, from [`Self::open_for`], to the clients that ask for its name.
@@ -263,14 +280,7 @@ impl Tls {
         if *seen == now {
             return;
         }
-        let loaded = match &now {
-            Ok(texts) => {
-                let check = |name| check_name(&self.files, texts, name);
-                let checked = self.name.as_deref().map_or(Ok(()), check);
-                checked.and_then(|()| self.files.load(texts))
-            }
-            Err(why) => Err(why.clone()),
-        };
+        let loaded = self.files.load_for(&now, self.name.as_deref());
         *seen = now;
         drop(seen);
         match loaded {
@@ -279,8 +289,16 @@ impl Tls {
                 let file = self.files.certificate.display();
                 tracing::info!(%file, "new connections use the new certificate");
             }
+            Err(why) if self.acceptor().is_err() => {
+                tracing::warn!("the certificate is still unusable: {why}")
+            }
             Err(why) => tracing::warn!("keeping the previous certificate: {why}"),
         }
+    }
+
+    fn acceptor(&self) -> io::Result<TlsAcceptor> {
+        let acceptor = self.loaded.read().acceptor.clone();
+        acceptor.ok_or_else(|| io::Error::other("no certificate is loaded"))
     }
 
     /// Performs the TLS handshake with a client. Also returns whether the client chose HTTP/2.
@@ -296,14 +314,14 @@ impl Tls {
                     .server_name()
                     .is_some_and(|it| it.eq_ignore_ascii_case(name))
             };
-            let chosen: &Self = match additional.name.as_ref().is_some_and(is_named) {
-                true => additional,
-                false => self,
+            let chosen = match additional.name.as_ref().is_some_and(is_named) {
+                true => additional.acceptor().or_else(|_| self.acceptor())?,
+                false => self.acceptor()?,
             };
-            let config = Arc::clone(chosen.loaded.read().acceptor.config());
+            let config = Arc::clone(chosen.config());
             Box::pin(start.into_stream(config)).await?
         } else {
-            let accepting = self.loaded.read().acceptor.accept(stream);
+            let accepting = self.acceptor()?.accept(stream);
             accepting.await?
         };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
@@ -419,10 +437,10 @@ mod tests {
         let (own, other) = (TestCertificate::new(), TestCertificate::new());
         let (own_trust, old) = (own.renew(), other.renew());
         let why = Tls::open_for(other.files.clone(), Some("console.example"))
-            .err()
+            .1
             .unwrap();
         assert!(why.contains("is not valid for console.example"), "{why}");
-        let additional = Arc::new(Tls::open_for(other.files.clone(), Some("LocalHost")).unwrap());
+        let additional = Arc::new(Tls::open_for(other.files.clone(), Some("LocalHost")).0);
         let with = |additional| {
             Tls::open(own.files.clone())
                 .unwrap()
@@ -446,8 +464,24 @@ mod tests {
             is_trusted(&tls, &new).await,
             "a certificate for another name was loaded"
         );
-        let elsewhere = Tls::open_for(other.files.clone(), Some("console.jobs.example")).unwrap();
+        let (elsewhere, error) = Tls::open_for(other.files.clone(), Some("console.jobs.example"));
+        assert_eq!(error, None);
         assert!(is_trusted(&with(Arc::new(elsewhere)), &own_trust).await);
+    }
+
+    #[tokio::test]
+    async fn an_additional_certificate_that_is_missing_at_first_is_used_once_it_exists() {
+        let (own, other) = (TestCertificate::new(), TestCertificate::new());
+        let own_trust = own.renew();
+        let (additional, error) = Tls::open_for(other.files.clone(), Some("localhost"));
+        assert!(error.unwrap().contains("cannot be read"));
+        let additional = Arc::new(additional);
+        let tls = Tls::open(own.files.clone()).unwrap();
+        let tls = tls.with_additional(Some(Arc::clone(&additional)));
+        assert!(is_trusted(&tls, &own_trust).await);
+        let repaired = other.renew();
+        additional.reload();
+        assert!(is_trusted(&tls, &repaired).await);
     }
 
     #[test]

@@ -15,49 +15,33 @@ pub(super) struct Certificates {
     pub(super) peers: Option<Arc<Tls>>,
     /// The additional certificate that `clients` presents for the console's name.
     console: Option<Arc<Tls>>,
+    /// Why `console` could not be loaded at first.
+    pub(super) console_error: Option<String>,
     pub(super) authority: Option<Arc<Authority>>,
 }
 
 impl Certificates {
+    /// A bad certificate for the console is no error, because a failed renewal must not stop jobs.
     pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
-        Self::with_console(config, open_console(config)?)
-    }
-
-    /// Like [`Self::open`], but leaves out a bad certificate for the console, because a failed renewal must not stop jobs.
-    pub(super) fn open_to_serve(config: &ServeConfig) -> Result<Self, BadSetting> {
-        let console = open_console(config).unwrap_or_else(|wrong| {
-            tracing::error!(
-                "browsers get a certificate warning until you fix this and restart the node: {}",
-                wrong.message
-            );
-            None
-        });
-        Self::with_console(config, console)
-    }
-
-    pub(super) fn with_console(
-        config: &ServeConfig,
-        console: Option<Arc<Tls>>,
-    ) -> Result<Self, BadSetting> {
         if let Some(path) = &config.authority_file {
-            return Self::sign(config, path, console)
+            return Self::sign(config, path)
                 .map_err(|why| BadSetting::of_key("authority_file", why));
         }
         let authority = config.peer_ca_file.clone();
         Ok(Self {
-            clients: open("tls.certificate_file", &config.tls, None, None)?,
-            peers: open(
-                "peer_tls.certificate_file",
-                &config.peer_tls,
-                authority,
-                None,
-            )?,
+            clients: open("tls.certificate_file", &config.tls, None)?,
+            peers: open("peer_tls.certificate_file", &config.peer_tls, authority)?,
             console: None,
+            console_error: None,
             authority: None,
         })
     }
 
-    fn sign(config: &ServeConfig, path: &Path, console: Option<Arc<Tls>>) -> Result<Self, String> {
+    fn sign(config: &ServeConfig, path: &Path) -> Result<Self, String> {
+        let opened = files(&config.console_tls, None)
+            .map(|files| Tls::open_for(files, config.console_tls_name()));
+        let (console, console_error) = opened.unzip();
+        let console = console.map(Arc::new);
         let signer = Signer {
             authority: Arc::new(Authority::read(path)?),
             names: crate::settings::certificate_names(config),
@@ -68,6 +52,7 @@ impl Certificates {
             clients: Some(Arc::new(sign(false)?.with_additional(console.clone()))),
             peers: Some(Arc::new(sign(true)?)),
             console,
+            console_error: console_error.flatten(),
             authority: Some(signer.authority),
         })
     }
@@ -94,28 +79,49 @@ impl Certificates {
     }
 }
 
-fn open_console(config: &ServeConfig) -> Result<Option<Arc<Tls>>, BadSetting> {
-    let (key, name) = ("console_tls.certificate_file", config.console_tls_name());
-    open(key, &config.console_tls, None, name)
+fn files(own: &TlsConfig, authority: Option<PathBuf>) -> Option<CertificateFiles> {
+    Some(CertificateFiles {
+        certificate: own.certificate_file.clone()?,
+        key: own.key_file.clone()?,
+        authority,
+    })
 }
 
 fn open(
     name: &str,
     own: &TlsConfig,
     authority: Option<PathBuf>,
-    host: Option<&str>,
 ) -> Result<Option<Arc<Tls>>, BadSetting> {
-    let Some((certificate, key)) = own.certificate_file.clone().zip(own.key_file.clone()) else {
-        return Ok(None);
-    };
-    let opened = Tls::open_for(
-        CertificateFiles {
-            certificate,
-            key,
-            authority,
-        },
-        host,
-    );
+    let opened = files(own, authority).map(Tls::open).transpose();
     let tls = opened.map_err(|why| BadSetting::of_key(name, why))?;
-    Ok(Some(Arc::new(tls)))
+    Ok(tls.map(Arc::new))
+}
+
+#[cfg(test)]
+mod tests {
+    use punctual_base::time::Millis;
+
+    use super::*;
+
+    #[test]
+    fn a_bad_certificate_for_the_console_hides_no_other_warning() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let authority = Authority::generate().unwrap().to_pem();
+        std::fs::write(path("authority.pem"), authority).unwrap();
+        let config = ServeConfig {
+            authority_file: Some(path("authority.pem")),
+            console_tls: TlsConfig {
+                certificate_file: Some(path("gone.pem")),
+                key_file: Some(path("gone.key")),
+            },
+            ..ServeConfig::default()
+        };
+        assert!(crate::wrong_files(&config).is_empty());
+        let later = SystemClock.wall().plus(Millis::days(365));
+        let warnings = crate::certificate_warnings(&config, later).join("\n");
+        for text in ["gone.pem cannot be read", "expired at"] {
+            assert!(warnings.contains(text), "{warnings}");
+        }
+    }
 }

@@ -214,7 +214,7 @@ fn run_node(
 pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
     let token = TokenFile::read(config).err();
     let token = token.map(|why| BadSetting::of_key("admin_token_file", why));
-    let shown = Certificates::with_console(config, None).err();
+    let shown = Certificates::open(config).err();
     let issuers = punctual_oidc::Sso::new(&config.oidc).err();
     let issuers = issuers.map(|(key, why)| BadSetting::of_key(key, why));
     token.into_iter().chain(shown).chain(issuers).collect()
@@ -229,6 +229,7 @@ pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String>
             .all()
             .iter()
             .flat_map(|tls| tls.warnings(now))
+            .chain(opened.console_error)
             .collect(),
         Err(wrong) => vec![wrong.message],
     }

@@ -75,8 +75,10 @@ pub(super) async fn serve(
     let (replica, unreadable, rocks, rows) = open_state(&config, data, store.clone())?;
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
-    let tls =
-        Certificates::open_to_serve(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
+    let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
+    if let Some(why) = &tls.console_error {
+        tracing::error!("browsers get a certificate warning until you fix this: {why}");
+    }
     let _reloading = (tls.watch_files(&rt), reload::on_hangup(&config, &tls, &rt)?);
     let config = identify(config, data, &replica, &tls, &rt).await?;
     let late = Arc::new(DeferredForwardHandler::default());

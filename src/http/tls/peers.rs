@@ -58,8 +58,8 @@ pub(super) fn mutual(
 
 impl PeerTls for Tls {
     fn accept(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
-        let accepting = self.loaded.read().acceptor.accept(stream);
-        Box::pin(async move { accepting.await.map(stream_of) })
+        let accepting = self.acceptor().map(|acceptor| acceptor.accept(stream));
+        Box::pin(async move { accepting?.await.map(stream_of) })
     }
 
     fn connect(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
