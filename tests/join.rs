@@ -127,6 +127,7 @@ fn a_link_sets_up_one_laptop_until_its_person_is_revoked() {
     let [server, laptop, other] = [(); 3].map(|()| Machine::new());
     let _node = server.start(INIT);
     let link = |words: &str| format!("join {}", server.run(&format!("invite person {words}")));
+    server.fails("invite person ada", "--role: is required");
     let first = link("ada --role operator --for-tenant default");
     server.fails(&first, "a node or a host");
     laptop.interrupt(&first, &["ca.pem"]);

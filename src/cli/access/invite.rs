@@ -6,7 +6,7 @@ use super::token::{ScopeArgs, role};
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
-use punctual_client::{Answer, Call, Client, Method};
+use punctual_client::{Answer, Call, Client, Error, Method};
 use punctual_wire::{CreateInvitation, NewInvitation, Role};
 
 /// The subcommands of `punctual invite`.
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let mut body = CreateInvitation::default();
     (body.purpose, body.person) = ("person".into(), Some(person));
     let call = Call::new(Method::Post, "/v1/invitations").json(&body)?;
-    let created: Answer<NewInvitation> = client.call(call).await?;
+    let created: Answer<NewInvitation> = client.call(call).await.map_err(with_role_flag)?;
     output.response(&created, |it| {
         if lacks_payloads {
             output.note(&format!(
@@ -58,4 +58,16 @@ pub(crate) async fn run(
         output.line(it.link.as_deref().unwrap_or(&it.secret));
     });
     Ok(())
+}
+
+/// Names `--role` in an error about the roles. Only the server knows whether the person is new, and so needs one.
+fn with_role_flag(mut error: Error) -> Error {
+    const ROLES: &str = "/person/roles";
+    if let Error::Problem(problem) = &mut error {
+        problem.detail = problem.detail.replace(ROLES, "--role");
+        for place in problem.errors.iter_mut().filter(|it| it.pointer == ROLES) {
+            place.pointer = "--role".to_owned();
+        }
+    }
+    error
 }

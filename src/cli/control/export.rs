@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -122,6 +123,17 @@ fn file_stem(kind: ResourceKind, name: &str) -> String {
     format!("{directory}/{stem}")
 }
 
+fn keyed_note(count: u64) -> Option<String> {
+    let schedules = match count {
+        0 => return None,
+        1 => "1 schedule that has a key".to_owned(),
+        _ => format!("{count} schedules that have a key"),
+    };
+    Some(format!(
+        "left out {schedules}, because an application cannot change a schedule that a manifest manages"
+    ))
+}
+
 fn payloads_hidden_error() -> Failure {
     Failure::other(
         "this token cannot read payloads, so the manifests would be incomplete; use a token created with --payloads",
@@ -141,7 +153,7 @@ impl ExportArgs {
             .filter(|row| row.resource.starts_with(&self.prefix))
             .map(|row| (row.resource.clone(), row))
             .collect();
-        let mut outdated = OutdatedFields::new();
+        let (mut outdated, keyed) = (OutdatedFields::new(), AtomicU64::new(0));
         let mut manifests: Vec<Manifest> = match self.collection {
             Some(_) => managed
                 .values()
@@ -154,7 +166,8 @@ impl ExportArgs {
             }
             None => {
                 let managed = managed.keys().cloned().collect();
-                self.unmanaged(client, &managed, &mut outdated).await?
+                self.unmanaged(client, &managed, &mut outdated, &keyed)
+                    .await?
             }
         };
         if manifests.iter().any(|manifest| manifest.spec.is_null()) {
@@ -197,6 +210,7 @@ impl ExportArgs {
         let of_owners = declared.iter().map(|it| it.note(self.skip_declared));
         for note in of_owners
             .chain(settings::warnings(&left_out))
+            .chain(keyed_note(keyed.load(Ordering::Relaxed)))
             .chain(feed)
             .chain(manifests.iter().filter_map(settings::engaged_warning))
             .chain(of_channels)
@@ -261,9 +275,10 @@ impl ExportArgs {
         client: &Client,
         managed: &BTreeSet<String>,
         outdated: &mut OutdatedFields,
+        keyed: &AtomicU64,
     ) -> Result<Vec<Manifest>, Failure> {
         let ((checker, _), mut manifests) = (checker()?, Vec::new());
-        for (name, mut fields) in self.objects(client).await? {
+        for (name, mut fields) in self.objects(client, keyed).await? {
             let is_outdated = |field: &String, value: &mut Json| match field.as_str() {
                 "payload" => !is_readable(value),
                 "concurrency_key" => matches!(value.text(), r#"".""# | r#""..""#),
@@ -307,11 +322,20 @@ impl ExportArgs {
         Ok(manifests)
     }
 
-    /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them.
-    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, JsonFields)>, Error> {
+    /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them. Schedules that have a key are
+    /// only counted, in `keyed`.
+    async fn objects(
+        &self,
+        client: &Client,
+        keyed: &AtomicU64,
+    ) -> Result<Vec<(ResourceName, JsonFields)>, Error> {
         let list = async |kind: ResourceKind, path: &str, owner: &str, field: &str| {
             let view = (kind == ResourceKind::Schedule).then_some("full");
             let call = Call::new(Method::Get, format!("/v1/{path}")).query("view", view);
+            let name_of = |item: &JsonFields| {
+                let name = item.get(field).and_then(|name| name.parse::<String>().ok());
+                ResourceName::new(kind, format!("{owner}{}", name.unwrap_or_default()))
+            };
             let items: Vec<JsonFields> = fetch_all(async |size, cursor| {
                 let call = call
                     .clone()
@@ -319,17 +343,16 @@ impl ExportArgs {
                     .query("cursor", cursor);
                 let mut page: Answer<Page<JsonFields>> = client.call(call).await?;
                 // An application could not change a user's schedule that a manifest manages, and there may be millions.
-                page.value
-                    .items
-                    .retain(|it| !it.contains_key("schedule_key"));
+                let has_key = |it: &mut JsonFields| it.contains_key("schedule_key");
+                for item in page.value.items.extract_if(.., has_key) {
+                    if name_of(&item).to_string().starts_with(&self.prefix) {
+                        keyed.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
                 Ok::<_, Error>(page)
             })
             .await?;
-            let named = |item: JsonFields| {
-                let name = item.get(field).and_then(|name| name.parse::<String>().ok());
-                let name = format!("{owner}{}", name.unwrap_or_default());
-                (ResourceName::new(kind, name), item)
-            };
+            let named = |item: JsonFields| (name_of(&item), item);
             Ok::<Vec<_>, Error>(items.into_iter().map(named).collect())
         };
         let mut objects = list(ResourceKind::Queue, "queues", "", "queue").await?;

@@ -57,4 +57,5 @@ fn an_export_leaves_out_the_schedules_that_have_a_key() {
         out.contains("own.yaml") && out.lines().count() == 1,
         "{out}{err}"
     );
+    assert!(err.contains("left out 1 schedule that has a key"), "{err}");
 }
