@@ -49,7 +49,8 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     };
     let mut spec = row.spec;
-    // A person has no secret to replace at leisure, and an open link could meanwhile add a device that never expires.
+    // Rotating a person ignores `keep_old`, and ends all links and sessions at once. Otherwise somebody could still use
+    // an open link to set up a laptop, whose token would never expire.
     let mut old_end = if spec.is_person { now } else { now.plus(keep) };
     if let Some(life) = life {
         let parent = spec

@@ -12,7 +12,7 @@ use punctual_base::rule::When;
 use punctual_base::time::Timestamp;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Written;
-use punctual_model::schedule::{ScheduleSpec, ScheduleState};
+use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, ScheduleStatus};
 use punctual_validate::convert::schedule::ValidatedSchedule;
 use punctual_validate::problem::Error;
 use punctual_wire::v1;
@@ -23,6 +23,8 @@ pub(super) enum Instead {
     /// The item's times are over, so the stored schedule must not run at its earlier times either.
     Delete,
 }
+
+const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
 
 /// An unchanged item without a key still gets a log entry, which stores its idempotency key, as a `PUT` does.
 pub(super) fn may_be_needless(batch: &BatchContext<'_>, item: &v1::Schedule) -> bool {
@@ -53,14 +55,13 @@ pub(super) fn decide(
     api: &Api,
     batch: &BatchContext<'_>,
     put: &mut PutRequest,
-    (no, present): &(TenantNo, ExistingSchedule),
+    stored: &(TenantNo, ExistingSchedule),
 ) -> Result<Option<Instead>, Error> {
-    const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
     let (call, ScheduleBody::Whole(body)) = (batch.call, &put.body) else {
         return Ok(None);
     };
     let may_be_over = may_be_over(batch, &body.rule);
-    let is_candidate = match present {
+    let is_candidate = match &stored.1 {
         Some((row, _)) => {
             body.schedule_key.is_some() && call.rights.allows_work_in(&api.state(call), row.queue)
         }
@@ -74,41 +75,19 @@ pub(super) fn decide(
     {
         return Ok(None);
     }
-    let calendars = Arc::clone(&api.state(call).calendar_data);
-    let calendars = TenantCalendars {
-        calendars: &calendars,
-        no: *no,
+    let Some(item) = Item::check(api, batch, put, body, stored) else {
+        return Ok(None);
     };
-    let (ids, now) = ((&put.tenant, &put.id), api.leader.now().shown());
-    let has_no_times = |error: &Error| {
-        !error.errors.is_empty()
-            && error
-                .errors
-                .iter()
-                .all(|it| it.code == "no_future_occurrence")
+    let Some((row, status)) = &stored.1 else {
+        return Ok(item.is_over.then_some(SKIPPED));
     };
-    let new = match define(
-        api,
-        ids,
-        calendars,
-        v1::Schedule::clone(body),
-        present.as_ref(),
-        now,
-    ) {
-        Ok(new) if check_queues(call, &new).is_ok() => Some(new),
-        // An interval begins when it is written, which may be after its end.
-        Err(error) if has_no_times(&error) && body.rule.end_at.is_some_and(|end| end.0 <= now) => {
-            None
-        }
-        _ => return Ok(None),
-    };
-    let is_over = may_be_over && new.as_ref().is_none_or(|new| has_ended(batch, new, now));
-    let Some((row, status)) = present else {
-        return Ok(is_over.then_some(SKIPPED));
-    };
-    if let Some(new) = new.as_ref().filter(|new| new.spec.rule == row.spec.rule) {
+    if let Some(new) = item
+        .new
+        .as_ref()
+        .filter(|new| new.spec.rule == row.spec.rule)
+    {
         // The schedule may be completed. If it is removed meanwhile, the edit must not create it and run it again.
-        if is_over && put.expect == Expect::Any {
+        if item.is_over && put.expect == Expect::Any {
             put.expect = Expect::Revision(row.revision);
         }
         let is_same =
@@ -116,17 +95,71 @@ pub(super) fn decide(
         let unchanged = ItemOutcome::Stored(Written::Unchanged, row.revision);
         return Ok(is_same.then_some(Instead::Nothing(unchanged)));
     }
-    if !may_be_over || put.expect != Expect::Any {
-        return Ok(None);
+    match may_be_over && put.expect == Expect::Any {
+        true => Ok(item.instead_of_changing_rule(row, status)),
+        false => Ok(None),
     }
-    if status.next.is_some()
-        || matches!(status.state, ScheduleState::Paused(_))
-        || matches!(row.spec.rule.when, When::AfterEnd(_))
-    {
-        return Ok(is_over.then_some(Instead::Delete));
+}
+
+/// An item that the caller may write.
+struct Item {
+    /// `None` if the rule ends before its first time, so that it is no valid definition.
+    new: Option<ValidatedSchedule>,
+    is_over: bool,
+}
+
+impl Item {
+    /// Validates the `body` of `put`. Returns `None` if writing it would fail for another reason than its end.
+    fn check(
+        api: &Api,
+        batch: &BatchContext<'_>,
+        put: &PutRequest,
+        body: &v1::Schedule,
+        (no, present): &(TenantNo, ExistingSchedule),
+    ) -> Option<Self> {
+        let calendars = Arc::clone(&api.state(batch.call).calendar_data);
+        let calendars = TenantCalendars {
+            calendars: &calendars,
+            no: *no,
+        };
+        let (ids, now) = ((&put.tenant, &put.id), api.leader.now().shown());
+        let new = match define(api, ids, calendars, body.clone(), present.as_ref(), now) {
+            Ok(new) if check_queues(batch.call, &new).is_ok() => Some(new),
+            // An interval begins when it is written, which may be after its end.
+            Err(error)
+                if has_no_times(&error) && body.rule.end_at.is_some_and(|end| end.0 <= now) =>
+            {
+                None
+            }
+            _ => return None,
+        };
+        let is_over = may_be_over(batch, &body.rule)
+            && new.as_ref().is_none_or(|new| has_ended(batch, new, now));
+        Some(Self { new, is_over })
     }
-    // The same instant with another time zone has run already.
-    let has_run = matches!(row.spec.rule.when, When::At(_))
-        && new.is_some_and(|new| new.spec.rule.when == row.spec.rule.when);
-    Ok((is_over || has_run).then_some(SKIPPED))
+
+    /// Decides about an item whose rule differs from the stored one.
+    fn instead_of_changing_rule(&self, row: &Schedule, status: &ScheduleStatus) -> Option<Instead> {
+        let may_still_run = status.next.is_some()
+            || matches!(status.state, ScheduleState::Paused(_))
+            || matches!(row.spec.rule.when, When::AfterEnd(_));
+        if may_still_run {
+            return self.is_over.then_some(Instead::Delete);
+        }
+        // The same instant with another time zone has run already.
+        let has_run = matches!(row.spec.rule.when, When::At(_))
+            && self
+                .new
+                .as_ref()
+                .is_some_and(|new| new.spec.rule.when == row.spec.rule.when);
+        (self.is_over || has_run).then_some(SKIPPED)
+    }
+}
+
+fn has_no_times(error: &Error) -> bool {
+    !error.errors.is_empty()
+        && error
+            .errors
+            .iter()
+            .all(|it| it.code == "no_future_occurrence")
 }
