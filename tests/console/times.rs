@@ -87,6 +87,11 @@ fn the_calendar_counts_a_run_on_its_local_day() {
     call(&browser, "PUT", PATH, &json!({"rule": {"every": "365d"}}));
     let run = call(&browser, "POST", &format!("{PATH}:trigger"), &json!({}));
     let id = run["execution_id"].as_str().expect("a run");
+    browser.shows(
+        &format!("/t/default/executions/{id}"),
+        &["triggered manually"],
+        &[],
+    );
     let cancel = format!("tenants/default/executions/{id}:cancel");
     call(&browser, "POST", &cancel, &json!({}));
     let stored = call(
