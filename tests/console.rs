@@ -20,6 +20,7 @@ mod problems;
 mod schedule_groups;
 mod sequences;
 mod tenants;
+mod times;
 mod week;
 
 use crate::processes::{Process, TIMEOUT, free_address, punctual};

@@ -55,6 +55,9 @@ func (c *Client) NewBatch(ctx context.Context, options BatchOptions) (*Batch, er
 			followUp.options = api.Ptr(c.withDefaults(*followUp.options))
 			followUp.body = followUp.options.bodyInOwnQueue(*followUp.body.Kind, followUp.body.Payload)
 		}
+		if own := deref(followUp.options); own.Sequence != "" || own.KeepLatest {
+			return nil, fmt.Errorf("punctual: the follow-up %s cannot have the options Sequence or KeepLatest", *followUp.body.Kind)
+		}
 		if err := c.limitKey(ctx, c.tenant, deref(followUp.options)); err != nil {
 			return nil, err
 		}

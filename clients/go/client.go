@@ -87,6 +87,7 @@ type Client struct {
 	login               *jwtLogin
 	keyLimits           keyLimits
 	turns               turns
+	sequences           sequenceLines
 	warned              sync.Map // the tasks and codes of the warnings about schedules that were logged
 	onEnqueued          []func(context.Context, Enqueued)
 	hasReached          atomic.Bool // Punctual has responded, so the address and the token were right
@@ -138,16 +139,33 @@ func (c *Client) Close() { c.failover.closeIdle() }
 // A write takes effect at most once, because it carries an idempotency key and a write epoch.
 // If ctx ends first, the write may still take effect, but not after a later write of this client.
 func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
-	_, err := c.call(ctx, given, out)
+	_, err := c.call(ctx, given, out, nil)
 	return err
 }
 
-func (c *Client) call(ctx context.Context, given api.Request, out any) (receipt, error) {
+// call runs before, if given, when it is the request's turn in its sequences.
+func (c *Client) call(ctx context.Context, given api.Request, out any, before func() error) (receipt, error) {
 	r, err := newRequest(given)
 	if err != nil {
 		return receipt{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout+r.wait)
+	began := time.Now()
+	if names := r.sequences(); len(names) > 0 {
+		waiting, cancel := context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+		leave, err := c.sequences.wait(waiting, names)
+		if err != nil {
+			return receipt{}, err
+		}
+		defer leave()
+	}
+	waited := time.Since(began)
+	if before != nil {
+		if err := before(); err != nil {
+			return receipt{}, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeout+r.wait-waited)
 	defer cancel()
 	var content []byte
 	if c.batcher.accepts(r) {

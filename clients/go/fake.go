@@ -13,7 +13,8 @@ import (
 const fakeRunsMax = 10_000
 
 // Fake stands in for a server in tests. It records what its Client enqueues, rejects what a server rejects, and runs the jobs
-// on request. It knows unique keys, dependencies and batches, but does not simulate time, priorities, limits or retries.
+// on request. It knows unique keys, dependencies, batches and sequences, but does not simulate time, priorities, limits or
+// retries. A failed job holds its sequence until you replay or discard it.
 // It stores the schedules of [Task.Schedule], which create a job only when you call [Task.Trigger].
 // Other endpoints return an error.
 type Fake struct {
@@ -26,6 +27,8 @@ type Fake struct {
 	replies map[string]fakeReply // by path and idempotency key
 
 	schedules map[string]*api.Schedule // by tenant and id
+	// By tenant and key. The first job has the turn, or is the dead letter that holds the sequence.
+	sequences map[[2]string][]*fakeJob
 }
 
 type fakeJob struct {
@@ -33,11 +36,15 @@ type fakeJob struct {
 	body    api.SubmitExecution
 	behind  *fakeJob // the holder of its unique key, with buffer_one
 	follows *fakeBatch
+
+	replay      *fakeJob
+	isDiscarded bool
+	seriesBegan time.Time // with keep_latest, this is passed from job to job
 }
 
 // NewFake returns an empty fake. It ignores the environment, so a test never reaches a real server.
 func NewFake() *Fake {
-	f := &Fake{replies: map[string]fakeReply{}, schedules: map[string]*api.Schedule{}}
+	f := &Fake{replies: map[string]fakeReply{}, schedules: map[string]*api.Schedule{}, sequences: map[[2]string][]*fakeJob{}}
 	c := &Client{
 		tenant: "default", outboxTable: defaultOutboxTable, timeout: time.Minute, transport: fakeTransport{f}, tokens: &tokens{},
 	}
@@ -173,7 +180,13 @@ func (f *Fake) find(tenant, id string) *fakeJob {
 }
 
 // submit returns the new job, or the one that holds its unique key.
-func (f *Fake) submit(tenant string, body api.SubmitExecution, batch *fakeBatch) (*fakeJob, error) {
+func (f *Fake) submit(tenant string, body api.SubmitExecution, how submitHow) (*fakeJob, error) {
+	if how.batch != nil && body.Sequence != nil {
+		return nil, refusal(422, "invalid_request", "a job cannot have both sequence and batch; remove one of them")
+	}
+	if how.keepsLatest && body.Unique != nil {
+		body.Unique.OnConflict = or(body.Unique.OnConflict, api.Ptr(api.OnConflictBufferOne))
+	}
 	if err := validate(tenant, &body); err != nil {
 		return nil, err
 	}
@@ -194,15 +207,20 @@ func (f *Fake) submit(tenant string, body api.SubmitExecution, batch *fakeBatch)
 		State: api.ExecutionStateWaiting, Priority: deref(or(body.Priority, api.Ptr[int64](5))), Labels: body.Labels,
 		Requires: body.Requires, Retry: deref(body.Retry), Timeouts: deref(body.Timeouts), After: body.After, RunIf: body.RunIf,
 		ConcurrencyKey: body.ConcurrencyKey, KeySlots: body.KeySlots, UniqueKey: optional(deref(body.Unique).Key),
-	}}
+		Sequence: body.Sequence,
+	}, seriesBegan: time.Now()}
 	delay, _ := parseSpan(deref(body.Delay))
-	job.DueAt = or(body.DueAt, api.Ptr(time.Now().Add(delay)))
-	if batch != nil {
-		job.BatchID = &batch.BatchID
+	job.DueAt = or(body.DueAt, api.Ptr(job.seriesBegan.Add(delay)))
+	if how.batch != nil {
+		job.BatchID = &how.batch.BatchID
 	}
-	if existing, err := f.takeKey(job); existing != nil || err != nil {
+	if existing, err := f.takeKey(job, how); existing != nil || err != nil {
 		return existing, err
 	}
+	if latest := job.seriesBegan.Add(deref(how.maxWait)); how.maxWait != nil && body.Unique != nil && job.DueAt.After(latest) {
+		job.DueAt = &latest
+	}
+	f.joinSequence(job, how.replayed)
 	f.jobs = append(f.jobs, job)
 	return job, nil
 }
@@ -213,7 +231,7 @@ func (j *fakeJob) sent() string {
 }
 
 // takeKey applies on_conflict. It returns a job that the caller gets instead of the new one.
-func (f *Fake) takeKey(job *fakeJob) (*fakeJob, error) {
+func (f *Fake) takeKey(job *fakeJob, how submitHow) (*fakeJob, error) {
 	holders := filter(f.jobs, func(other *fakeJob) bool {
 		return job.UniqueKey != nil && other.Tenant == job.Tenant && deref(other.UniqueKey) == *job.UniqueKey && other.isOpen()
 	})
@@ -228,6 +246,13 @@ func (f *Fake) takeKey(job *fakeJob) (*fakeJob, error) {
 		return nil, nil
 	case onConflict == api.OnConflictBufferOne && hasStarted && len(holders) == 1:
 		job.behind = holder
+		return nil, nil
+	case onConflict == api.OnConflictBufferOne && how.keepsLatest && len(job.After) == 0:
+		replaced := holders[len(holders)-1]
+		replaced.end(api.ExecutionStateCancelled)
+		if job.behind = replaced.behind; how.maxWait != nil {
+			job.seriesBegan = replaced.seriesBegan
+		}
 		return nil, nil
 	case onConflict == api.OnConflictBufferOne:
 		existing = holders[len(holders)-1]
@@ -246,10 +271,11 @@ func (f *Fake) takeKey(job *fakeJob) (*fakeJob, error) {
 // settle applies the consequences of a change. Parents come before their dependents, so one pass is enough.
 func (f *Fake) settle() {
 	for _, job := range f.jobs {
-		if job.State == api.ExecutionStateWaiting {
+		if job.State == api.ExecutionStateWaiting && job.Sequence == nil {
 			f.settleWaiting(job)
 		}
 	}
+	f.settleSequences()
 	count := len(f.jobs)
 	for _, batch := range f.batches {
 		f.settleBatch(batch)

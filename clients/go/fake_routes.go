@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	fakeRoute        = regexp.MustCompile(`^/v1/tenants/([^/]+)/(executions|batches|keys|schedules)(/[^/:]+)?(:\w+)?$`)
+	fakeRoute        = regexp.MustCompile(`^/v1/tenants/([^/]+)/(executions|batches|dead-letters|keys|schedules)(/[^/:]+)?(:\w+)?$`)
 	isIdempotencyKey = regexp.MustCompile(`^[!-~]{0,256}$`).MatchString
 )
 
@@ -77,6 +77,14 @@ func (f *Fake) respond(r *http.Request, content []byte) (any, error) {
 		return f.submitFrom(r, tenant, content)
 	case "GET executions/ID", "POST executions/ID:cancel":
 		return f.steerJob(r, f.find(tenant, id))
+	case "POST executions/ID:replay":
+		replay, _, err := f.steerDeadLetter(tenant, id, parts[4])
+		if err != nil {
+			return nil, err
+		}
+		return &replay.Execution, nil
+	case "POST dead-letters:replay", "POST dead-letters:discard":
+		return f.steerDeadLetters(tenant, parts[4], content)
 	case "POST batches":
 		return f.createBatch(tenant, content)
 	case "GET batches/ID", "POST batches/ID:seal", "POST batches/ID:cancel":
@@ -105,7 +113,8 @@ func decodeStrictly(content []byte, out any) error {
 func (f *Fake) submitFrom(r *http.Request, tenant string, content []byte) (any, error) {
 	var body api.SubmitExecution
 	var batch *fakeBatch
-	err := decodeStrictly(content, &body)
+	var how submitHow
+	err := firstError(decodeStrictly(content, &body), how.readDebounce(r.URL.Query()))
 	if id := r.URL.Query().Get("batch"); id != "" && err == nil {
 		if batch, err = f.findBatch(tenant, id); err == nil && batch.State != "open" {
 			adder := deref(f.find(tenant, r.URL.Query().Get("added_by")))
@@ -117,7 +126,8 @@ func (f *Fake) submitFrom(r *http.Request, tenant string, content []byte) (any, 
 	if err != nil {
 		return nil, err
 	}
-	job, err := f.submit(tenant, body, batch)
+	how.batch = batch
+	job, err := f.submit(tenant, body, how)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +138,7 @@ func (f *Fake) submitFrom(r *http.Request, tenant string, content []byte) (any, 
 
 func (f *Fake) steerJob(r *http.Request, job *fakeJob) (any, error) {
 	switch {
-	case job == nil:
+	case job == nil || job.isDiscarded:
 		return nil, refusal(404, "execution_not_found", "there is no such execution")
 	case r.Method == http.MethodPost && !job.isOpen():
 		return api.CancelResult{ExecutionID: job.ExecutionID, Outcome: api.CancelledAlreadyFinal, State: job.State}, nil
@@ -215,7 +225,7 @@ func (f *Fake) settleBatch(batch *fakeBatch) {
 		batch.State, followUps[0] = "failed", batch.body.OnFailure
 	}
 	for _, body := range filter(followUps, func(body *api.SubmitExecution) bool { return body != nil }) {
-		if job, err := f.submit(batch.Tenant, *body, nil); err != nil {
+		if job, err := f.submit(batch.Tenant, *body, submitHow{}); err != nil {
 			batch.Blocked = api.Ptr(err.Error())
 		} else {
 			job.follows = batch

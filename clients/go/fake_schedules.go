@@ -19,7 +19,7 @@ func (t Task[Args, Result]) Trigger(fake *Fake, key string) error {
 	defer fake.settle()
 	schedule, err := fake.findSchedule(t.tenant(fake.Client), id)
 	if err == nil {
-		_, err = fake.submit(t.tenant(fake.Client), *jobOf(schedule), nil)
+		_, err = fake.submit(t.tenant(fake.Client), *jobOf(schedule), submitHow{})
 	}
 	return err
 }

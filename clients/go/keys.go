@@ -21,15 +21,23 @@ func (o Options) check() error {
 	if (o.KeyLimit != 0 || o.KeyRate != nil) && o.ConcurrencyKey == "" || o.KeyLimit < 0 {
 		return errors.New("KeyLimit and KeyRate need a ConcurrencyKey, and KeyLimit must not be negative")
 	}
+	switch {
+	case o.Sequence != "" && o.Batch != nil:
+		return errors.New("a job cannot have both Sequence and Batch; remove one of them")
+	case o.MaxWait != 0 && !o.KeepLatest:
+		return errors.New("MaxWait needs KeepLatest")
+	case o.KeepLatest && (o.UniqueKey == "" && !o.UniqueByArgs || or(o.OnConflict, api.OnConflictBufferOne) != api.OnConflictBufferOne):
+		return errors.New(`KeepLatest needs UniqueKey or UniqueByArgs, and no OnConflict other than "buffer_one"`)
+	}
 	// JSON replaces invalid bytes, which would make different keys equal.
-	isValid := utf8.ValidString(o.UniqueKey) && utf8.ValidString(o.ConcurrencyKey)
+	isValid := utf8.ValidString(o.UniqueKey) && utf8.ValidString(o.ConcurrencyKey) && utf8.ValidString(o.Sequence)
 	for _, labels := range []map[string]string{o.Labels, o.Requires} {
 		for name, value := range labels {
 			isValid = isValid && utf8.ValidString(name) && utf8.ValidString(value)
 		}
 	}
 	if !isValid {
-		return errors.New("UniqueKey, ConcurrencyKey, Labels and Requires must be valid UTF-8; encode bytes as hex")
+		return errors.New("Sequence, UniqueKey, ConcurrencyKey, Labels and Requires must be valid UTF-8; encode bytes as hex")
 	}
 	return nil
 }

@@ -68,6 +68,10 @@ func (t Task[Args, Result]) insert(ctx context.Context, client *Client, tx Tx, a
 	if t.defaults.Batch != nil {
 		return "", errors.New("the batch may be sealed before the row is relayed; use Enqueue for members of a batch")
 	}
+	if t.defaults.Sequence != "" || t.defaults.KeepLatest {
+		return "", errors.New("the options Sequence and KeepLatest need order, but the outbox relays rows in any order; " +
+			"use Enqueue after the commit")
+	}
 	payload, err := t.payload(args)
 	if err != nil {
 		return "", err

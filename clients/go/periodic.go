@@ -112,6 +112,9 @@ func (p Periodic) check(o Options) error {
 	if count > 1 || count == 0 && p.Rule == nil {
 		return errors.New("set exactly one of Cron, Every and After")
 	}
+	if o.Sequence != "" || o.KeepLatest {
+		return errors.New("the options Sequence and KeepLatest apply only to Enqueue; use Periodic.Overlap to keep runs apart")
+	}
 	if o.isOnlyForEnqueue() {
 		return errors.New("the options Delay, RunAt, After, Batch, UniqueKey, IdempotencyKey and ExecutionID apply only to Enqueue; " +
 			"remove them, and use Periodic.Overlap to keep runs apart")

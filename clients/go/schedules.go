@@ -339,6 +339,9 @@ func (w When) check(o Options) error {
 	if count > 1 || count == 0 && w.Rule == nil {
 		return errors.New("set exactly one of Cron, Every, At and Rrule")
 	}
+	if o.Sequence != "" || o.KeepLatest {
+		return errors.New("the options Sequence and KeepLatest apply only to Enqueue")
+	}
 	if o.isOnlyForEnqueue() {
 		return errors.New("the options Delay, RunAt, After, Batch, UniqueKey, IdempotencyKey and ExecutionID apply only to Enqueue")
 	}

@@ -48,6 +48,12 @@ type Options struct {
 	// matches its type by errors.As. Timeouts, panics and [RetryIn] are still retried. The worker's value counts.
 	RetryOn    []error
 	Tracestate string // the W3C header that goes with Traceparent
+
+	Sequence          string        // jobs with this key run one at a time, in the order of the calls to Enqueue
+	SequenceOnFailure api.OnFailure // what the sequence does if this job becomes a dead letter: "hold" (default) or "continue"
+	KeepLatest        bool          // replaces the waiting job that has the unique key; with Delay, this debounces the task
+	// MaxWait needs KeepLatest. The job is due at most this long after the first of the calls that replaced each other.
+	MaxWait time.Duration
 }
 
 func (o Options) over(base Options) Options {
@@ -74,6 +80,8 @@ func (o Options) over(base Options) Options {
 	o.ExpiresAfter, o.RunIf = or(o.ExpiresAfter, base.ExpiresAfter), or(o.RunIf, base.RunIf)
 	o.KeyLimit, o.KeyRate, o.KeySlots = or(o.KeyLimit, base.KeyLimit), or(o.KeyRate, base.KeyRate), or(o.KeySlots, base.KeySlots)
 	o.UniqueByArgs, o.SkipValueCheck = o.UniqueByArgs || base.UniqueByArgs, o.SkipValueCheck || base.SkipValueCheck
+	o.Sequence, o.SequenceOnFailure = or(o.Sequence, base.Sequence), or(o.SequenceOnFailure, base.SequenceOnFailure)
+	o.KeepLatest, o.MaxWait = o.KeepLatest || base.KeepLatest, or(o.MaxWait, base.MaxWait)
 	return o
 }
 
@@ -107,10 +115,34 @@ func (o Options) body(kind string, payload json.RawMessage) api.SubmitExecution 
 	if o.UniqueKey == "" && o.UniqueByArgs {
 		o.UniqueKey = keyOfArgs(kind, payload)
 	}
+	if o.KeepLatest {
+		o.OnConflict = api.OnConflictBufferOne
+	}
+	if o.Sequence != "" {
+		body.Sequence = &api.Sequence{Key: o.Sequence, OnFailure: optional(o.SequenceOnFailure)}
+	}
 	if o.UniqueKey != "" {
 		body.Unique = &api.Unique{Key: o.UniqueKey, OnConflict: api.Ptr(or(o.OnConflict, api.OnConflictReturnExisting))}
 	}
 	return body
+}
+
+// query has the options of Enqueue that are not part of the body.
+func (o Options) query() url.Values {
+	if o.Batch == nil && !o.KeepLatest {
+		return nil
+	}
+	query := url.Values{}
+	if o.Batch != nil {
+		query = o.Batch.query()
+	}
+	if o.KeepLatest {
+		query.Set("keep_latest", "true")
+	}
+	if o.MaxWait != 0 {
+		query.Set("max_wait", string(*Span(o.MaxWait)))
+	}
+	return query
 }
 
 // bodyInOwnQueue always names the queue. The default would be the batch's queue, which the task's workers may not serve.
@@ -160,12 +192,9 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 		return nil, fmt.Errorf("punctual: cannot enqueue %s: %w", t.name, err)
 	}
 	handle := t.Handle(client, "")
-	if err := client.limitKey(ctx, handle.Tenant, t.defaults); err != nil {
-		return nil, err
-	}
 	body := t.defaults.body(t.name, payload)
 	header := http.Header{"Idempotency-Key": {t.defaults.IdempotencyKey}}
-	needsKind := body.Unique != nil && t.defaults.OnConflict == ""
+	needsKind := body.Unique != nil && t.defaults.OnConflict == "" && !t.defaults.KeepLatest
 	if !needsKind {
 		header.Set("Prefer", "return=minimal")
 	}
@@ -180,11 +209,11 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 		Kind *string `json:"kind"`
 	}
 	path := "/v1/tenants/" + url.PathEscape(handle.Tenant) + "/executions"
-	request := api.Request{Method: http.MethodPost, Path: path, Header: header, Body: body}
-	if batch := t.defaults.Batch; batch != nil {
-		request.Query, request.Body = batch.query(), t.defaults.bodyInOwnQueue(t.name, payload)
+	request := api.Request{Method: http.MethodPost, Path: path, Query: t.defaults.query(), Header: header, Body: body}
+	if t.defaults.Batch != nil {
+		request.Body = t.defaults.bodyInOwnQueue(t.name, payload)
 	}
-	sent, err := client.call(ctx, request, &response)
+	sent, err := client.call(ctx, request, &response, func() error { return client.limitKey(ctx, handle.Tenant, t.defaults) })
 	if err != nil {
 		return nil, err
 	}

@@ -88,6 +88,14 @@ func validate(tenant string, body *api.SubmitExecution) error {
 		i.require(deref(unique.OnConflict) != api.OnConflictBufferOne || len(body.After) == 0, "/unique/on_conflict",
 			"buffer_one cannot be combined with after; remove one of them")
 	}
+	if sequence := body.Sequence; sequence != nil {
+		const contradiction = "cannot be combined with sequence; remove one of them"
+		i.text("/sequence/key", sequence.Key, 1, 256)
+		among(&i, "/sequence/on_failure", sequence.OnFailure, "hold", "continue")
+		i.require(len(body.After) == 0, "/after", contradiction)
+		i.require(body.Unique == nil, "/unique", contradiction)
+		i.require(body.KeySlots == nil, "/key_slots", contradiction)
+	}
 	i.require(len(body.After) <= 100, "/after", "has more than 100 executions; use a batch")
 	for index := range body.After {
 		i.name("/after/"+strconv.Itoa(index), &body.After[index])

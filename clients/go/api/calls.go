@@ -1609,6 +1609,9 @@ type Execution struct {
 	// Name of the schedule that created the execution. `null` if it was submitted directly.
 	ScheduleID *string `json:"schedule_id"`
 
+	// The sequence that the execution is a member of.
+	Sequence *Sequence `json:"sequence,omitempty"`
+
 	// Number of failures that did not count as attempts because a circuit breaker was engaged.
 	Spared int64 `json:"spared"`
 
@@ -2879,6 +2882,12 @@ const OnConflictReject OnConflict = "reject"
 const OnConflictReturnExisting OnConflict = "return_existing"
 const OnConflictReplace OnConflict = "replace"
 const OnConflictBufferOne OnConflict = "buffer_one"
+
+// OnFailure: What a sequence does when a member becomes a dead letter.
+type OnFailure string
+
+const OnFailureHold OnFailure = "hold"
+const OnFailureContinue OnFailure = "continue"
 
 // OpenCounts: Open executions by state. The counts by state cover at most the first 100; `total` is exact.
 type OpenCounts struct {
@@ -5184,6 +5193,15 @@ type SendResult struct {
 	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"`
 }
 
+// Sequence: Runs a tenant's executions with the same key one at a time, in the order in which they were submitted.
+type Sequence struct {
+	// Names the sequence: any text of 1 to 256 bytes.
+	Key string `json:"key"`
+
+	// What the sequence does if this execution becomes a dead letter. Default: `hold`.
+	OnFailure *OnFailure `json:"on_failure,omitempty"`
+}
+
 // SignedOff: The response to a worker's sign-off.
 type SignedOff struct {
 	// Number of leases released. They do not count as attempts.
@@ -5397,6 +5415,9 @@ type SubmitExecution struct {
 	// How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
 	// any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
+
+	// Starts the execution only after all earlier executions with the same sequence key have ended.
+	Sequence *Sequence `json:"sequence,omitempty"`
 
 	// Time limits for the execution.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
@@ -7758,6 +7779,8 @@ type ListExecutionsOptions struct {
 	State string `query:"state"`
 
 	HideNotifications bool `query:"hide_notifications"`
+
+	Sequence string `query:"sequence"`
 }
 
 // ListExecutions sends GET /v1/tenants/{tenant}/executions. Lists executions.
@@ -7772,6 +7795,8 @@ type SubmitExecutionOptions struct {
 	Reason string `query:"reason"`
 
 	KeepLatest bool `query:"keep_latest"`
+
+	MaxWait string `query:"max_wait"`
 
 	Batch string `query:"batch"`
 
@@ -7923,6 +7948,8 @@ type SubmitExecutionsOptions struct {
 	Reason string `query:"reason"`
 
 	KeepLatest bool `query:"keep_latest"`
+
+	MaxWait string `query:"max_wait"`
 
 	Batch string `query:"batch"`
 

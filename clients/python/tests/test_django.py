@@ -353,3 +353,16 @@ def test_a_task_has_a_schedule_for_each_key(site, shop):
     with punctual.testing.capture(shop.echo.get_backend().app) as queue:
         own.schedule("user:8", every="1d", args=[8])
         assert queue.trigger(own, "user:8").payload == {"args": [8], "kwargs": {}}
+
+
+def test_a_function_of_the_arguments_names_the_sequence(site, shop):
+    async def enqueue():
+        await asyncio.gather(*(shop.apply_event.aenqueue(42, event=n) for n in range(5)))
+
+    with punctual.testing.capture(shop.apply_event.get_backend().app) as queue:
+        asyncio.run(enqueue())
+    assert [one.payload["kwargs"]["event"] for one in queue.enqueued] == list(range(5))
+    assert queue.enqueued[0].body["sequence"] == {"key": "account:42", "on_failure": "continue"}
+    postgresql = mock.patch("punctual.django.backend.PunctualBackend._outbox_connection", object)
+    with with_options(site, ENQUEUE="outbox"), postgresql, pytest.raises(ValueError, match=r"outbox .* sequence"):
+        shop.apply_event.enqueue(42, 1)

@@ -38,6 +38,7 @@ export async function creationOf(
   reportUnknown("createBatch", options, BATCH_OPTIONS);
   const { description, labels, queue } = options;
   const followUps = await Promise.all([options.onSuccess, options.onFailure, options.onEnd]);
+  if (followUps.some((followUp) => followUp?.sequence)) throw new TypeError("a batch's follow-up cannot have a sequence");
   const [on_success, on_failure, on_end] = followUps.map((followUp) => followUp && format(followUp));
   const expires_after = spanOf("expiresAfter", options.expiresAfter);
   return { description, labels, queue, expires_after, on_success, on_failure, on_end };

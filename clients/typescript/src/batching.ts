@@ -12,6 +12,7 @@ import type { Problem, SubmitResult } from "./calls.js";
 import { noteRepeat, type Connection } from "./connection.js";
 import { Backoff, errorOf, notPunctual, Refused, rejectsField, Unavailable } from "./errors.js";
 import { copierOf, decode, isObject } from "./json.js";
+import { Lines } from "./sequences.js";
 
 const BATCH_ITEMS_MAX = 1_000;
 /** At up to three bytes a character, a batch stays well below the server's 8 MiB. */
@@ -89,8 +90,11 @@ class Lane {
   readonly isMinimal: boolean;
   /** Empty unless the items are those of `OneOfBatch`. */
   readonly envelope: string;
+  /** Empty unless the items are those of one sequence. Such a lane has one request in flight, which keeps their order. */
+  readonly line: string;
 
-  constructor(path: string, isMinimal: boolean, envelope: string) {
+  constructor(path: string, isMinimal: boolean, envelope: string, line: string) {
+    this.line = line;
     this.envelope = envelope;
     this.path = path;
     this.batchPath = path.replace(/(?=\?)|$/, ":batch");
@@ -99,10 +103,11 @@ class Lane {
 }
 
 export class Batcher {
+  readonly lines = new Lines();
   readonly #connection: Connection;
   readonly #timeout: number;
   readonly #pendingBytesMax: number;
-  /** By path and envelope. */
+  /** By path, envelope and line. */
   readonly #fullLanes = new Map<string, Lane>();
   readonly #minimalLanes = new Map<string, Lane>();
   /** Lanes that have queued submissions, in the order of their turn. */
@@ -130,16 +135,43 @@ export class Batcher {
     isMinimal: boolean,
     trace: Trace | undefined,
     envelope = "",
+    line?: string,
   ): Promise<unknown> {
     if (this.#pendingBytes > 0 && this.#pendingBytes + body.length + OVERHEAD_BYTES > this.#pendingBytesMax) {
       const message = `not submitted: earlier submissions that still wait for the server use all of maxPendingBytes (${this.#pendingBytesMax})`;
       return Promise.reject(new Unavailable(`${message}; await them first, or raise the limit`));
     }
-    const lane = this.#lanes(isMinimal).get(path + envelope) ?? this.#newLane(path, isMinimal, envelope);
+    this.#pendingBytes += body.length + OVERHEAD_BYTES;
+    if (line) return this.#queueInTurn(path, body, key, isMinimal, trace, line);
+    return this.#queue(this.#lane(path, isMinimal, envelope, ""), body, key, trace);
+  }
+
+  async #queueInTurn(
+    path: string,
+    body: string,
+    key: string | undefined,
+    isMinimal: boolean,
+    trace: Trace | undefined,
+    line: string,
+  ): Promise<unknown> {
+    const deadline = performance.now() + this.#timeout;
+    const turn = this.lines.join([line], deadline, undefined, `${isMinimal}${path}`);
+    try {
+      const isRun = await turn.reached.catch((error: unknown) => {
+        this.#pendingBytes -= body.length + OVERHEAD_BYTES;
+        throw error;
+      });
+      return await this.#queue(this.#lane(path, isMinimal, "", isRun ? ` ${line}` : ""), body, key, trace, { deadline });
+    } finally {
+      turn.leave();
+    }
+  }
+
+  #queue(lane: Lane, body: string, key: string | undefined, trace: Trace | undefined, own?: Tick): Promise<unknown> {
     const { queue } = lane;
     const context = queue.length === 0 ? this.#open(lane) : undefined;
-    const tick = this.#tick ?? this.#schedule();
-    this.#pendingBytes += body.length + OVERHEAD_BYTES;
+    const shared = this.#tick ?? this.#schedule();
+    const tick = own ?? shared;
     return new Promise((resolve, reject) => {
       queue.push({ body, key: key ?? this.#keyCount++, trace, tick, context, isAlone: false, resolve, reject });
     });
@@ -149,9 +181,11 @@ export class Batcher {
     return isMinimal ? this.#minimalLanes : this.#fullLanes;
   }
 
-  #newLane(path: string, isMinimal: boolean, envelope: string): Lane {
-    const lane = new Lane(path, isMinimal, envelope);
-    this.#lanes(isMinimal).set(path + envelope, lane);
+  #lane(path: string, isMinimal: boolean, envelope: string, line: string): Lane {
+    const lanes = this.#lanes(isMinimal);
+    const name = path + envelope + line;
+    let lane = lanes.get(name);
+    if (!lane) lanes.set(name, (lane = new Lane(path, isMinimal, envelope, line)));
     return lane;
   }
 
@@ -181,7 +215,7 @@ export class Batcher {
       this.#dropExpired(lane, now);
       while (lane.queue.length > 0 && this.#requests < REQUESTS_MAX) {
         const isAlone = lane.queue[0]!.isAlone || now < this.#singlesUntil;
-        if (lane.requests >= (isAlone ? LANE_SINGLES_MAX : LANE_BATCHES_MAX)) break;
+        if (lane.requests >= (lane.line ? 1 : isAlone ? LANE_SINGLES_MAX : LANE_BATCHES_MAX)) break;
         const items = lane.queue.splice(0, isAlone ? 1 : batchSize(lane));
         const context = (items.length === 1 ? items[0]!.context : undefined) ?? NO_CONTEXT;
         context.runInAsyncScope(() => void this.#send(lane, items));
@@ -192,7 +226,7 @@ export class Batcher {
 
   #retire(lane: Lane): void {
     this.#waiting.delete(lane);
-    if (lane.requests === 0) this.#lanes(lane.isMinimal).delete(lane.path + lane.envelope);
+    if (lane.requests === 0) this.#lanes(lane.isMinimal).delete(lane.path + lane.envelope + lane.line);
   }
 
   #dropExpired(lane: Lane, now: number): void {
@@ -316,7 +350,8 @@ export class Batcher {
     const again: Pending[] = [];
     let pause: number | undefined;
     for (const [item, { result } = {}] of unsettled) {
-      if (!result?.problem) {
+      // `sequence_gap`: the server did not look at the item, because it rejected an earlier one.
+      if (!result?.problem || result.problem.code === "sequence_gap") {
         again.push(...alone([item]));
         continue;
       }
@@ -358,8 +393,8 @@ export class Batcher {
   }
 }
 
-function batchSize({ queue, requests }: Lane): number {
-  const wanted = requests === 0 && queue.length >= SPLIT_FROM ? Math.ceil(queue.length / 2) : queue.length;
+function batchSize({ queue, requests, line }: Lane): number {
+  const wanted = requests === 0 && !line && queue.length >= SPLIT_FROM ? Math.ceil(queue.length / 2) : queue.length;
   const most = Math.min(wanted, BATCH_ITEMS_MAX);
   let count = 1;
   for (let characters = queue[0]!.body.length; count < most; count++) {

@@ -1259,6 +1259,8 @@ export interface Execution {
   run_if: RunIf | null;
   /** Name of the schedule that created the execution. `null` if it was submitted directly. */
   schedule_id: string | null;
+  /** The sequence that the execution is a member of. */
+  sequence?: Sequence | null;
   /** Number of failures that did not count as attempts because a circuit breaker was engaged. */
   spared: number;
   /** When a worker first leased the execution. */
@@ -2312,6 +2314,9 @@ export interface OnCompleted {
 
 /** What to do when the unique key is held by an open execution. */
 export type OnConflict = "reject" | "return_existing" | "replace" | "buffer_one";
+
+/** What a sequence does when a member becomes a dead letter. */
+export type OnFailure = "hold" | "continue";
 
 /** Open executions by state. The counts by state cover at most the first 100; `total` is exact. */
 export interface OpenCounts {
@@ -4112,6 +4117,14 @@ export interface SendResult {
   retry_after_ms?: number | null;
 }
 
+/** Runs a tenant's executions with the same key one at a time, in the order in which they were submitted. */
+export interface Sequence {
+  /** Names the sequence: any text of 1 to 256 bytes. */
+  key: string;
+  /** What the sequence does if this execution becomes a dead letter. Default: `hold`. */
+  on_failure?: OnFailure | null;
+}
+
 /** The response to a worker's sign-off. */
 export interface SignedOff {
   /** Number of leases released. They do not count as attempts. */
@@ -4287,6 +4300,8 @@ export interface SubmitExecution {
    * state.
    */
   run_if?: RunIf | null;
+  /** Starts the execution only after all earlier executions with the same sequence key have ended. */
+  sequence?: Sequence | null;
   /** Time limits for the execution. */
   timeouts?: Timeouts | null;
   /** Allows at most one open execution with the same key. */
@@ -6308,6 +6323,7 @@ export abstract class Calls {
       contains?: string | null;
       state?: string | null;
       hide_notifications?: boolean | null;
+      sequence?: string | null;
     } = {},
   ): Promise<Page<Execution>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions`, { query: options });
@@ -6321,6 +6337,7 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       keep_latest?: boolean | null;
+      max_wait?: string | null;
       batch?: string | null;
       added_by?: string | null;
       idempotency_key?: string;
@@ -6479,6 +6496,7 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       keep_latest?: boolean | null;
+      max_wait?: string | null;
       batch?: string | null;
       added_by?: string | null;
       idempotency_key?: string;

@@ -8,12 +8,13 @@ import { notPunctual } from "./errors.js";
 import { isObject } from "./json.js";
 import { RESPONSE_FIELDS } from "./response-fields.js";
 import { repeatOf } from "./repeat.js";
+import { linesOf } from "./sequences.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
 import { isCloudflare } from "./transport.js";
 import { reportUnknown } from "./warnings.js";
 
-const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions(?:$|\?batch=)/;
+const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions(?:$|\?(?:batch|keep_latest)=)/;
 /** Other keys could be read differently in a header and in a JSON body. */
 const PORTABLE_KEY = /^[!-~]+$/;
 
@@ -83,8 +84,9 @@ export class Client extends Calls {
         return this.#batcher.submit(path, item, undefined, false, undefined, body.envelope) as Promise<T>;
       }
       const isSubmission = method === "POST" && onceWithin === undefined && isSubmissionPath(path);
-      return ((isSubmission && this.#submit(path, parts)) ||
-        this.#request(method, path, parts, onceWithin)) as Promise<T>;
+      const lines = method === "POST" ? linesOf(path, body) : undefined;
+      return ((isSubmission && this.#submit(path, parts, lines?.[0])) ||
+        this.#request(method, path, parts, onceWithin, lines)) as Promise<T>;
     } catch (error) {
       return Promise.reject(error);
     }
@@ -100,10 +102,10 @@ export class Client extends Calls {
   }
 
   /** Returns nothing if the submission has an option that a batch cannot carry for one item. */
-  #submit(path: string, { body, query, headers, signal }: RequestParts): Promise<unknown> | undefined {
+  #submit(path: string, { body, query, headers, signal }: RequestParts, line?: string): Promise<unknown> | undefined {
     if (signal || this.#isCallerBound || !isObject(body)) return undefined;
     if (!query && (!headers || headers === MINIMAL))
-      return this.#batcher.submit(path, this.#connection.encode(body), undefined, headers === MINIMAL, undefined);
+      return this.#batcher.submit(path, this.#connection.encode(body), undefined, headers === MINIMAL, undefined, "", line);
     for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;
     let key: string | undefined;
     let traceparent: string | undefined;
@@ -125,10 +127,18 @@ export class Client extends Calls {
       key,
       isMinimal,
       traceparent ? { traceparent, tracestate } : undefined,
+      "",
+      line,
     );
   }
 
-  async #request(method: string, path: string, parts: RequestParts, onceWithin: number | undefined): Promise<unknown> {
+  async #request(
+    method: string,
+    path: string,
+    parts: RequestParts,
+    onceWithin: number | undefined,
+    lines: string[] | undefined,
+  ): Promise<unknown> {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(parts.query ?? {})) {
       if (value !== undefined && value !== null)
@@ -150,7 +160,15 @@ export class Client extends Calls {
       once: onceWithin !== undefined,
       failsOnLowDisk: isObject(parts.body) && failingOnLowDisk.has(parts.body),
     };
-    const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
+    const { signal } = parts;
+    const turn = lines && this.#batcher.lines.join(lines, timing.deadline, signal);
+    let value: unknown;
+    try {
+      if (turn) await turn.reached;
+      value = await this.#connection.send({ method, target, headers, body, signal }, timing);
+    } finally {
+      turn?.leave();
+    }
     const field = requiredField(method, path);
     const fields = field ? [field] : isObject(value) ? knownFields(`${method} ${path}`) : [];
     if (fields.length > 0 && !(isObject(value) && fields.some((name) => hasField(value, name)))) {

@@ -107,6 +107,7 @@ const submission = fields(
     after: list(100, name),
     run_if: oneOf("succeeded", "failed", "ended"),
     unique: fields({ key: text(1, 256), on_conflict: oneOf("reject", "return_existing", "replace", "buffer_one") }),
+    sequence: fields({ key: text(1, 256), on_failure: oneOf("hold", "continue") }),
     timeouts: fields({ start: span(1, 400), attempt: span(1, 400), total: span(1, 400) }),
     retry: fields({
       max_attempts: whole(1, 100_000),
@@ -131,7 +132,11 @@ function contradictionOf({
   retry,
   key_slots,
   concurrency_key,
+  sequence,
 }: SubmitExecution): string | false {
+  const other = sequence && (after?.length ? "after" : unique ? "unique" : key_slots && "key_slots");
+  if (other) return `/${other} cannot be combined with sequence; remove one of them`;
+  if (sequence && typeof sequence.key !== "string") return "/sequence/key is required";
   if (delay && due_at) return "/delay cannot be combined with due_at";
   if (run_if && !after?.length) return "/after is required with run_if";
   if ((key_slots ?? 1) > 1 && !concurrency_key) return "/concurrency_key is required with key_slots";

@@ -21,7 +21,7 @@ const NEW_FIELDS = ["/schedule_group", "/schedule_key", "/skip_past", "/delete"]
 
 /** When a schedule runs, and options of its jobs. Give exactly one of `cron`, `every`, `at` and `rrule`, or a `rule`. */
 export interface ScheduleOptions
-  extends Omit<JobOptions, "uniqueByArgs" | "onConflict">,
+  extends Omit<JobOptions, "uniqueByArgs" | "onConflict" | "sequence" | "sequenceOnFailure">,
     Pick<PeriodicOptions, "cron" | "every" | "timeZone" | "rule" | "schedule"> {
   /** Runs once: at an instant, or at a local time such as "2030-05-01T09:00:00" in `timeZone`. */
   at?: Date | string;

@@ -1,7 +1,7 @@
 /** A task ties a name to its argument type, default options and handler. Middleware wraps its enqueues and runs. */
 import type { BatchHandle } from "./batch.js";
 import type { Execution, ParentResult, SubmitExecution } from "./calls.js";
-import { MINIMAL, submissionPath, type Client } from "./client.js";
+import { MINIMAL, submissionPath, timeoutOf, type Client } from "./client.js";
 import { repeats } from "./connection.js";
 import { refusal, Refused } from "./errors.js";
 import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
@@ -9,11 +9,13 @@ import { Hooks, hooksOf } from "./hooks.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { inOlderFormat, sendWithTypes, type Readers } from "./older-formats.js";
-import { errorClassesOf, ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, SCHEDULE_OPTIONS, submissionOf, withDefaults } from "./options.js";
+import { debounceOf, errorClassesOf, onConflictOf, submissionOf, withDefaults } from "./options.js";
+import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, SCHEDULE_OPTIONS } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { KeyedSchedules } from "./schedules.js";
 import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
 import { validate, type StandardSchema } from "./schema.js";
+import { Lines, type Turn } from "./sequences.js";
 import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
 import { asJson, cannotSchedule, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
@@ -21,6 +23,9 @@ import { only, reportUnknown } from "./warnings.js";
 
 /** The stored results of the parents whose `result` has been restored. */
 export const storedResults = new WeakMap<ParentResult, unknown>();
+
+/** A schema or middleware may take longer for one call than for the next, so calls wait here to reach the client in order. */
+const handovers = new WeakMap<Client, Lines>();
 
 /** One attempt of a task. `payload` holds the arguments before validation. */
 export interface TaskJob extends RunningJob<unknown> {
@@ -61,6 +66,8 @@ interface Call {
   readonly readers: Readers;
   /** The caller did not choose `onConflict`, so only a job of the same task may stand in for this one. */
   readonly needsSameTask: boolean;
+  /** The query parameters for `keepLatest` and `maxWait`. */
+  readonly debounce: Record<string, string> | undefined;
 }
 
 export class Task<Args = void, Result = unknown> {
@@ -115,7 +122,9 @@ export class Task<Args = void, Result = unknown> {
       }
       reportUnknown("enqueue", options, ENQUEUE_OPTIONS);
       const batch = options?.batch;
-      return this.#send(payload, options, (enqueueing, call) => this.#submit(enqueueing, call, batch));
+      const turn = this.#takeTurn(options);
+      const sending = this.#send(payload, options, (enqueueing, call) => this.#submit(enqueueing, call, batch, turn));
+      return turn ? sending.finally(turn.leave) : sending;
     } catch (error) {
       return Promise.reject(error);
     }
@@ -135,9 +144,11 @@ export class Task<Args = void, Result = unknown> {
   async addToOutbox(
     transaction: Transaction,
     args: Args,
-    options: Omit<EnqueueOptions, "idempotencyKey" | "batch"> = {},
+    options: Omit<EnqueueOptions, "idempotencyKey" | "batch" | "keepLatest" | "maxWait"> = {},
   ): Promise<string> {
-    const { idempotencyKey, batch } = options as EnqueueOptions;
+    const { idempotencyKey, batch, keepLatest } = options as EnqueueOptions;
+    if (keepLatest)
+      throw new TypeError("the outbox cannot use keepLatest, because it relays rows in any order; enqueue after the commit");
     if (batch)
       throw new TypeError(
         "the outbox cannot add a job to a batch, because the batch may be sealed before the row is relayed",
@@ -212,6 +223,8 @@ export class Task<Args = void, Result = unknown> {
   #schedule(key: string, options: ScheduleOptions, args: unknown, onEncoded?: (characters: number) => void): Promise<Scheduled> {
     // Unlike another unknown option, this one would store a schedule whose every job fails.
     if ("args" in options) throw new TypeError(`pass the arguments last, as in ${this.name}.schedule(key, options, args)`);
+    if (((options as JobOptions).sequence ?? this.#defaults.sequence) !== undefined)
+      throw new TypeError(`cannot schedule ${this.name} with the option sequence, which applies only to enqueue`);
     reportUnknown("schedule", options, SCHEDULE_OPTIONS);
     const finish = ({ submission, parts, readers }: Call): SubmitExecution => withArguments(submission, parts, readers);
     const jobOf = (): SubmitExecution | Promise<SubmitExecution> => {
@@ -224,6 +237,14 @@ export class Task<Args = void, Result = unknown> {
       }
     };
     return this.#schedules.put(key, options, jobOf, onEncoded);
+  }
+
+  #takeTurn(options: EnqueueOptions | undefined): Turn | undefined {
+    const key = options?.keepLatest ? options.uniqueKey : (options?.sequence ?? this.#defaults.sequence);
+    if (key === undefined) return undefined;
+    const { client, tenant } = this.#host;
+    if (!handovers.has(client)) handovers.set(client, new Lines());
+    return handovers.get(client)!.join([`${tenant} ${key}`], performance.now() + timeoutOf(client));
   }
 
   #split(payload: unknown): Split {
@@ -251,14 +272,16 @@ export class Task<Args = void, Result = unknown> {
       );
     }
     const submission = submissionOf(this.name, undefined, options);
-    const { uniqueByArgs, onConflict } = options;
+    const { uniqueByArgs } = options;
+    const [onConflict, debounce] = [onConflictOf(options), given && debounceOf(options)];
+    const needsSameTask = options.onConflict === undefined && !debounce;
     const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed", keyed?: Split): Call => {
       if (uniqueByArgs)
         submission.unique ??= {
           key: keyOf(this.name, keyed ?? parts, acceptJson && !keyed),
-          on_conflict: onConflict ?? "return_existing",
+          on_conflict: onConflict,
         };
-      return { submission, parts, readers: { areTyped, acceptJson }, needsSameTask: onConflict === undefined };
+      return { submission, parts, readers: { areTyped, acceptJson }, needsSameTask, debounce };
     };
     if (!this.#schema) return finish(this.#split(payload), false);
     if (values === "json") {
@@ -281,7 +304,7 @@ export class Task<Args = void, Result = unknown> {
     const checking = this.#callOf(payload, options);
     const call = checking instanceof Promise ? await checking : checking;
     const { submission, parts, readers } = call;
-    if (!options && !this.#schema && !submission.unique)
+    if (!options && !this.#schema && !submission.unique && !submission.sequence)
       this.#template ??= decode(encode({ ...submission, payload: {} })) as SubmitExecution;
     const enqueueing: Enqueueing = { task: this.name, submission, idempotencyKey, traceparent, tracestate };
     const wrappers = this.#host.middleware.filter((middleware) => middleware.enqueue);
@@ -300,21 +323,26 @@ export class Task<Args = void, Result = unknown> {
 
   async #submit(
     enqueueing: Enqueueing,
-    { needsSameTask, parts }: Call,
+    { needsSameTask, parts, debounce }: Call,
     batch: BatchHandle | undefined,
+    turn: Turn | undefined,
   ): Promise<JobHandle<Result>> {
     const { client } = this.#host;
     const tenant = batch?.tenant ?? this.#host.tenant;
-    const search = batch
-      ? `?${new URLSearchParams({ batch: batch.id, ...(batch.addedBy && { added_by: batch.addedBy }) })}`
-      : "";
+    if (batch && enqueueing.submission.sequence)
+      throw new TypeError("a job cannot have both sequence and batch; remove one of them");
+    const member = batch && { batch: batch.id, ...(batch.addedBy && { added_by: batch.addedBy }) };
+    const search = member || debounce ? `?${new URLSearchParams({ ...member, ...debounce })}` : "";
     const body = batch ? inOwnQueue(enqueueing.submission) : enqueueing.submission;
     const key = needsSameTask ? body.unique?.key : undefined;
     const headers = headersOf(enqueueing, key === undefined);
-    const response = await sendWithTypes(
+    if (turn) await turn.reached;
+    const sending = sendWithTypes(
       (format) => client.call<Execution>("POST", submissionPath(tenant) + search, { body: format(body), headers }),
       parts.shape,
     );
+    turn?.leave();
+    const response = await sending;
     const { execution_id: id, kind } = response;
     const repeat = repeats.get(response);
     // A generated key is replayed only for a retry of this call.

@@ -7,6 +7,8 @@ import type {
   Batch,
   CancelResult,
   CreateBatch,
+  DeadLetterChoice,
+  DeadLetterResult,
   Execution,
   ExecutionState,
   ParentResult,
@@ -14,20 +16,22 @@ import type {
 } from "./calls.js";
 import { Client, type RequestParts } from "./client.js";
 import { repeats } from "./connection.js";
-import { PunctualError, refusal } from "./errors.js";
+import { PunctualError, refusal, Refused } from "./errors.js";
 import { FakeBatch } from "./fake-batch.js";
 import { FakeSchedules, SCHEDULE_ROUTE } from "./fake-schedules.js";
+import { FakeSequences } from "./fake-sequences.js";
 import { hooksOf, type Ending } from "./hooks.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
-import { checkSubmission } from "./limits.js";
+import { checkSubmission, millisecondsOf } from "./limits.js";
 import { lineOf } from "./output.js";
 import { scheduleId } from "./schedules.js";
 import type { PeriodicTask, Task, TaskJob } from "./task.js";
 import { argumentsOf, packResult, shownResult, unpackResult } from "./values.js";
 import { optionNames, reportUnknown, warnOnce } from "./warnings.js";
 
-const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
+const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel|:replay)?)?$/;
+const DEAD_LETTERS_ROUTE = /^\/v1\/tenants\/([^/]+)\/dead-letters:(replay|discard)$/;
 const BATCH_ROUTE = /^\/v1\/tenants\/([^/]+)\/batches(?:\/([^/:]+)(?::(seal|cancel|retry))?)?$/;
 const RUNS_MAX = 10_000;
 const FAKE_OPTIONS = optionNames("inline");
@@ -88,12 +92,21 @@ export interface RecordedJob<Args = unknown> {
   readonly tracestate?: string | undefined;
   /** The batch that the job is a member of. */
   readonly batchId: string | undefined;
+  /** When `delay`, `runAt` and `maxWait` would let a server start the job. The fake does not wait for it. */
+  readonly dueAt?: Date;
   state: ExecutionState;
   result?: unknown;
   /** What the handler threw. */
   error?: unknown;
   /** The job's log, after it ran. */
   logged?: string;
+}
+
+/** How a job is recorded, beside its body and headers. */
+interface Circumstances {
+  batch?: FakeBatch | undefined;
+  query?: URLSearchParams;
+  replayed?: RecordedJob;
 }
 
 export interface FakeOptions {
@@ -103,7 +116,8 @@ export interface FakeOptions {
 
 /**
  * A client that stores submissions and batches in memory. It also gets and cancels them, and honours dependencies,
- * unique keys and idempotency keys. It rejects a submission that every server would reject.
+ * unique keys, idempotency keys and sequences. A failed job holds its sequence until you replay or discard it.
+ * It rejects a submission that every server would reject.
  * It stores the schedules of `task.schedule`, which create a job only when you call `trigger`. Any other request throws.
  */
 export class FakeClient extends Client {
@@ -113,6 +127,10 @@ export class FakeClient extends Client {
   readonly #runs = new WeakMap<RecordedJob, Promise<void>>();
   readonly #batches = new Map<string, FakeBatch>();
   readonly #schedules = new FakeSchedules();
+  readonly #sequences = new FakeSequences();
+  readonly #replays = new WeakMap<RecordedJob, RecordedJob>();
+  /** With `keepLatest`, this time is passed from job to job. */
+  readonly #seriesBegan = new WeakMap<RecordedJob, number>();
   readonly #isInline: boolean;
   #count = 0;
 
@@ -147,6 +165,7 @@ export class FakeClient extends Client {
   clear(): void {
     this.#schedules.stored.clear();
     this.#batches.clear();
+    this.#sequences.lines.clear();
     this.jobs.length = 0;
   }
 
@@ -156,13 +175,22 @@ export class FakeClient extends Client {
     if (scheduleRoute) return this.#schedules.respond(method, scheduleRoute, parts) as T;
     const batchRoute = BATCH_ROUTE.exec(path);
     if (batchRoute && (batchRoute[2] || method === "POST")) return (await this.#callBatch(batchRoute, parts)) as T;
-    const [, tenant, id, cancel] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));
+    const [, owner = "", action] = DEAD_LETTERS_ROUTE.exec(path) ?? [];
+    const ids = action && (parts.body as DeadLetterChoice).execution_ids;
+    if (ids) {
+      const items = ids.map((id) => this.#steerDeadLetter(decodeURIComponent(owner), id, action));
+      if (this.#isInline) await this.runAll();
+      return { items, operation: null } as T;
+    }
+    const [, tenant, id, verb] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));
     if (tenant && !id && method === "POST") {
       const query = new URLSearchParams(search);
+      for (const [name, value] of Object.entries(parts.query ?? {}))
+        if (value && (name === "keep_latest" || name === "max_wait")) query.set(name, String(value));
       const batch = query.has("batch") ? this.#batch(query.get("batch")!) : undefined;
       batch?.checkOpen(query.get("added_by"));
       const count = this.jobs.length;
-      const job = this.#record(tenant, parts, batch);
+      const job = this.#record(tenant, parts, { batch, query });
       const isNew = this.jobs.length > count;
       this.#settle();
       if (this.#isInline && job.state === "ready") {
@@ -173,17 +201,59 @@ export class FakeClient extends Client {
       if (!isNew) repeats.set(execution, "existing");
       return execution as T;
     }
-    if (!id || method !== (cancel ? "POST" : "GET"))
+    if (!id || method !== (verb ? "POST" : "GET"))
       throw new PunctualError(`FakeClient does not support ${method} ${path}`);
-    const job = this.jobs.find((one) => one.id === id && one.tenant === tenant);
-    if (!job) throw refusal(404, "execution_not_found", `no job with the id ${id} was recorded`);
-    const outcome = cancel && cancelled(job);
+    if (verb === ":replay") {
+      const replay = this.#replay(this.#deadLetter(tenant, id));
+      if (this.#isInline) await this.runAll();
+      return executionOf(replay) as T;
+    }
+    const job = this.#find(tenant, id);
+    const outcome = verb && cancelled(job);
     this.#settle();
     if (outcome) return outcome as T;
     // Waiting for a result runs the job, because no worker would.
     const waits = (parts.query as { wait_ms?: number } | undefined)?.wait_ms;
     if (waits && job.state !== "cancelled") await this.#run(job);
+    if (waits && job.state === "waiting" && !this.jobs.some(({ state }) => state === "leased" || state === "ready"))
+      throw new PunctualError(`job ${id} waits for a held sequence; replay or discard its dead letter`);
     return executionOf(job) as T;
+  }
+
+  #find(tenant: string | undefined, id: string): RecordedJob {
+    const job = this.jobs.find((one) => one.id === id && one.tenant === tenant && !this.#sequences.discarded.has(one));
+    if (!job) throw refusal(404, "execution_not_found", `no job with the id ${id} was recorded`);
+    return job;
+  }
+
+  #deadLetter(tenant: string | undefined, id: string): RecordedJob {
+    const job = this.#find(tenant, id);
+    if (job.state !== "dead_lettered")
+      throw refusal(409, "not_dead_lettered", `job ${id} is ${job.state}, and not a dead letter`);
+    return job;
+  }
+
+  #steerDeadLetter(tenant: string, id: string, action: string): DeadLetterResult {
+    try {
+      const job = this.#deadLetter(tenant, id);
+      const status = action === "discard" ? 204 : this.#replays.has(job) ? 200 : 201;
+      if (action === "discard") this.#sequences.discarded.add(job);
+      const replayed_as = action === "replay" ? this.#replay(job).id : null;
+      this.#settle();
+      return { execution_id: id, replayed_as, result: { status, problem: null } };
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      return { execution_id: id, replayed_as: null, result: { status: error.status, problem: error.problem } };
+    }
+  }
+
+  #replay(job: RecordedJob): RecordedJob {
+    if (job.batchId) throw new PunctualError("FakeClient does not replay a member of a batch; use batch.retryFailed()");
+    const body = { ...job.submission };
+    for (const name of ["execution_id", "delay", "due_at", "after", "run_if", "otherwise"] as const) delete body[name];
+    if (!this.#replays.has(job)) this.#replays.set(job, this.#record(job.tenant, { body }, { replayed: job }));
+    this.#settle();
+    return this.#replays.get(job)!;
   }
 
   async #callBatch([, tenant = "", given, action]: string[], { body = {}, headers }: RequestParts): Promise<Batch> {
@@ -212,12 +282,21 @@ export class FakeClient extends Client {
     return batch;
   }
 
-  #record(tenant: string, { body, headers }: RequestParts, batch?: FakeBatch): RecordedJob {
+  #record(tenant: string, { body, headers }: RequestParts, { batch, query, replayed }: Circumstances = {}): RecordedJob {
     const submission = decode(encode(body)) as SubmitExecution;
     const idempotencyKey = headers?.["idempotency-key"] ?? headers?.["Idempotency-Key"];
     checkSubmission(submission, idempotencyKey);
-    const existing = this.#resolveConflicts(tenant, submission, idempotencyKey, batch);
+    const [keepsLatest, maxWait] = [query?.get("keep_latest") === "true", query?.get("max_wait")];
+    if (maxWait && (!keepsLatest || Number.isNaN(millisecondsOf(maxWait))))
+      throw refusal(400, "invalid_parameter", 'max_wait must be a duration such as "1m", and needs keep_latest');
+    if (batch && submission.sequence)
+      throw refusal(422, "invalid_request", "a job cannot have both sequence and batch; remove one of them");
+    if (keepsLatest && submission.unique) submission.unique.on_conflict ??= "buffer_one";
+    const { existing, replaced } = this.#resolveConflicts(tenant, submission, idempotencyKey, batch, keepsLatest);
     if (existing) return existing;
+    const now = Date.now();
+    const began = (maxWait && replaced && this.#seriesBegan.get(replaced)) || now;
+    const due = submission.due_at ? Date.parse(submission.due_at) : now + millisecondsOf(submission.delay ?? "0s");
     const id = submission.execution_id ?? `test-${++this.#count}`;
     const traceparent = headers?.["traceparent"];
     const job: RecordedJob = {
@@ -230,26 +309,30 @@ export class FakeClient extends Client {
       traceparent,
       tracestate: headers?.["tracestate"],
       batchId: batch?.id,
+      dueAt: new Date(maxWait && submission.unique ? Math.min(due, began + millisecondsOf(maxWait)) : due),
       state: submission.after?.length ? "waiting" : "ready",
     };
     this.jobs.push(job);
+    this.#seriesBegan.set(job, began);
+    this.#sequences.join(job, replayed);
     batch?.members.push(job);
     return job;
   }
 
-  /** Returns the job that stands in for the submission, if there is one. */
+  /** Returns the job that stands in for the submission, or the one that it replaces. */
   #resolveConflicts(
     tenant: string,
     submission: SubmitExecution,
     key: string | undefined,
-    batch?: FakeBatch,
-  ): RecordedJob | undefined {
+    batch: FakeBatch | undefined,
+    keepsLatest: boolean,
+  ): { existing?: RecordedJob; replaced?: RecordedJob } {
     const { unique, after, execution_id } = submission;
     const jobs = this.jobs.filter((job) => job.tenant === tenant);
     const repeated = key && jobs.find((job) => job.idempotencyKey === key);
     if (repeated && !isDeepStrictEqual(repeated.submission, submission))
       throw refusal(422, "idempotency_conflict", `the idempotency key ${key} was used for a different request`);
-    if (repeated) return repeated;
+    if (repeated) return { existing: repeated };
     const namesake = jobs.find((job) => job.id === execution_id);
     if (namesake && !isDeepStrictEqual(namesake.submission, submission))
       throw refusal(409, "id_conflict", `a different job with the id ${execution_id} was recorded`);
@@ -258,11 +341,14 @@ export class FakeClient extends Client {
     const holders = unique ? jobs.filter((job) => job.submission.unique?.key === unique.key && isOpen(job)) : [];
     const policy = namesake ? "return_existing" : (unique?.on_conflict ?? "reject");
     const holder = namesake ?? (policy === "buffer_one" ? holders.find(isPending) : holders[0]);
-    if (!holder) return undefined;
-    if (policy === "replace" && isPending(holder)) return void cancelled(holder);
+    if (!holder) return {};
+    if ((policy === "replace" || (policy === "buffer_one" && keepsLatest)) && isPending(holder)) {
+      cancelled(holder);
+      return { replaced: holder };
+    }
     if (policy === "reject" || policy === "replace" || (batch && holder.batchId !== batch.id))
       throw refusal(409, "unique_key_held", `the job ${holder.id} holds the unique key ${unique?.key ?? execution_id}`);
-    return holder;
+    return { existing: holder };
   }
 
   async #runOrThrow(job: RecordedJob): Promise<void> {
@@ -273,6 +359,9 @@ export class FakeClient extends Client {
   async #run(job: RecordedJob): Promise<void> {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
     for (const parent of this.#parentsOf(job)) if (job.state === "waiting") await this.#run(parent);
+    // Only ready jobs: a running one may be the caller, and a dead letter stays first.
+    const isNext = (first: RecordedJob): boolean => job.state === "waiting" && first.state === "ready";
+    for (let first; (first = this.#sequences.firstBefore(job).find(isNext)); ) await this.#run(first);
     if (job.state === "ready") {
       const run = execute(this.#app, job, this.#linksOf(job));
       this.#runs.set(
@@ -290,7 +379,8 @@ export class FakeClient extends Client {
   /** Applies the consequences of a change. Parents come before their dependents, so one pass is enough. */
   #settle(): void {
     for (const job of this.jobs)
-      if (job.state === "waiting") job.state = stateAfter(this.#parentsOf(job), job.submission);
+      if (job.state === "waiting" && !job.submission.sequence) job.state = stateAfter(this.#parentsOf(job), job.submission);
+    this.#sequences.settle();
     for (const batch of this.#batches.values()) batch.submitFollowUps();
   }
 
@@ -307,7 +397,10 @@ export class FakeClient extends Client {
 
   #readyAncestor(jobs: RecordedJob[]): RecordedJob | undefined {
     const found = new Set(jobs);
-    for (const job of found) if (job.state === "waiting") for (const parent of this.#parentsOf(job)) found.add(parent);
+    for (const job of found) {
+      if (job.state !== "waiting") continue;
+      for (const earlier of [...this.#parentsOf(job), ...this.#sequences.firstBefore(job)]) found.add(earlier);
+    }
     return [...found].find((job) => job.state === "ready");
   }
 

@@ -53,6 +53,10 @@ export async function insertRow(
     );
   if ("totalCount" in transaction)
     throw new TypeError("a pool would insert the job outside your transaction; pass the client from pool.connect()");
+  if (submission.sequence)
+    throw new TypeError(
+      "the outbox cannot add a job to a sequence, because it relays rows in any order; enqueue after the commit",
+    );
   checkSubmission(submission);
   const { unique, labels } = submission;
   const isMarked = needsSameTask && unique && Object.keys(labels ?? {}).length < LABELS_MAX;

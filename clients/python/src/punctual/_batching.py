@@ -25,7 +25,7 @@ from .errors import Refused, Unavailable
 IN_FLIGHT_MAX = 2
 _ITEMS_MAX = 1_000
 _BYTES_MAX = 1 << 20
-_is_submit_path = lru_cache(64)(re.compile(r"/v1/tenants/[^/?]+/executions(\?batch=.*)?").fullmatch)
+_is_submit_path = lru_cache(64)(re.compile(r"/v1/tenants/[^/?]+/executions(\?(batch|keep_latest)=.*)?").fullmatch)
 # Other keys might be read differently in a header and in a body.
 _is_plain_key = re.compile(r"[!#-~]{1,256}").fullmatch
 
@@ -199,7 +199,7 @@ def _outcome(item: Item, result: Any) -> Any:
     if status < 300:
         response = {"execution_id": result["execution_id"]} if item.is_minimal else result.get("execution")
         return (Existing(response) if status == 200 else response) if response else Next.SEND_ALONE
-    if status == 409 and problem and problem.get("code") != "idempotency_in_progress":
+    if status == 409 and problem and problem.get("code") not in ("idempotency_in_progress", "sequence_gap"):
         return Refused(status, problem)
     # Sent alone, the item gets its own Retry-After, or an error that points into its own body.
     return Next.SEND_ALONE

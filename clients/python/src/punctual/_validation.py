@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Callable, cast, get_args
 
 from ._protocol import json_text
-from .calls import OnConflict, Problem, RunIf, SubmitExecution
+from .calls import OnConflict, OnFailure, Problem, RunIf, SubmitExecution
 from .errors import Refused
 
 PAYLOAD_MAX = 262_144
@@ -38,6 +38,11 @@ def check_submission(body: Mapping[str, Any]) -> None:
             "/unique/on_conflict",
             "cannot be buffer_one together with after",
         ),
+        *(
+            ("sequence" in given and name in given, f"/{name}", "cannot be combined with sequence; remove one of them")
+            for name in ("after", "unique", "key_slots")
+        ),
+        ("key" not in given.get("sequence", {"key": ""}), "/sequence/key", "is required"),
     ]:
         _require(not is_wrong, pointer, problem)
     retry = given.get("retry", {})
@@ -153,6 +158,7 @@ _CHECKED = {
     "after": _list(_NAME, 100),
     "run_if": _one_of(RunIf),
     "unique": _object(key=_KEY, on_conflict=_one_of(OnConflict)),
+    "sequence": _object(key=_KEY, on_failure=_one_of(OnFailure)),
     "timeouts": _object(start=_span(1, 400), attempt=_span(1, 400), total=_span(1, 400)),
     "retry": _object(
         max_attempts=_number(1, 100_000),

@@ -227,6 +227,8 @@ class App:
             if schedule_id in self._schedules:
                 raise ValueError(f"there is already a periodic task named {schedule_id!r}; pass name= to one of them")
             placed = task.options(**task_options)
+            if placed._options.get("sequence") is not None:
+                raise TypeError(f"the periodic task {task.name} cannot have a sequence; use overlap= to keep its runs apart")
             if limits := _key_limits.declared(placed._options):
                 self._key_limits[limits.key] = limits
             self._schedules[schedule_id] = {

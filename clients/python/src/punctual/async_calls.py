@@ -2021,6 +2021,7 @@ class AsyncCalls:
         contains: str | None = None,
         state: str | None = None,
         hide_notifications: bool | None = None,
+        sequence: str | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
         return await self.call(
@@ -2046,6 +2047,7 @@ class AsyncCalls:
                 "contains": contains,
                 "state": state,
                 "hide_notifications": hide_notifications,
+                "sequence": sequence,
             },
         )
 
@@ -2057,6 +2059,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
+        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
         idempotency_key: str | None = None,
@@ -2071,6 +2074,7 @@ class AsyncCalls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
+                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
             },
@@ -2232,6 +2236,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
+        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
         idempotency_key: str | None = None,
@@ -2246,6 +2251,7 @@ class AsyncCalls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
+                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
             },

@@ -6,14 +6,15 @@ import asyncio
 import contextlib
 import weakref
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Collection, Coroutine, Mapping
 from time import monotonic
 from typing import Any, Callable, Optional
 
-from . import _batching, _payloads
+from . import _batching, _payloads, _sequences
 from ._batching import Item, Next
 from ._http import AsyncPool, Waiter
 from ._protocol import Request, Settings
+from ._sequences import Turn
 from ._sso import JwtLogin
 from .async_calls import AsyncCalls
 from .errors import Error, Refused, Unavailable
@@ -40,6 +41,8 @@ class _LoopState:
         self.pools: dict[str, AsyncPool] = {}
         # Weak, because each job batch has a path of its own.
         self.queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
+        self.lines = _sequences.Lines()
+        self.runs: set[asyncio.Task[None]] = set()
         self.requests = asyncio.Semaphore(_REQUESTS_MAX)
         self.pending = self.pending_bytes = 0
         self.lifetime = _close_at_end(self.pools)
@@ -77,16 +80,18 @@ class AsyncClient(Settings, AsyncCalls):
         body = self._for_server(body)
         item = _batching.item_for(self, path, body, query, headers) if method == "POST" and once_within is None else None
         if item:
-            size, sending = len(item.content), self._submit(state, path, item)
+            size, until, sending = len(item.content), item.until, self._submit(state, path, item)
         else:
             request = self._request(method, path, body, query, headers, once_within)
-            size, sending = len(request.rest), self._send(state, request)
+            size, until, sending = len(request.rest), request.until, self._send(state, request)
         if self._nodes.is_failing and (state.pending >= _PENDING_MAX or state.pending_bytes >= _PENDING_BYTES_MAX):
             sending.close()
             raise Unavailable(f"the server is unavailable and {state.pending} requests are waiting; this one was not sent")
         state.pending += 1
         state.pending_bytes += size
         try:
+            if method == "POST" and (names := _sequences.names_of(path, body)):
+                return await self._in_turn(state, names, path, item, until, sending)
             return await sending
         except Refused as error:
             if not self._needs_old_format(body, error):
@@ -116,6 +121,74 @@ class AsyncClient(Settings, AsyncCalls):
         state = self._states[asyncio.get_running_loop()] = _LoopState()
         await state.lifetime.asend(None)
         return state
+
+    async def _in_turn(
+        self,
+        state: _LoopState,
+        names: Collection[_sequences.Name],
+        path: str,
+        item: Item | None,
+        until: float,
+        sending: Coroutine[Any, Any, Any],
+    ) -> Any:
+        """Awaits `sending` after the earlier calls with these names, unless a run has sent the item by then."""
+        loop = asyncio.get_running_loop()
+        waiter = Waiter(loop=loop)
+        turn = Turn(names, lambda: None if waiter.done() else waiter.set_result(None), path, item)
+        state.lines.join(turn)
+        try:
+            while not (turn.is_over or state.lines.is_first(turn)):
+                if monotonic() >= until:
+                    raise _sequences.timed_out()
+                waiter = Waiter(loop=loop)
+                waiter.on_cancel = item.give_up if item else None
+                timer = loop.call_later(until - monotonic(), turn.wake)
+                try:
+                    await waiter
+                finally:
+                    timer.cancel()
+            if not (item and turn.is_over):
+                return await sending
+            if isinstance(item.outcome, Exception):
+                raise item.outcome
+            return item.outcome
+        except BaseException:
+            if item and state.runs and not turn.is_over and not state.lines.is_first(turn):
+                item.give_up()  # a run may be sending it
+            raise
+        finally:
+            sending.close()
+            self._pass_turn(state, turn)
+
+    def _pass_turn(self, state: _LoopState, turn: Turn) -> None:
+        for first in state.lines.leave(turn):
+            if run := state.lines.start_run(first):
+                self._start_run(state, *run)
+            else:
+                first.wake()
+
+    def _start_run(self, state: _LoopState, own: Turn, run: list[Turn]) -> None:
+        """Sends waiting calls of one line in a single request. Those that get no outcome stay in the line."""
+        items = [turn.item for turn in run if turn.item]
+
+        async def send() -> None:
+            for turn, item, outcome in zip(run, items, await self._send_batch(state, own.path, items)):
+                if outcome is Next.SEND_ALONE:
+                    turn.item = None
+                elif outcome is not Next.QUEUE_AGAIN:
+                    item.outcome, turn.is_over = outcome, True
+                    turn.wake()
+
+        def end(task: asyncio.Task[None]) -> None:
+            state.runs.discard(task)
+            if task.cancelled() or task.exception():
+                for turn in run:
+                    turn.item = None
+            self._pass_turn(state, own)
+
+        task = asyncio.get_running_loop().create_task(send())
+        state.runs.add(task)
+        task.add_done_callback(end)
 
     async def _send(self, state: _LoopState, request: Request) -> Any:
         while True:

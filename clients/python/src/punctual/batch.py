@@ -52,6 +52,8 @@ def _creation(options: Mapping[str, Any], tenant: str, queue: str) -> CreateBatc
             raise TypeError(f"{name} takes a prepared call, as in {name}=send_report.prepare(to=...)")
         if one.batch or one.idempotency_key or one.tenant != tenant:
             raise ValueError(f"{name} cannot have the options batch, idempotency_key or tenant")
+        if one.body.get("sequence") or one._debounce:
+            raise ValueError(f"{name} cannot have the options sequence or keep_latest")
         body[name] = one.body
     return cast(CreateBatch, body)
 

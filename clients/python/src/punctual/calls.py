@@ -1236,6 +1236,8 @@ class Execution(TypedDict):
     """How the executions in `after` must finish; `null` if there are none."""
     schedule_id: str | None
     """Name of the schedule that created the execution. `null` if it was submitted directly."""
+    sequence: NotRequired[Sequence | None]
+    """The sequence that the execution is a member of."""
     spared: int
     """Number of failures that did not count as attempts because a circuit breaker was engaged."""
     started_at: Instant | None
@@ -2292,6 +2294,9 @@ class OnCompleted(TypedDict):
 
 # What to do when the unique key is held by an open execution.
 OnConflict = Literal["reject", "return_existing", "replace", "buffer_one"]
+
+# What a sequence does when a member becomes a dead letter.
+OnFailure = Literal["hold", "continue"]
 
 
 class OpenCounts(TypedDict):
@@ -4105,6 +4110,15 @@ class SendResult(TypedDict):
     """
 
 
+class Sequence(TypedDict):
+    """Runs a tenant's executions with the same key one at a time, in the order in which they were submitted."""
+
+    key: str
+    """Names the sequence: any text of 1 to 256 bytes."""
+    on_failure: NotRequired[OnFailure | None]
+    """What the sequence does if this execution becomes a dead letter. Default: `hold`."""
+
+
 class SignedOff(TypedDict):
     """The response to a worker's sign-off."""
 
@@ -4282,6 +4296,8 @@ class SubmitExecution(TypedDict):
     """How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
     any state.
     """
+    sequence: NotRequired[Sequence | None]
+    """Starts the execution only after all earlier executions with the same sequence key have ended."""
     timeouts: NotRequired[Timeouts | None]
     """Time limits for the execution."""
     unique: NotRequired[Unique | None]
@@ -6739,6 +6755,7 @@ class Calls:
         contains: str | None = None,
         state: str | None = None,
         hide_notifications: bool | None = None,
+        sequence: str | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
         return self.call(
@@ -6764,6 +6781,7 @@ class Calls:
                 "contains": contains,
                 "state": state,
                 "hide_notifications": hide_notifications,
+                "sequence": sequence,
             },
         )
 
@@ -6775,6 +6793,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
+        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
         idempotency_key: str | None = None,
@@ -6789,6 +6808,7 @@ class Calls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
+                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
             },
@@ -6950,6 +6970,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
+        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
         idempotency_key: str | None = None,
@@ -6964,6 +6985,7 @@ class Calls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
+                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
             },

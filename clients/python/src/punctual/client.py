@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Callable, Optional
 
-from . import _batching, _payloads
+from . import _batching, _payloads, _sequences
 from ._batching import Item, Next
 from ._protocol import Backoff, Request, Settings, json_text
 from ._sso import JwtLogin
@@ -128,6 +128,7 @@ class Client(Settings, Calls):
         super()._reset()
         # Weak, because each job batch has a path of its own.
         self._queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
+        self._lines = _sequences.BlockingLines()
         self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
 
     def call(
@@ -141,10 +142,13 @@ class Client(Settings, Calls):
     ) -> Any:
         """Sends a request and returns the response's JSON. `once_within`: try once, for at most this many seconds."""
         body = self._for_server(body)
+        item = _batching.item_for(self, path, body, query, headers) if method == "POST" and once_within is None else None
+        work = item or self._request(method, path, body, query, headers, once_within)
         try:
-            if method == "POST" and once_within is None and (item := _batching.item_for(self, path, body, query, headers)):
-                return self._submit(path, item)
-            return self._send(self._request(method, path, body, query, headers, once_within))
+            if method == "POST" and (names := _sequences.names_of(path, body)):
+                with self._lines.turn(names, work.until):
+                    return self._deliver(path, work)
+            return self._deliver(path, work)
         except Refused as error:
             if not self._needs_old_format(body, error):
                 raise
@@ -159,6 +163,9 @@ class Client(Settings, Calls):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _deliver(self, path: str, work: Item | Request) -> Any:
+        return self._submit(path, work) if isinstance(work, Item) else self._send(work)
 
     def _send(self, request: Request) -> Any:
         while True:

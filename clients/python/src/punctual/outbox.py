@@ -34,6 +34,7 @@ _SAME_TASK_LABEL = {"punctual.unique": "same-task"}
 # Without these, a relay waits for a quarter of an hour or longer on a connection that a failover or a firewall has dropped.
 _TCP_SETTINGS = {"keepalives_idle": 30, "tcp_user_timeout": 60_000}
 _COLUMNS = ("id", "tenant", "body", "traceparent")
+_NO_SEQUENCE = "the outbox cannot add a job to a sequence, because it relays rows in any order; enqueue after the commit"
 
 
 def schema(table: str = TABLE) -> str:
@@ -107,6 +108,10 @@ def _insert(connection: Any, submission: Submission, table: str) -> tuple[str, t
         raise ValueError("the outbox sets the idempotency key itself; use unique_key or execution_id to avoid duplicates")
     if submission.batch is not None:
         raise ValueError("the outbox cannot add a job to a batch, because the batch may be sealed before the row is relayed")
+    if submission.body.get("sequence"):
+        raise ValueError(_NO_SEQUENCE)
+    if submission._debounce:
+        raise ValueError("the outbox cannot use keep_latest, because it relays rows in any order; enqueue after the commit")
     fields, labels = submission.body, submission.body.get("labels") or {}
     try:
         check_submission(fields)
@@ -241,6 +246,8 @@ def _submission(row_id: str, tenant: str, text: str, traceparent: str | None) ->
     body: Any = json.loads(text)
     if not isinstance(body, dict):
         raise ValueError("body must be a JSON object")
+    if body.get("sequence"):
+        raise ValueError(_NO_SEQUENCE)
     json_text(body)
     body["execution_id"] = body.get("execution_id") or _execution_id(row_id)
     submission = Submission(tenant, body, row_id)  # type: ignore[arg-type]

@@ -30,7 +30,10 @@ if TYPE_CHECKING:
 
 Outcome = Literal["created", "updated", "unchanged", "skipped"]
 _RULES = ("cron", "every", "at", "rrule")
-_ONLY_FOR_ENQUEUE = ("delay", "run_at", "unique_key", "idempotency_key", "execution_id", "after", "run_if", "batch")
+_ONLY_FOR_ENQUEUE = (
+    "delay", "run_at", "unique_key", "idempotency_key", "execution_id", "after", "run_if", "batch", "sequence",
+    "keep_latest", "max_wait",
+)  # fmt: skip
 _ROWS_AT_ONCE = 1_000
 _ERRORS_MAX = 1_000
 

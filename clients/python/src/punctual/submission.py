@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Mapping, Sequence
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
 from functools import lru_cache
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Callable, TypedDict, Union, cast
+from urllib.parse import urlencode
 
-from . import _key_limits
-from ._batching import Item, Next
+from . import _key_limits, _sequences
+from ._batching import Item, Next, take
 from ._protocol import Existing
 from .calls import (
     DayMatch,
@@ -19,6 +22,7 @@ from .calls import (
     DstGap,
     DstOverlap,
     OnConflict,
+    OnFailure,
     Problem,
     Rate,
     RetryPolicy,
@@ -69,6 +73,10 @@ class TaskOptions(TypedDict, total=False):
     """Names and values to find the execution by."""
     requires: Mapping[str, str]
     """Labels that a worker must have."""
+    sequence: Union[str, Callable[..., str]]
+    """Jobs with this key run one at a time, in the order of the calls. A function gets the arguments and returns the key."""
+    sequence_on_failure: OnFailure
+    """What the sequence does if this job becomes a dead letter: "hold" (default) or "continue"."""
 
 
 class RuleOptions(TypedDict, total=False):
@@ -103,6 +111,10 @@ class EnqueueOptions(TaskOptions, total=False):
     on_conflict: OnConflict
     """What happens if the unique key is taken. By default, you get the handle of the existing execution if it is one of the
     same task, and `Refused` otherwise."""
+    keep_latest: bool
+    """Replaces the waiting job that has the unique key. With `delay`, this debounces the task."""
+    max_wait: Duration
+    """With `keep_latest`: the job is due at most this long after the first of the calls that replaced each other."""
     idempotency_key: str
     """Enqueueing again with this key within 24 hours returns the first execution."""
     execution_id: str
@@ -131,6 +143,8 @@ class Submission:
     requires_same_task = False
     #: The vendors' part of the trace context. The handler finds it in `job.lease.get("tracestate")`.
     tracestate = cast("str | None", None)
+    #: The query parameters for `keep_latest` and `max_wait`.
+    _debounce = ""
     _hooks = cast("Sequence[Callable[[str, Submission], Any]]", ())
     _limits = cast("_key_limits.Declared | None", None)
 
@@ -146,7 +160,10 @@ class Submission:
 
     def _path(self) -> str:
         path = _submit_path(self.tenant)
-        return f"{path}?{self.batch._query}" if self.batch else path
+        if self.batch and self.body.get("sequence"):
+            raise ValueError("a job cannot have both sequence and batch; remove one of them")
+        query = "&".join(filter(None, (self.batch._query, self._debounce))) if self.batch else self._debounce
+        return f"{path}?{query}" if query else path
 
     def _headers(self) -> dict[str, str | None]:
         prefer = None if self.requires_same_task else "return=minimal"
@@ -218,6 +235,27 @@ def _merged(defaults: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str
     return merged
 
 
+def _on_conflict(options: Mapping[str, Any]) -> Any:
+    return options.get("on_conflict", "buffer_one" if options.get("keep_latest") else "return_existing")
+
+
+def _sequence(key: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+    if not isinstance(key, str):
+        raise TypeError(f'the key of a sequence must be text, as in sequence="account:42", not {key!r}')
+    on_failure = options.get("sequence_on_failure")
+    return {"key": key} if on_failure is None else {"key": key, "on_failure": on_failure}
+
+
+def _debounce(options: Mapping[str, Any], body: Mapping[str, Any]) -> str:
+    """The query parameters for `keep_latest` and `max_wait`."""
+    if not options.get("keep_latest"):
+        raise ValueError("max_wait needs keep_latest=True")
+    if body.get("unique", {}).get("on_conflict") != "buffer_one":
+        raise ValueError('keep_latest needs unique_key or unique_by_args, and no on_conflict other than "buffer_one"')
+    max_wait = {"max_wait": _span("max_wait", options["max_wait"])} if "max_wait" in options else {}
+    return urlencode({"keep_latest": "true", **max_wait})
+
+
 def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a submission or schedule for these options."""
     given = {name: value for name, value in options.items() if value is not None}
@@ -235,7 +273,9 @@ def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
             raise ValueError("run_at has no time zone; use for example datetime.now(timezone.utc)")
         fields["due_at"] = given["run_at"].astimezone(timezone.utc).isoformat(timespec="milliseconds")
     if "unique_key" in given:
-        fields["unique"] = {"key": given["unique_key"], "on_conflict": given.get("on_conflict", "return_existing")}
+        fields["unique"] = {"key": given["unique_key"], "on_conflict": _on_conflict(given)}
+    if "sequence" in given and not callable(given["sequence"]):
+        fields["sequence"] = _sequence(given["sequence"], given)
     if "after" in given:
         fields["after"] = [one if isinstance(one, str) else one.id for one in given["after"]]
     return fields
@@ -246,6 +286,19 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
 
     `once_within` applies to those that must be sent alone. Once the cluster is unreachable, the rest is not tried.
     """
+    names = {name for one in submissions for name in _sequences.names_of(one._path(), one.body)}
+    if not names:
+        return _submit_in_turn(client, submissions, once_within, is_ordered=False)
+    try:
+        with client._lines.turn(names, monotonic() + client.timeout):
+            return _submit_in_turn(client, submissions, once_within, is_ordered=True)
+    except Unavailable as error:
+        return [error] * len(submissions)
+
+
+def _submit_in_turn(
+    client: Client, submissions: Sequence[Submission], once_within: float | None, is_ordered: bool
+) -> list[str | Error]:
     keys = [one.idempotency_key or secrets.token_hex(16) for one in submissions]
     groups: dict[str, list[int]] = {}
     results: dict[int, str | Error] = {}
@@ -257,11 +310,21 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
             groups.setdefault(one._path(), []).append(index)
         except Error as error:
             results[index], outage = error, error if isinstance(error, Unavailable) else None
-    for path, indexes in groups.items():
-        items = [
-            Item(client._for_server(one.body), keys[index], not one.requires_same_task, 0.0, one.traceparent, one.tracestate)
-            for index, one in zip(indexes, map(submissions.__getitem__, indexes))
-        ]
+
+    def parts() -> Iterator[tuple[str, list[int], list[Item]]]:
+        for path, indexes in groups.items():
+            waiting = deque(
+                Item(
+                    client._for_server(one.body), keys[at], not one.requires_same_task, 0.0, one.traceparent, one.tracestate
+                )
+                for at, one in zip(indexes, map(submissions.__getitem__, indexes))
+            )
+            # To keep the order, the items that must be sent alone go before the next request.
+            while items := take(waiting) if is_ordered else [waiting.popleft() for _ in range(len(waiting))]:
+                yield path, indexes[: len(items)], items
+                del indexes[: len(items)]
+
+    for path, indexes, items in parts():
         is_batched = len(items) > 1 and client._batching and not outage
         outcomes = client._submit_all(path, items) if is_batched else [Next.SEND_ALONE] * len(items)
         for index, outcome in zip(indexes, outcomes):

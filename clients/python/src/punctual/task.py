@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from . import _key_limits
+from . import _key_limits, _sequences
 from ._bulk import Group
 from ._definition import Definition
 from ._eager import returns_coroutine
@@ -18,7 +18,7 @@ from .errors import Refused
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
 from .job import Job, current_job
 from .schedules import TaskSchedules
-from .submission import EnqueueOptions, Submission, _check_names, _fields, _merged
+from .submission import EnqueueOptions, Submission, _check_names, _debounce, _fields, _merged, _on_conflict, _sequence
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -73,14 +73,18 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
         options, body = self._options, self._body(args, kwargs)
         if options.get("unique_by_args") and "unique" not in body:
             key = self._definition.unique_key(args, kwargs)
-            body["unique"] = {"key": key, "on_conflict": options.get("on_conflict", "return_existing")}
+            body["unique"] = {"key": key, "on_conflict": _on_conflict(options)}
+        if callable(key_of := options.get("sequence")):
+            body["sequence"] = _sequence(key_of(*args, **kwargs), options)
         hooks = self._app._before_enqueue
         # A hook may change nested fields, which must not be the task's defaults.
         body = to_json(body, -1) if hooks else body
         submission = Submission(self._tenant(), cast(SubmitExecution, body), options.get("idempotency_key"))
         submission.batch, submission._hooks = options.get("batch"), self._app._on_enqueued
         if "unique" in body:
-            submission.requires_same_task = "on_conflict" not in options
+            submission.requires_same_task = "on_conflict" not in options and not options.get("keep_latest")
+        if options.get("keep_latest") or "max_wait" in options:
+            submission._debounce = _debounce(options, body)
         if "key_limit" in options or "key_rate" in options:
             submission._limits = _key_limits.declared(options)
         for hook in hooks:
@@ -154,11 +158,20 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
     async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:
         if isinstance(one, Exception):
             raise one
+        client, path = self._app.async_client, one._path()
+        if names := _sequences.names_of(path, one.body):
+            # Otherwise a later call could overtake one that is writing its key's limits.
+            async with client._turns.setdefault((asyncio.get_running_loop(), one.tenant, repr(names)), asyncio.Lock()):
+                await self._write_limits_of(one)
+        elif one._limits:
+            await self._write_limits_of(one)
+        response = await client.call("POST", path, one.body, None, one._headers())
+        return AsyncHandle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
+
+    async def _write_limits_of(self, one: Submission) -> None:
         if one._limits and not _key_limits.is_written(self._app.client, one.tenant, one._limits):
             with awaiting_thread():
                 await asyncio.to_thread(one._write_key_limits, self._app.client)
-        response = await self._app.async_client.call("POST", one._path(), one.body, None, one._headers())
-        return AsyncHandle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
 
     def _schedule_id(self) -> str:
         if len(ids := self._definition.schedules) != 1:

@@ -7,7 +7,7 @@
 
 Arguments and results pass through JSON and the app's middleware, as in a worker. Delays, priorities, limits and retries are
 not simulated: jobs run once, in the order in which they were enqueued, and only if their `run_if` is met.
-A batch enqueues its follow-ups when it ends. A bulk
+A failed job holds its sequence until you replay or discard it. A batch enqueues its follow-ups when it ends. A bulk
 task gets the waiting jobs of its kind together. Startup and shutdown hooks do not run. Submissions that the server would
 reject raise `Refused`. The schedules of `Task.schedule` are stored, but create a job only when you call `trigger`.
 """
@@ -22,7 +22,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
 from time import monotonic
 from typing import Any, Callable, Optional, cast
 from urllib.parse import parse_qsl, unquote
@@ -30,9 +31,10 @@ from urllib.parse import parse_qsl, unquote
 from . import _fake_schedules, _hooks, _reports, _results
 from ._bulk import Group, members_of
 from ._fake_batches import FakeBatch
+from ._fake_sequences import FakeSequences
 from ._protocol import Existing, json_text
 from ._schedule_writes import schedule_id
-from ._validation import check_idempotency_key, check_submission
+from ._validation import check_idempotency_key, check_submission, millis
 from ._values import to_json
 from .app import App
 from .async_client import AsyncClient
@@ -45,10 +47,12 @@ from .schedules import TaskSchedules
 from .submission import Submission
 from .task import Enqueuer
 
-_ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel)?)?")
+_ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel|:replay)?)?")
+_DEAD_LETTERS_ROUTE = re.compile(r"/v1/tenants/([^/]+)/dead-letters:(replay|discard)")
 _BATCH_ROUTE = re.compile(r"/v1/tenants/([^/]+)/batches(?:/([^/:]+)(?::(seal|cancel|retry))?)?")
 _KEY_ROUTE = re.compile(r"/v1/tenants/[^/]+/keys/[^/]+")
 _RUNS_MAX = 10_000
+_NOT_REPLAYED = ("execution_id", "delay", "due_at", "after", "run_if", "otherwise")
 _UNSTARTED = ("waiting", "ready")
 _OPEN = (*_UNSTARTED, "leased")
 
@@ -109,10 +113,16 @@ class Enqueued(Submission):
     log: str = ""
     #: The batch that the job is a member of.
     batch_id: str | None = None
+    #: When `delay`, `run_at` and `max_wait` would let a server start the job. The fake does not wait for it.
+    due_at: datetime | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
         self._shown: dict[str, Any] = {}
         self._parents: list[Enqueued] = []
+        self._replay: Enqueued | None = None
+        self._is_discarded = False
+        #: With `keep_latest`, this is passed from job to job.
+        self._series_began = datetime.now(timezone.utc)
 
     def _state_after_parents(self) -> str:
         states, run_if = {one.state for one in self._parents}, self.body.get("run_if") or "succeeded"
@@ -139,6 +149,7 @@ class FakeClient(Client):
         self._batches: dict[str, FakeBatch] = {}
         self._keys: dict[str, Any] = {}
         self._dependents: list[Enqueued] = []
+        self._sequences = FakeSequences()
         self._schedules = _fake_schedules.FakeSchedules()
 
     def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
@@ -190,6 +201,9 @@ class FakeClient(Client):
         if route := _fake_schedules.ROUTE.fullmatch(path):
             response = self._schedules.respond(method, route, body, query)
             return (), lambda: response
+        if (route := _DEAD_LETTERS_ROUTE.fullmatch(path)) and "execution_ids" in body:
+            items = [self._steer_dead_letter(unquote(route[1]), name, route[2]) for name in body["execution_ids"]]
+            return self._waiting() if self._inline else (), lambda: {"items": items, "operation": None}
         route = _BATCH_ROUTE.fullmatch(path)
         if route and (route[2] or method == "POST"):
             batch = self._batch(route[2]) if route[2] else self._create_batch(unquote(route[1]), body or {})
@@ -204,7 +218,41 @@ class FakeClient(Client):
         one, is_due = self._handle_execution(method, path, body, {**query, **dict(parse_qsl(search))}, headers)
         kind = Existing if len(self.enqueued) == count else dict
         self._settle()
-        return self._waiting(None if self._inline else [one]) if is_due else [], lambda: kind(_execution(one))
+
+        def respond() -> Any:
+            if is_due and method == "GET" and one.state == "waiting" and all(job.state != "leased" for job in self.enqueued):
+                raise RuntimeError(f"job {one.execution_id} waits for a held sequence; replay or discard its dead letter")
+            return kind(_execution(one))
+
+        return self._waiting(None if self._inline else [one]) if is_due else [], respond
+
+    def _find(self, tenant: str, name: str) -> Enqueued:
+        for one in self.enqueued:
+            if (one.tenant, one.execution_id) == (tenant, name) and not one._is_discarded:
+                return one
+        raise _refused(404, "execution_not_found", f"no execution {name}")
+
+    def _steer_dead_letter(self, tenant: str, name: str, action: str) -> dict[str, Any]:
+        """One result of replaying or discarding dead letters."""
+        replay, problem = None, None
+        try:
+            one = _dead_letter(self._find(tenant, name))
+            status = 204 if action == "discard" else 200 if one._replay else 201
+            if action == "replay":
+                replay = self._replayed(one).execution_id
+            else:
+                one._is_discarded = True
+                self._sequences.advance(one)
+        except Refused as error:
+            status, problem = error.status, error.problem
+        return {"execution_id": name, "replayed_as": replay, "result": {"status": status, "problem": problem}}
+
+    def _replayed(self, one: Enqueued) -> Enqueued:
+        if one.batch_id:
+            raise NotImplementedError("the fake client does not replay a member of a batch; use batch.retry_failed()")
+        body = {name: value for name, value in one.body.items() if name not in _NOT_REPLAYED}
+        one._replay = one._replay or self._record(one.tenant, body, {}, replayed=one)
+        return one._replay
 
     def _settle(self) -> None:
         """Readies or ends the jobs that wait for others. One pass is enough, because parents come first."""
@@ -237,27 +285,52 @@ class FakeClient(Client):
             batch = self._batch(query["batch"]) if query.get("batch") else None
             if batch:
                 batch.check_open(query.get("added_by"))
-            one = self._record(tenant, json.loads(json_text(body)), headers, batch)
+            one = self._record(tenant, json.loads(json_text(body)), headers, batch, query)
             return one, self._inline and one.state in _UNSTARTED
-        found = [one for one in self.enqueued if (one.tenant, one.execution_id) == (tenant, unquote(route[2]))]
-        if not found:
-            raise _refused(404, "execution_not_found", f"no execution {route[2]}")
-        if route[3] and found[0].state in _UNSTARTED:
-            found[0].state = "cancelled"
-        return found[0], bool(query.get("wait_ms")) and found[0].state in _UNSTARTED
+        one = self._find(tenant, unquote(route[2]))
+        if route[3] == ":replay":
+            return self._replayed(_dead_letter(one)), self._inline
+        if route[3] and one.state in _UNSTARTED:
+            one.state = "cancelled"
+            self._sequences.advance(one)
+        return one, bool(query.get("wait_ms")) and one.state in _UNSTARTED
 
-    def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None], batch: FakeBatch | None = None) -> Enqueued:
-        key = headers.get("Idempotency-Key")
+    def _record(
+        self,
+        tenant: str,
+        body: Any,
+        headers: Mapping[str, str | None],
+        batch: FakeBatch | None = None,
+        query: Mapping[str, Any] | None = None,
+        replayed: Enqueued | None = None,
+    ) -> Enqueued:
+        key, query = headers.get("Idempotency-Key"), query or {}
+        keeps_latest, max_wait = query.get("keep_latest") in (True, "true"), query.get("max_wait")
         check_submission(body)
+        if max_wait is not None and (millis(max_wait) is None or not keeps_latest):
+            raise _refused(400, "invalid_parameter", 'max_wait must be a duration such as "1m", and needs keep_latest')
+        if batch and body.get("sequence"):
+            raise _refused(422, "invalid_request", "a job cannot have both sequence and batch; remove one of them")
+        if keeps_latest and body.get("unique"):
+            body["unique"].setdefault("on_conflict", "buffer_one")
         check_idempotency_key(key)
         for parent in body.get("after") or ():
             if not any((one.tenant, one.execution_id) == (tenant, parent) for one in self.enqueued):
                 raise _refused(422, "dependency_not_found", f"there is no execution {parent} to run after")
-        if existing := self._existing(tenant, body, key, batch):
+        if existing := self._repeated(tenant, body, key):
             return existing
+        holder = self._holder(tenant, body, batch, keeps_latest)
+        if holder and holder.state != "cancelled":
+            return holder
         execution_id = body.get("execution_id") or f"test-{len(self.enqueued) + 1}"
         one = Enqueued(tenant, body, key, headers.get("traceparent"), execution_id=execution_id)
         one.tracestate = headers.get("tracestate")
+        one.due_at = _due_at(body, one._series_began)
+        if holder and max_wait:
+            one._series_began = holder._series_began
+        if max_wait and body.get("unique"):
+            one.due_at = min(one.due_at, one._series_began + timedelta(milliseconds=millis(max_wait) or 0))
+        self._sequences.join(one, replayed)
         if after := body.get("after"):
             one._parents = [
                 other for name in after for other in self.enqueued if (other.tenant, other.execution_id) == (tenant, name)
@@ -270,10 +343,9 @@ class FakeClient(Client):
             batch.members.append(one)
         return one
 
-    def _existing(self, tenant: str, body: Any, key: str | None, batch: FakeBatch | None) -> Enqueued | None:
-        """The execution that is returned instead of a new one."""
-        unique = body.get("unique")
-        others = [one for one in self.enqueued if one.tenant == tenant] if key or unique or body.get("execution_id") else []
+    def _repeated(self, tenant: str, body: Any, key: str | None) -> Enqueued | None:
+        """The execution that the same submission created earlier."""
+        others = [one for one in self.enqueued if one.tenant == tenant] if key or body.get("execution_id") else []
         for one in others:
             if key and one.idempotency_key == key and one.body != body:
                 raise _refused(422, "idempotency_conflict", f"the key was used for {one.execution_id} with other content")
@@ -281,19 +353,24 @@ class FakeClient(Client):
                 raise _refused(409, "id_conflict", f"{one.execution_id} already exists and has different content")
             if (key and one.idempotency_key == key) or one.execution_id == body.get("execution_id"):
                 return one
-        for one in others if unique else ():
+        return None
+
+    def _holder(self, tenant: str, body: Any, batch: FakeBatch | None, keeps_latest: bool) -> Enqueued | None:
+        """The job with the same unique key. It stands in for the new one, unless this has cancelled it."""
+        unique, replaced = body.get("unique"), None
+        for one in [one for one in self.enqueued if one.tenant == tenant] if unique else ():
             held, policy = one.body.get("unique"), unique.get("on_conflict")
             if not held or held["key"] != unique["key"] or one.state not in _OPEN:
                 continue
-            if policy == "replace" and one.state in _UNSTARTED:
-                one.state = "cancelled"
+            if (policy == "replace" or (policy == "buffer_one" and keeps_latest)) and one.state in _UNSTARTED:
+                one.state, replaced = "cancelled", one
             elif policy == "buffer_one" and one.state == "leased":
                 continue
             elif policy in ("return_existing", "buffer_one") and (batch is None or one.batch_id == batch.id):
                 return one
             else:
                 raise _refused(409, "unique_key_held", f"execution {one.execution_id} holds the unique key")
-        return None
+        return replaced
 
     def _waiting(self, among: list[Enqueued] | None = None) -> Iterator[Enqueued]:
         among = self.enqueued if among is None else among
@@ -304,12 +381,13 @@ class FakeClient(Client):
                 raise RuntimeError(f"the jobs have enqueued {_RUNS_MAX} more jobs; does a task enqueue itself?")
             path = [one]
             while path:  # its parents run first
-                parent = next((other for other in path[-1]._parents if other.state in _UNSTARTED), None)
+                earlier = [*path[-1]._parents, *self._sequences.first(path[-1])]
+                parent = next((other for other in earlier if other.state in _UNSTARTED), None)
                 if path[-1].state == "waiting" and parent:
                     path.append(parent)
                 elif path[-1].state == "ready":
                     yield path.pop()
-                elif path.pop().state == "waiting":  # for a job that is running
+                elif path.pop().state == "waiting":  # for a job that is running, or for a held sequence
                     break
 
     def _run(self, one: Enqueued) -> None:
@@ -359,6 +437,7 @@ class FakeClient(Client):
             one.state = "succeeded" if outcome["action"] == "complete" else "dead_lettered"
             one._shown = _results.shown({"result": outcome.get("result")})
             one.result, one.error, one.log = one._shown["result"], outcome.get("error"), logged(member)
+            self._sequences.advance(one)
             if self._app:
                 response = {"status": "ok", "final_reason": outcome["action"] != "release" and one.state}
                 Context().run(_hooks.call, self._app._handlers, member, outcome, response, _wait_for)
@@ -415,6 +494,18 @@ def capture(app: App, *, inline: bool = False) -> Iterator[FakeClient]:
 
 def _refused(status: int, code: str, detail: str) -> Refused:
     return Refused(status, cast(Problem, {"code": code, "status": status, "detail": detail, "errors": []}))
+
+
+def _dead_letter(one: Enqueued) -> Enqueued:
+    if one.state != "dead_lettered":
+        raise _refused(409, "not_dead_lettered", f"execution {one.execution_id} is {one.state}, and not a dead letter")
+    return one
+
+
+def _due_at(body: Any, now: datetime) -> datetime:
+    with contextlib.suppress(KeyError, AttributeError, ValueError):
+        return datetime.fromisoformat(body["due_at"].replace("Z", "+00:00")).astimezone(timezone.utc)
+    return now + timedelta(milliseconds=millis(body.get("delay")) or 0)
 
 
 def _execution(one: Enqueued) -> dict[str, Any]:

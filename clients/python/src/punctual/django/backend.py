@@ -160,7 +160,10 @@ class PunctualBackend(_Base):
         options, run_after = self._placement(task), task.run_after and _results.aware(task.run_after)
         if run_after:
             options["run_at"] = run_after
-        submission = self._register(task).options(**options).prepare(**_results.normalized(args, kwargs, task))
+        enqueuer = self._register(task)
+        if callable(key_of := enqueuer._options.get("sequence")):
+            options["sequence"] = lambda **_: key_of(*args, **kwargs)
+        submission = enqueuer.options(**options).prepare(**_results.normalized(args, kwargs, task))
         # Added last, so that `unique_by_args` sees only the arguments.
         now = datetime.now(timezone.utc).isoformat(timespec="milliseconds")
         submission.payload.update(priority=int(task.priority), enqueued_at=now)

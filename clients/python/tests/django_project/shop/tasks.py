@@ -43,6 +43,12 @@ def crash(signals_file):
     os._exit(7)
 
 
+@options(sequence=lambda account, event: f"account:{account}", sequence_on_failure="continue")
+@task
+def apply_event(account, event):
+    return event
+
+
 @options(max_attempts=2, retry={"non_retryable": ["Exception"]})
 @task
 def decline_for_good():

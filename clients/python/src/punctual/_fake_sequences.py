@@ -1,0 +1,54 @@
+"""The sequences of `punctual.testing.FakeClient`: turns and holds, in memory."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .testing import Enqueued
+
+
+class FakeSequences:
+    """The first job of a line has the turn, or is the dead letter that holds the sequence."""
+
+    def __init__(self) -> None:
+        self._lines: dict[tuple[str, str], deque[Enqueued]] = {}
+
+    def join(self, one: Enqueued, replayed: Enqueued | None = None) -> None:
+        """A replay takes the place of its dead letter if that holds the sequence."""
+        if not (sequence := one.body.get("sequence")):
+            return
+        line = self._lines.setdefault((one.tenant, sequence["key"]), deque())
+        if line and line[0] is replayed:
+            line[0] = one
+        else:
+            line.append(one)
+        one.state = "waiting"
+        self.advance(one)
+
+    def first(self, one: Enqueued) -> list[Enqueued]:
+        """The job that this one waits for, if any."""
+        line = self._line(one)
+        return [line[0]] if line and line[0] is not one else []
+
+    def advance(self, one: Enqueued) -> None:
+        """Passes on the turn after a change to this job."""
+        line = self._line(one)
+        while line and line[0].state not in ("waiting", "ready", "leased") and not _holds(line[0]):
+            line.popleft()
+        if line and line[0].state == "waiting":
+            line[0].state = "ready"
+
+    def _line(self, one: Enqueued) -> deque[Enqueued] | None:
+        sequence = one.body.get("sequence")
+        return self._lines.get((one.tenant, sequence["key"])) if sequence else None
+
+
+def _holds(one: Enqueued) -> bool:
+    sequence = one.body.get("sequence")
+    return (
+        one.state == "dead_lettered"
+        and not one._is_discarded
+        and bool(sequence and sequence.get("on_failure") != "continue")
+    )

@@ -1,0 +1,41 @@
+/** The sequences of `FakeClient`: turns and holds, in memory. */
+import type { RecordedJob } from "./testing.js";
+
+export class FakeSequences {
+  /** The first job of a line has the turn, or is the dead letter that holds the sequence. */
+  readonly lines = new Map<string, RecordedJob[]>();
+  readonly discarded = new WeakSet<RecordedJob>();
+
+  /** A replay takes the place of its dead letter if that holds the sequence. */
+  join(job: RecordedJob, replayed?: RecordedJob): void {
+    if (!job.submission.sequence) return;
+    const line = this.lines.get(nameOf(job)) ?? [];
+    this.lines.set(nameOf(job), line);
+    if (replayed && line[0] === replayed) line[0] = job;
+    else line.push(job);
+    job.state = "waiting";
+  }
+
+  /** The job that this one waits for, if any. */
+  firstBefore(job: RecordedJob): RecordedJob[] {
+    const first = job.submission.sequence && this.lines.get(nameOf(job))?.[0];
+    return first && first !== job ? [first] : [];
+  }
+
+  /** Passes on the turns of the jobs that have ended. */
+  settle(): void {
+    for (const [name, line] of this.lines) {
+      while (line[0] && !["waiting", "ready", "leased"].includes(line[0].state) && !this.#holds(line[0])) line.shift();
+      if (!line[0]) this.lines.delete(name);
+      else if (line[0].state === "waiting") line[0].state = "ready";
+    }
+  }
+
+  #holds(job: RecordedJob): boolean {
+    return job.state === "dead_lettered" && job.submission.sequence?.on_failure !== "continue" && !this.discarded.has(job);
+  }
+}
+
+function nameOf({ tenant, submission }: RecordedJob): string {
+  return `${tenant} ${submission.sequence?.key}`;
+}

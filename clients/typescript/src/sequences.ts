@@ -1,0 +1,130 @@
+/**
+ * Keeps the submissions of one client in the order in which they started, for each sequence.
+ *
+ * The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its turn,
+ * and the write epoch keeps a late copy of it from arriving after the next call.
+ */
+import { Unavailable } from "./errors.js";
+import { isObject } from "./json.js";
+import { isCloudflare } from "./transport.js";
+
+/** From this length on, a line is sent in requests of its own. Shorter lines share requests, with one call each. */
+const RUN_MIN = 16;
+const TIMER_MS_MAX = 2 ** 31 - 1;
+const SUBMISSION_PATH = /^\/v1\/tenants\/([^/]+)\/executions(?::batch)?(?:$|\?)/;
+
+/** The lines that a POST waits in, if any. Debounced jobs have one too, because the last call must be the one that is kept. */
+export function linesOf(path: string, body: unknown): string[] | undefined {
+  if (!isObject(body) || !(body["sequence"] || body["items"] || body["unique"])) return undefined;
+  const field = path.includes("keep_latest=true") ? "unique" : "sequence";
+  if (!body[field] && !body["items"]) return undefined;
+  const [tenant, items] = [SUBMISSION_PATH.exec(path)?.[1], body["items"] ?? [body]];
+  if (tenant === undefined || !Array.isArray(items)) return undefined;
+  const keys = items.map((item?: Record<string, { key?: unknown } | undefined>) => item?.[field]?.key);
+  const names = keys.filter((key) => typeof key === "string").map((key) => `${tenant} ${field} ${key}`);
+  return names.length > 0 ? [...new Set(names)] : undefined;
+}
+
+/** One call's place in its lines. */
+export interface Turn {
+  /** Resolves after the earlier calls: with `true` if later calls go at the same time, so that the caller must keep them in order. */
+  readonly reached: Promise<boolean>;
+  /** Must be called in every case. Further calls do nothing. */
+  leave(): void;
+}
+
+interface Place {
+  readonly lines: Line[];
+  readonly deadline: number;
+  readonly group: string | undefined;
+  /** In how many of its lines it still waits. */
+  behind: number;
+  isOver: boolean;
+  start(isRun: boolean): void;
+  leave(): void;
+}
+
+interface Line {
+  readonly name: string;
+  /** The calls that have the turn. */
+  readonly going: Set<Place>;
+  /** The calls before `next` no longer wait. */
+  waiting: Place[];
+  next: number;
+}
+
+/** A call joins all its lines at once, so calls never wait for each other in a circle. */
+export class Lines {
+  readonly #lines = new Map<string, Line>();
+
+  /** Neighbours in one line that have the same `group` may get the turn together. */
+  join(names: string[], deadline: number, signal?: AbortSignal, group?: string): Turn {
+    for (const name of names) this.#dropAbandoned(name);
+    const lines = names.map((name) => this.#line(name));
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    let resolve!: (isRun: boolean) => void;
+    let reject!: (error: unknown) => void;
+    const reached = new Promise<boolean>((...both) => ([resolve, reject] = both));
+    const stopWaiting = (): void => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+    };
+    const fail = (error: unknown): void => {
+      reject(error);
+      place.leave();
+    };
+    const abort = (): void => fail(signal!.reason);
+    const place: Place = {
+      ...{ lines, deadline, group, behind: lines.length, isOver: false },
+      start: (isRun) => {
+        stopWaiting();
+        resolve(isRun);
+      },
+      leave: () => {
+        stopWaiting();
+        place.isOver = true;
+        for (const line of lines) if (line.going.delete(place)) this.#passOn(line);
+      },
+    };
+    for (const line of lines) {
+      line.waiting.push(place);
+      this.#passOn(line);
+    }
+    if (place.behind > 0) {
+      // The caller may still be busy with something else when the time is up.
+      reached.catch(() => undefined);
+      const message = "the submission timed out while it waited for earlier ones with the same key";
+      timer = setTimeout(() => fail(new Unavailable(message)), Math.min(Math.ceil(deadline - performance.now()), TIMER_MS_MAX));
+      if (signal?.aborted) abort();
+      else signal?.addEventListener("abort", abort);
+    }
+    return { reached, leave: place.leave };
+  }
+
+  #line(name: string): Line {
+    if (!this.#lines.has(name)) this.#lines.set(name, { name, going: new Set(), waiting: [], next: 0 });
+    return this.#lines.get(name)!;
+  }
+
+  /** Cloudflare drops the pending work of a request that has ended, so such a call never leaves by itself. */
+  #dropAbandoned(name: string): void {
+    if (!this.#lines.has(name) || !isCloudflare()) return;
+    for (const place of this.#lines.get(name)!.going) if (place.deadline < performance.now()) place.leave();
+  }
+
+  #passOn(line: Line): void {
+    if (line.going.size > 0) return;
+    const isRun = line.waiting.length - line.next >= RUN_MIN;
+    let group: string | undefined;
+    for (; line.next < line.waiting.length; line.next++) {
+      const place = line.waiting[line.next]!;
+      if (place.isOver) continue;
+      if (line.going.size > 0 && (group === undefined || place.group !== group)) break;
+      group = isRun ? place.group : undefined;
+      line.going.add(place);
+      if (--place.behind === 0) place.start(group !== undefined);
+    }
+    if (line.going.size === 0) this.#lines.delete(line.name);
+    else if (line.next * 2 >= line.waiting.length) [line.waiting, line.next] = [line.waiting.slice(line.next), 0];
+  }
+}
