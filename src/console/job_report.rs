@@ -67,6 +67,13 @@ impl JobReport {
         report
     }
 
+    /// Leaves out a text that the page already shows as `html`.
+    pub(crate) fn without_text(mut self, html: &str) -> Self {
+        let is_shown = |it: &ReportSection| matches!(it, ReportSection::Text(text) if rendered(text).trim() == html.trim());
+        self.0.retain(|(_, it)| !is_shown(it));
+        self
+    }
+
     /// Keeps only the headline and the texts.
     pub(crate) fn without_json(mut self) -> Self {
         self.0
@@ -138,6 +145,14 @@ mod tests {
         ] {
             assert!(shown.contains(part), "{part}\n{shown}");
         }
+    }
+
+    #[test]
+    fn output_is_left_out_only_if_the_log_is_the_same() {
+        let error = serde_json::from_str(r#"{"message":"m","details":{"output":"<a>"}}"#).unwrap();
+        let shown = |log| JobReport::of_error(&error).without_text(log).to_string();
+        assert!(!shown("&lt;a&gt;\n").contains("Output"));
+        assert!(shown("start\n&lt;a&gt;\n").contains("Output"));
     }
 
     #[test]

@@ -189,6 +189,10 @@ impl Layout {
         formatting::between(*from, *to)
     }
 
+    pub(crate) fn since(&self, from: &Option<Instant>) -> String {
+        formatting::between(*from, Some(Instant(self.now)))
+    }
+
     pub(crate) fn state(&self, state: &ExecutionState) -> StatusBadge {
         StatusBadge::of(*state)
     }

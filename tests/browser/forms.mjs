@@ -20,6 +20,8 @@ export async function scheduleForm({ base, headers, api, visitor, says, press, i
   await field('Time').fill('09:30');
   for (const day of ['Tue', 'Wed', 'Thu']) await field(day).uncheck();
   await previews('At 09:30, on Monday and Friday');
+  await page.evaluate(() => scrollTo(0, 0));
+  await page.locator('.actions[data-rule*="Monday and Friday"]').waitFor();
   assert(!await field('Cron expression').isVisible());
   await field('Name').fill('picked');
   await field('Shell command').fill('true');

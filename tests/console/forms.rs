@@ -58,7 +58,7 @@ fn the_controls_write_a_rule_and_keep_an_untouched_one() {
     assert_eq!(edit([tokyo, ""], &monthly)["time_zone"], "Asia/Tokyo");
     team.shows(
         "/t/billing/schedules",
-        &["Last day of the month at 23:30"],
+        &["At 23:30, on the last day", "(Asia/Tokyo)"],
         &[],
     );
     let once = json!({"at": "2040-01-01T10:00:00", "time_zone": "Asia/Tokyo"});
@@ -162,6 +162,7 @@ fn a_failed_command_is_shown_as_text_and_unfolds_the_dead_letters() {
     let claim = json!({"worker_id": "w", "wait_ms": 30_000, "labels": {"host": "db1", "command-user": "optional"}});
     let worker = teams.team_token("worker", &["worker"]);
     let lease = &teams.api_as(&worker, "POST", "queues/cron-db1/leases:claim", &claim)["leases"][0];
+    team.shows("/t/billing/executions", &["so far"], &[]);
     let error = json!({"type": "ExitStatus", "message": "gone", "details": {"exit_code": 3}});
     let item = json!({"execution_id": "run", "attempt": 1, "fencing_token": lease["fencing_token"], "error": error});
     teams.api_as(

@@ -39,8 +39,24 @@ function previewWhileTyping(form, preview) {
   addEventListener('pageshow', () => preview.firstChild && update());
 }
 
+// The bar with the Save button can cover the preview, so it then repeats the rule's words.
+function repeatWhileHidden(bar, preview) {
+  let isVisible = true;
+  function update() {
+    const words = preview.querySelector('p')?.textContent;
+    if (words && !isVisible) bar.dataset.rule = preview.querySelector('.note') ? `${words} · see the warning under When` : words;
+    else delete bar.dataset.rule;
+  }
+  new MutationObserver(update).observe(preview, { childList: true });
+  new IntersectionObserver(entries => {
+    isVisible = entries.at(-1).intersectionRatio > 0.9;
+    update();
+  }, { rootMargin: `0px 0px -${bar.offsetHeight}px`, threshold: 0.9 }).observe(preview);
+}
+
 for (const preview of document.querySelectorAll('form #preview')) {
   const form = preview.closest('form');
   offerOwnZone(form.elements['/rule/time_zone']);
   previewWhileTyping(form, preview);
+  repeatWhileHidden(form.querySelector('.actions'), preview);
 }

@@ -245,21 +245,6 @@ impl RuleControls {
     }
 }
 
-/// Says when a cron expression runs, if the controls can express it.
-pub(crate) fn cron_in_words(cron: &str) -> Option<String> {
-    let controls = RuleControls::of_cron(cron)?;
-    let days = match (controls.mode.as_str(), controls.date.as_str()) {
-        ("weekly", _) => {
-            let days = controls.days.iter().filter_map(|day| DAYS.get(*day));
-            Vec::from_iter(days.map(|it| it.1)).join(", ")
-        }
-        ("monthly", LAST) => "Last day of the month".to_owned(),
-        ("monthly", date) => format!("Day {date} of the month"),
-        _ => "Every day".to_owned(),
-    };
-    Some(format!("{days} at {}", controls.time))
-}
-
 /// The time zone that a cron expression or an rrule names in its own text.
 fn zone_in(rule: &str) -> Option<String> {
     let (_, rest) = rule.split_once("TZ=").or(rule.split_once("TZID="))?;
@@ -443,15 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_put_into_words_and_gives_its_own_zone() {
-        for (cron, words) in [
-            ("0 2 * * *", Some("Every day at 02:00")),
-            ("30 9 * * 6,0", Some("Sat, Sun at 09:30")),
-            ("0 2 L * *", Some("Last day of the month at 02:00")),
-            ("*/5 * * * *", None),
-        ] {
-            assert_eq!(cron_in_words(cron).as_deref(), words);
-        }
+    fn a_rule_gives_its_own_zone() {
         for rule in [
             "CRON_TZ=Asia/Tokyo 0 2 * * *",
             "DTSTART;TZID=Asia/Tokyo:20270101T020000\nRRULE:FREQ=DAILY",

@@ -157,7 +157,12 @@ impl ExecutionPage<'_> {
     }
 
     fn error(&self, attempt: &Attempt) -> JobReport {
-        self.in_words(JobReport::of_error(&attempt.error))
+        let report = self.in_words(JobReport::of_error(&attempt.error));
+        match &self.log {
+            // A refresh does not read the log, so the output of an unfinished execution would come back.
+            Some(Ok(log)) if self.it.state.is_final() => report.without_text(&log.html),
+            _ => report,
+        }
     }
 
     /// The result as HTML; empty if there is nothing to show.

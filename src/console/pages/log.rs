@@ -18,7 +18,7 @@ const TAIL_BYTES: &str = "65536";
 #[derive(Template)]
 #[template(path = "log.html")]
 pub(super) struct LogFragment {
-    html: String,
+    pub(super) html: String,
     /// The URL of the next part of the log, or `None` if the log is complete.
     next: Option<String>,
     /// Whether more output is already available after this part.

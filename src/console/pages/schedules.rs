@@ -3,11 +3,14 @@
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
+use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_base::rule::{RuleSpec, When};
+use punctual_calendar::{CompiledRule, ZoneData, planner};
 use punctual_validate::convert::command_job::{CRONTAB_LABEL, quotes_crontab_line};
 use punctual_wire::v1::{Execution, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
-    CommandJob, Dialect, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview,
-    PreviewResult, ScheduleState,
+    CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult,
+    ScheduleState,
 };
 
 use super::chain::{ChainDiagram, rule_in_short};
@@ -17,7 +20,6 @@ use super::outcomes::Outcomes;
 use super::problems::{HealthLookup, ProblemList, ProblemRow, ScheduleHealth};
 use super::schedule_groups::{self, GroupRow};
 use super::{PagedList, of_tenant, render};
-use crate::form::rule::cron_in_words;
 use crate::formatting::{Prose, StatusBadge, encoded};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
@@ -28,6 +30,8 @@ use crate::words;
 const HISTORY: &str = "12";
 /// Number of upcoming runs that are shown.
 const TIMES: &str = "10";
+/// A row shows only the cron expression if its description is longer.
+const RULE_WORDS_BYTES: usize = 120;
 
 /// A schedule with the precomputed values for its table row.
 struct ScheduleRow {
@@ -53,10 +57,17 @@ impl ScheduleRow {
         self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
     }
 
+    /// A cron expression and its time zone, in the words of the schedule's page, if those fit a row.
     fn rule_in_words(&self) -> Option<String> {
         let rule = &self.schedule.rule;
-        let is_unix = rule.dialect.is_none_or(|it| it == Dialect::Unix);
-        cron_in_words(rule.cron.as_deref().filter(|_| is_unix)?)
+        let mut spec = RuleSpec::new(When::Cron(rule.cron.clone()?));
+        spec.time_zone.clone_from(&rule.time_zone);
+        (spec.dialect, spec.day_match) = (rule.dialect.unwrap_or_default(), rule.day_match);
+        let tenant = TenantId::new(self.schedule.tenant.as_deref()?).ok()?;
+        let identity = planner::identity(&tenant, &ScheduleId::new(self.name.as_str()).ok()?);
+        let compiled =
+            CompiledRule::stored(&spec, &ZoneData::bundled(), &identity, &|_| None).ok()?;
+        Some(compiled.describe()).filter(|words| words.len() <= RULE_WORDS_BYTES)
     }
 
     /// The whole command, if the user may read it.
