@@ -132,7 +132,7 @@ export const ENQUEUE_OPTIONS = optionNames(OUTBOX_OPTIONS, "idempotencyKey batch
 export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values retryInvalidArguments retryOn");
 export const DEFAULT_OPTIONS = optionNames(JOB_OPTIONS, "keyLimit values retryInvalidArguments retryOn");
 export const SCHEDULE_OPTIONS = optionNames(
-  [...JOB_OPTIONS].filter((name) => !["uniqueByArgs", "onConflict", "sequenceOnFailure"].includes(name)).join(" "),
+  [...JOB_OPTIONS].filter((name) => !["uniqueByArgs", "onConflict", "sequence", "sequenceOnFailure"].includes(name)).join(" "),
   "cron every at rrule timeZone jitter startAt endAt maxOccurrences overlap skipPast rule schedule",
 );
 export const PERIODIC_OPTIONS = optionNames(
