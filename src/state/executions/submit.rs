@@ -218,6 +218,7 @@ fn by_unique_key(
     let Some(UniqueHolder {
         execution: holder,
         next,
+        ..
     }) = context.get(Family::Keys, &row)?
     else {
         return Ok(UniqueKeyDecision::Free);
