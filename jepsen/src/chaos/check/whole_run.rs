@@ -110,6 +110,7 @@ pub(super) fn recovery(facts: &HistoryView, row: &mut CheckResult) {
     if let (Some(healed), Some(serving)) = (facts.ok("healed").next(), facts.ok("serving").next()) {
         let last = facts
             .faults()
+            .filter(|fault| fault.f != "kill-worker")
             .map(|fault| fault.end)
             .max()
             .unwrap_or(healed.end);

@@ -153,7 +153,10 @@ impl Workload {
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
             Self::Deletes => &[("a deletion", |c| c.did("delete"))],
             Self::Moves => MOVED,
-            Self::Sequences => &[RAN, ("a killed worker", |c| c.did("kill-worker"))],
+            Self::Sequences => &[
+                ("a job of every client", |c| c.did("all-ran")),
+                ("a killed worker", |c| c.did("kill-worker")),
+            ],
             Self::Lease => &[
                 RAN,
                 ("a stale token refused by the cluster", |c| {

@@ -7,6 +7,7 @@
 //!
 //! Invariant: no submission is acknowledged once the run drains, because the final reads might miss it.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::Path;
@@ -54,6 +55,8 @@ struct Application<'a> {
     client: &'a str,
     /// The working directory, with the ledgers.
     dir: &'a Path,
+    /// Number of applications that have not finished a job yet.
+    idle: &'a Cell<usize>,
     rng: SeededRng,
     /// The running process's unanswered submissions, by name.
     pending: BTreeMap<String, HistoryOp>,
@@ -127,6 +130,9 @@ impl Application<'_> {
                 self.started.insert(name.to_owned(), history.now());
             }
             "finished" => {
+                if self.finished.is_empty() && self.idle.replace(self.idle.get() - 1) == 1 {
+                    history.note(&self.stage.name, "all-ran", json!({}));
+                }
                 // A handler does not learn which of its reports was accepted, so each job counts once.
                 let is_first = self.finished.insert(name.to_owned());
                 let value = json!({
@@ -216,6 +222,7 @@ impl WorkloadRunner<'_> {
 
     async fn run_applications(&self) -> ChaosResult {
         let (programs, dir) = (site::programs()?, self.ledger_dir()?);
+        let idle = Cell::new(0);
         let mut all = Vec::new();
         for client in CLIENTS {
             if !programs.join(client).exists() {
@@ -223,10 +230,12 @@ impl WorkloadRunner<'_> {
                     .say(&format!("skipped {client}: it is not installed"));
                 continue;
             }
+            idle.set(idle.get() + 1);
             let application = Application {
                 stage: self,
                 client,
                 dir,
+                idle: &idle,
                 rng: SeededRng::new(self.run.options.seed, client),
                 pending: BTreeMap::new(),
                 started: BTreeMap::new(),
