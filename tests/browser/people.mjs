@@ -70,7 +70,8 @@ export async function people({ base, says, press, inspect }) {
     await check(page, 'link');
     await press(page, 'Sign in');
     await page.checkRequests();
-    const ends = (await page.context().cookies()).map(it => Math.round((it.expires - Date.now() / 1000) / DAY));
+    const sessions = (await page.context().cookies()).filter(it => it.value.startsWith('punctual_'));
+    const ends = sessions.map(it => Math.round((it.expires - Date.now() / 1000) / DAY));
     assert.equal(Math.max(...ends), 30);
 
     await goTo(page, 'Channels');
