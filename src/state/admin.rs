@@ -20,6 +20,7 @@ use crate::history::is_kept;
 use crate::memory::MemoryState;
 use crate::operations;
 use crate::prefetch::PrefetchKeys;
+use crate::sequences;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
@@ -144,7 +145,7 @@ impl Apply for AdvanceRetention {
 }
 
 /// Deletes the row that maps a client-chosen id to its finished execution, if that execution has expired from the
-/// history.
+/// history. The row stays while the id holds a sequence, so that only a reused id pays for that check in a submission.
 fn delete_expired_pointer(
     context: &mut Context<'_>,
     tenant: &TenantId,
@@ -157,6 +158,7 @@ fn delete_expired_pointer(
     let chosen: Option<ChosenId> = context.get(Family::Keys, &key)?;
     if let Some((class, bucket)) = chosen.and_then(|chosen| chosen.history)
         && !is_kept(&context.state.cluster, RetentionClass(class), bucket)
+        && sequences::held_by_id(&context.txn, tenant, &id)?.is_none()
     {
         context.delete(Family::Keys, key);
     }

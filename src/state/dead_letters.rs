@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::history::{HistoryBucket, is_kept};
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
-use crate::{dead_letter_groups, executions};
+use crate::{dead_letter_groups, executions, sequences};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
@@ -61,6 +61,7 @@ impl Apply for MaintainDeadLetters {
         for (item, max) in &self.over_limit {
             if let Some(done) = load(context, item)?
                 && limit(context, done.execution.queue) == Some(*max)
+                && !sequences::is_holder(&done)
             {
                 executions::erase_final(context, &done, place(item))?;
                 count_removed(context, done.execution.queue, 0, 1);

@@ -4,8 +4,8 @@
 //! Invariants:
 //! 1. Only the first member has a timer, a place in a queue or a lease. The command that ends it gives the next member
 //!    its turn.
-//! 2. A dead letter that holds a sequence stays its first member. Only a replay or a discard ends the hold, so retention
-//!    needs to know nothing about sequences.
+//! 2. A dead letter that holds a sequence stays its first member. Only a replay or a discard ends the hold. Retention
+//!    can remove that dead letter, but its id stays taken. A queue's dead letter limit does not remove it.
 //! 3. Joining and leaving read and write a fixed number of rows, and never scan.
 //! 4. A sequence that has no open member and is not held has no row.
 
@@ -125,7 +125,7 @@ pub(super) fn leave(context: &mut Context<'_>, done: &FinalExecution) -> Result<
     };
     if place.position != row.position {
         unlink(context, tenant, &mut row, place.position)?;
-    } else if ended.state == ExecutionState::DeadLettered && place.on_failure == OnFailure::Hold {
+    } else if is_holder(done) {
         let hold = Hold {
             since: done.finished_at,
             queue: ended.queue,
@@ -148,8 +148,16 @@ pub(super) fn held_by(context: &Context<'_>, ended: &Execution) -> Result<Option
     };
     let key = keys::sequence(ended.tenant, &place.key);
     let row: Option<Sequence> = context.get(Family::Live, &key)?;
-    // A client-chosen id can be used again after its retention, so the position must match too.
-    Ok(row.filter(|it| it.hold.is_some() && it.first == ended.id && it.position == place.position))
+    Ok(row.filter(|it| it.hold.is_some() && it.first == ended.id))
+}
+
+/// Whether a finished execution holds its sequence. This needs no read: a member can fail only in its turn, and then
+/// holds until its first replay or its deletion.
+pub(super) fn is_holder(done: &FinalExecution) -> bool {
+    let place = done.execution.sequence.as_ref();
+    place.is_some_and(|place| place.on_failure == OnFailure::Hold)
+        && done.execution.state == ExecutionState::DeadLettered
+        && done.replayed_as.is_none()
 }
 
 /// Like [`held_by`], but also works after the dead letter has left the history.

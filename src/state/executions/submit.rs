@@ -167,6 +167,7 @@ pub(crate) const fn submitted(
 /// `Some(Err)` on a conflict.
 ///
 /// An id in the format of the tenant's generated ids always conflicts, because a past or future execution may have it.
+/// So does an id that holds a sequence after its retention, because a discard ends the hold by that id.
 fn by_chosen_id(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -183,7 +184,8 @@ fn by_chosen_id(
     if let Some((class, bucket)) = row.history
         && !history::is_kept(&context.state.cluster, RetentionClass(class), bucket)
     {
-        return Ok(None);
+        let held = sequences::held_by_id(&context.txn, tenant, id)?;
+        return Ok(held.map(|_| Err(Refusal::IdConflict)));
     }
     Ok(Some(if row.fingerprint == fingerprint {
         Ok(())

@@ -132,7 +132,9 @@ impl Model {
             };
             let name = (tenant, id.clone());
             let history = self.chosen.get(&name).and_then(|chosen| chosen.history);
-            if history.is_some_and(|(class, bucket)| !self.is_kept(class, bucket)) {
+            if history.is_some_and(|(class, bucket)| !self.is_kept(class, bucket))
+                && self.sequence_held_by_id(&name).is_none()
+            {
                 self.chosen.remove(&name);
             }
         }

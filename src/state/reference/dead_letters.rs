@@ -43,6 +43,9 @@ impl Model {
             let Some((key, done)) = self.dead_letter(item) else {
                 continue;
             };
+            if self.sequence_held_by(&done.execution).is_some() {
+                continue;
+            }
             let queue = self.queues.get_mut(&done.execution.queue.0);
             let state = queue.and_then(|row| row.dead_letters.as_mut());
             if let Some(state) = state.filter(|state| state.max == Some(*max)) {

@@ -271,6 +271,10 @@ impl Model {
                     Err(Refusal::IdConflict)
                 };
             }
+            let name = (tenant, id.to_string());
+            if self.sequence_held_by_id(&name).is_some() {
+                return Err(Refusal::IdConflict);
+            }
         }
         if self.follows_gap(tenant, command) {
             return Err(Refusal::SequenceGap);

@@ -85,13 +85,13 @@ fn dead_letter_class() -> RetentionClass {
     RetentionClass::for_span(history::KEEP_DEAD)
 }
 
-fn outlast_retention(world: &mut StateFixture) {
+fn outlast_retention(world: &mut StateFixture, id: &ExecutionId) {
     world.advance(Millis::days(400));
     let class = dead_letter_class();
     let command = AdvanceRetention {
         classes: vec![(class.0, class.first_kept(world.now))],
         idempotency_from: None,
-        forget: Vec::new(),
+        forget: vec![(TenantId::default_tenant(), id.to_string())],
     };
     world.one(command.into());
 }
@@ -314,51 +314,60 @@ fn waiting_members_fill_the_quotas_but_cannot_block_the_replay_that_frees_them()
 }
 
 #[test]
-fn a_hold_outlasts_retention_and_the_dead_letter_limit_until_it_is_discarded() {
-    for is_over_limit in [false, true] {
-        let mut world = StateFixture::with_groups();
-        let [dead, second] = members(&mut world);
-        world.dead_letter(&dead);
-        if is_over_limit {
-            let (queue, max) = (QueueId::default_queue(), Some(0));
-            world.one(PutDeadLetterLimit { queue, max }.into());
-            let item = DeadLetterRef {
-                tenant: TENANT,
-                id: dead.clone(),
-                class: dead_letter_class().0,
-                bucket: dead_letter_class().bucket(world.now),
-            };
-            let command = MaintainDeadLetters {
-                over_limit: vec![(item, 0)],
-                ..MaintainDeadLetters::default()
-            };
-            world.one(command.into());
-        } else {
-            outlast_retention(&mut world);
-        }
-        let not_found = Outcome::Refused(Refusal::ExecutionNotFound);
-        assert_eq!(world.try_replay(&dead, false), not_found);
-        assert_held_by(&world, &dead);
-        assert_eq!(listed(&world, 10), std::slice::from_ref(&second));
-        let Outcome::Written { written, .. } = discard(&mut world, &dead) else {
-            panic!("the discard is accepted");
-        };
-        assert_eq!(written, Written::Deleted);
-        assert_eq!(discard(&mut world, &dead), not_found);
-        assert_runs(&mut world, &[second]);
-    }
+fn a_hold_and_its_id_outlast_retention_until_they_are_discarded() {
+    let mut world = StateFixture::with_groups();
+    let dead = world.submit(named(&world, "ev-1"));
+    let [second] = members(&mut world);
+    world.dead_letter(&dead);
+    outlast_retention(&mut world, &dead);
+    let not_found = Outcome::Refused(Refusal::ExecutionNotFound);
+    assert_eq!(world.try_replay(&dead, false), not_found);
+    let reuse = SubmitExecution {
+        sequence: None,
+        ..named(&world, "ev-1")
+    };
+    let conflict = Outcome::Refused(Refusal::IdConflict);
+    assert_eq!(world.one(submit_command(reuse)), conflict);
+    assert_held_by(&world, &dead);
+    assert_eq!(listed(&world, 10), std::slice::from_ref(&second));
+    let Outcome::Written { written, .. } = discard(&mut world, &dead) else {
+        panic!("the discard is accepted");
+    };
+    assert_eq!(written, Written::Deleted);
+    assert_eq!(discard(&mut world, &dead), not_found);
+    outlast_retention(&mut world, &dead);
+    assert_eq!(world.rows(Family::Keys, &[keys::POINTER]).len(), 0);
+    let reused = world.submit(named(&world, "ev-1"));
+    assert_runs(&mut world, &[second, reused]);
 }
 
 #[test]
-fn a_lost_dead_letter_can_be_discarded_although_its_id_is_used_again() {
+fn the_dead_letter_limit_spares_a_dead_letter_while_it_holds() {
     let mut world = StateFixture::with_groups();
-    let id = world.submit(named(&world, "ev-1"));
-    world.dead_letter(&id);
-    outlast_retention(&mut world);
-    world.submit(named(&world, "ev-1"));
-    assert_held_by(&world, &id);
-    discard(&mut world, &id);
-    assert_runs(&mut world, &[id]);
+    let [dead] = members(&mut world);
+    world.dead_letter(&dead);
+    let (queue, max) = (QueueId::default_queue(), Some(0));
+    world.one(PutDeadLetterLimit { queue, max }.into());
+    let item = DeadLetterRef {
+        tenant: TENANT,
+        id: dead.clone(),
+        class: dead_letter_class().0,
+        bucket: dead_letter_class().bucket(world.now),
+    };
+    let command = MaintainDeadLetters {
+        over_limit: vec![(item, 0)],
+        ..MaintainDeadLetters::default()
+    };
+    let limits = std::collections::BTreeMap::from([(QueueNo::DEFAULT, 0_u64)]);
+    for is_holding in [true, false] {
+        let found = ListReader::of_world(&world).over_limit(&limits);
+        assert_eq!(found.expect("reads").items.is_empty(), is_holding);
+        world.one(command.clone().into());
+        assert_eq!(world.ended(&dead).is_some(), is_holding);
+        if is_holding {
+            world.replayed(&dead, false);
+        }
+    }
 }
 
 #[test]

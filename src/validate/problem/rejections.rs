@@ -65,7 +65,7 @@ impl From<Refusal> for Error {
             Refusal::ExecutionNotFound => (Code::ExecutionNotFound, NO_EXECUTION),
             Refusal::IdConflict => (
                 Code::IdConflict,
-                "an execution with this execution_id already exists and has different content; choose another id",
+                "an execution with this execution_id already exists and has different content, or still holds a sequence; choose another id",
             ),
             Refusal::IdempotencyConflict => (
                 Code::IdempotencyConflict,

@@ -11,6 +11,7 @@ use super::{ExecutionSearch, ListReader, PageLimits};
 use crate::dead_letter_groups::OVERFLOW_GROUP;
 use crate::history::{HistoryBucket, first_row, is_kept, kept_range};
 use crate::reader::StoredExecution;
+use crate::sequences;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::width;
@@ -74,7 +75,7 @@ fn lacks_group(done: &FinalExecution) -> bool {
 
 impl ListReader {
     /// Finds the dead letters that exceed their queue's limit. Each tenant keeps its newest `limits[queue]` dead
-    /// letters in each queue.
+    /// letters in each queue, besides those that hold a sequence.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -92,7 +93,10 @@ impl ListReader {
                 self.each_row(&prefix, |_, len, done: FinalExecution| {
                     found.cost += 1 + len / 1024;
                     let row = &done.execution;
-                    if row.state == ExecutionState::DeadLettered && row.queue == queue {
+                    if row.state == ExecutionState::DeadLettered
+                        && row.queue == queue
+                        && !sequences::is_holder(&done)
+                    {
                         newest.push(Reverse((done.finished_at, reference(done, place), len)));
                     }
                     if width::to_u64(newest.len()) > max

@@ -82,8 +82,7 @@ impl ListReader {
         for class in RetentionClass::all() {
             let bucket = class.bucket(hold.since);
             let found = probe(&mut get, &self.cluster, class, bucket, tenant, &row.first)?;
-            // A later execution may have the same client-chosen id.
-            if let Some((_, _, done)) = found.filter(|it| it.2.finished_at == hold.since) {
+            if let Some((_, _, done)) = found {
                 let stored = value::encode(&done)?.len();
                 return Ok(Some((stored, StoredExecution::Final(Box::new(done)))));
             }
