@@ -169,7 +169,7 @@ async fn by_filter(
     let mut wanted = v1::CreateOperation::new(action, filter);
     wanted.tenant = Some(call.tenant()?.to_string());
     wanted.reason = reason;
-    let (done, found, _) = operations::begin(api, call, wanted).await?;
+    let (done, found, warnings) = operations::begin(api, call, wanted).await?;
     let mut operation = read_operation(api, call, operations::written_operation(&done)?.1)?;
     if call.dry_run.is_some() {
         operation.sample = found.sample;
@@ -177,6 +177,7 @@ async fn by_filter(
     let mut answer = v1::DeadLetterResults::default();
     answer.operation = Some(operation);
     Ok(Reply::json(200, &answer)?
+        .with_warnings(&warnings)
         .at_index(done.index)
         .replayed(done.is_replayed))
 }

@@ -203,6 +203,17 @@ fn survey(
             ),
         });
     }
+    // An operation takes the newest id first. Dead letters that hold a sequence return to its front, but others rejoin it.
+    let members = search.continuing_members();
+    if spec.action == OperationAction::Replay && members > 1 {
+        warnings.push(wire::Warning {
+            code: "sequence_order".to_owned(),
+            detail: format!(
+                "{members} of the matching dead letters belong to sequences that have continued, and a replay by filter can reverse \
+                 those with the same key; to keep their order, replay them by id, oldest first"
+            ),
+        });
+    }
     Ok((MatchCount { managed, ..found }, warnings))
 }
 

@@ -226,6 +226,7 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
     for name in [
         "Batch",
         "Brake",
+        "DeadLetterResults",
         "Execution",
         "Operation",
         "Plan",

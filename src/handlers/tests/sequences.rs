@@ -251,9 +251,8 @@ async fn a_bulk_replay_puts_each_holding_dead_letter_back_at_the_front() {
         "{detail}"
     );
     let all = json!({"filter": {"queue": "q"}});
-    nodes
-        .good(&format!("POST {DEAD_LETTERS}:replay"), &all)
-        .await;
+    let call = format!("POST {DEAD_LETTERS}:replay");
+    assert!(nodes.good(&call, &all).await.get("warnings").is_none());
     nodes.cluster.pass(5_000).await;
     for wanted in [["a1", "b1"], ["a2", "b2"]] {
         let mut ran = step(&nodes, "complete").await;
@@ -273,6 +272,9 @@ async fn dead_letters_that_hold_nothing_are_replayed_in_the_order_of_their_ids_i
     for name in order {
         assert_eq!(step(&nodes, "fail").await, [name]);
     }
+    let dry_run = format!("POST {DEAD_LETTERS}:replay?dry_run=true");
+    let by_filter = nodes.good(&dry_run, &json!({"filter": {}})).await;
+    assert_eq!(by_filter["warnings"][0]["code"], "sequence_order");
     let ids = json!({"execution_ids": order});
     nodes
         .good(&format!("POST {DEAD_LETTERS}:replay"), &ids)

@@ -13,6 +13,7 @@ use punctual_model::operation::{
     Operation, OperationAction, OperationSpec, split_tenant_cursor, tenant_cursor,
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::sequence::OnFailure;
 use punctual_state::problems::groups::is_paused_by_user;
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{
@@ -56,6 +57,8 @@ pub struct BulkTargetSearch<'a> {
     short_page: Cell<Option<usize>>,
     /// A read that failed while the latest page was filtered.
     fault: Cell<Option<Fault>>,
+    /// See [`Self::continuing_members`].
+    continuing: Cell<u64>,
     listing: ListReader,
     selector: JobSelector,
     tenant: TenantNo,
@@ -78,6 +81,7 @@ impl<'a> BulkTargetSearch<'a> {
             compiler,
             short_page: Cell::new(None),
             fault: Cell::new(None),
+            continuing: Cell::new(0),
             listing: ListReader::of(replica),
             selector: JobSelector::new(&replica.memory(), spec.selection.clone(), None),
             tenant,
@@ -125,6 +129,12 @@ impl<'a> BulkTargetSearch<'a> {
         }
     }
 
+    /// The number of executions matched so far whose sequence continues after their failure.
+    #[must_use]
+    pub fn continuing_members(&self) -> u64 {
+        self.continuing.get()
+    }
+
     fn name(&self, object: &MatchedObject) -> String {
         match object {
             MatchedObject::Execution(found) => found.execution().id.to_string(),
@@ -150,7 +160,16 @@ impl<'a> BulkTargetSearch<'a> {
         mut keep: impl FnMut(Option<(&Schedule, &ScheduleStatus)>) -> bool,
     ) -> Result<ListPage<MatchedObject>, Fault> {
         let place = Some(cursor).filter(|cursor| !cursor.is_empty());
-        let keep_execution = |found: &StoredExecution| self.matches(found) && keep(None);
+        let keep_execution = |found: &StoredExecution| {
+            if !self.matches(found) {
+                return false;
+            }
+            let place = found.execution().sequence.as_ref();
+            if place.is_some_and(|it| it.on_failure == OnFailure::Continue) {
+                self.continuing.set(self.continuing.get() + 1);
+            }
+            keep(None)
+        };
         let executions = match self.spec.action {
             OperationAction::Replay | OperationAction::Discard => {
                 let buckets = lists::ExecutionSearch {
