@@ -7,6 +7,7 @@ use punctual_base::feature;
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{ExecutionState, FinalExecution};
+use punctual_model::sequence::OnFailure;
 
 impl Model {
     pub(super) fn put_dead_letter_limit(&mut self, command: &PutDeadLetterLimit) -> CommandResult {
@@ -43,7 +44,8 @@ impl Model {
             let Some((key, done)) = self.dead_letter(item) else {
                 continue;
             };
-            if self.sequence_held_by(&done.execution).is_some() {
+            let policy = done.execution.sequence.as_ref().map(|it| it.on_failure);
+            if policy == Some(OnFailure::Hold) && done.replayed_as.is_none() {
                 continue;
             }
             let queue = self.queues.get_mut(&done.execution.queue.0);

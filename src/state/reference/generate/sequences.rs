@@ -106,7 +106,12 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);
     }
-    let proposed_at = model.now.plus(Millis(700));
+    // A hundred days outlast the retention of dead letters.
+    let passed = match dice.once_in(40) {
+        true => Millis::days(100),
+        false => Millis(700),
+    };
+    let proposed_at = model.now.plus(passed);
     let mut commands = Vec::new();
     if !model.cluster.has(feature::SEQUENCES) {
         let raise = RaiseLevel {
@@ -126,11 +131,12 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
         commands.extend(setup.map(Envelope::leader));
     }
     for _ in 0..10 {
-        let command = match dice.below(20) {
+        let command = match dice.below(21) {
             0 => dead_letters::command(model, dice),
             1 | 2 => super::command(model, dice),
             3..=6 => Command::Execution(jobs::execution(model, dice)),
             7..=11 => Command::Lease(jobs::lease(model, dice)),
+            12 => Command::Admin(super::retention(model, dice)),
             _ => command(model, dice),
         };
         commands.push(envelope(command, proposed_at, dice));
