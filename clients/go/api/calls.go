@@ -1678,11 +1678,11 @@ type ExplainedGate struct {
 	// A sentence that explains why this check blocks work. `null` if it does not.
 	Detail *string `json:"detail"`
 
-	// Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
-	// `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
-	// `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-	// `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
-	// `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+	// Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
+	// `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
+	// `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
+	// `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
+	// schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
 	Gate string `json:"gate"`
 
 	// The limit that is reached.
@@ -2883,7 +2883,7 @@ const OnConflictReturnExisting OnConflict = "return_existing"
 const OnConflictReplace OnConflict = "replace"
 const OnConflictBufferOne OnConflict = "buffer_one"
 
-// OnFailure: What a sequence does when a member becomes a dead letter.
+// OnFailure: What a sequence does when one of its members becomes a dead letter.
 type OnFailure string
 
 const OnFailureHold OnFailure = "hold"
@@ -7796,11 +7796,11 @@ type SubmitExecutionOptions struct {
 
 	KeepLatest bool `query:"keep_latest"`
 
-	MaxWait string `query:"max_wait"`
-
 	Batch string `query:"batch"`
 
 	AddedBy string `query:"added_by"`
+
+	MaxWait string `query:"max_wait"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 
@@ -7949,11 +7949,11 @@ type SubmitExecutionsOptions struct {
 
 	KeepLatest bool `query:"keep_latest"`
 
-	MaxWait string `query:"max_wait"`
-
 	Batch string `query:"batch"`
 
 	AddedBy string `query:"added_by"`
+
+	MaxWait string `query:"max_wait"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 

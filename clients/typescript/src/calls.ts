@@ -1316,11 +1316,11 @@ export interface ExplainedGate {
   /** A sentence that explains why this check blocks work. `null` if it does not. */
   detail: string | null;
   /**
-   * Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
-   * `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
-   * `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-   * `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
-   * `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+   * Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
+   * `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
+   * `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
+   * `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
+   * schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
    */
   gate: string;
   /** The limit that is reached. */
@@ -2315,7 +2315,7 @@ export interface OnCompleted {
 /** What to do when the unique key is held by an open execution. */
 export type OnConflict = "reject" | "return_existing" | "replace" | "buffer_one";
 
-/** What a sequence does when a member becomes a dead letter. */
+/** What a sequence does when one of its members becomes a dead letter. */
 export type OnFailure = "hold" | "continue";
 
 /** Open executions by state. The counts by state cover at most the first 100; `total` is exact. */
@@ -6337,9 +6337,9 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       keep_latest?: boolean | null;
-      max_wait?: string | null;
       batch?: string | null;
       added_by?: string | null;
+      max_wait?: string | null;
       idempotency_key?: string;
       prefer?: string;
     } = {},
@@ -6496,9 +6496,9 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       keep_latest?: boolean | null;
-      max_wait?: string | null;
       batch?: string | null;
       added_by?: string | null;
+      max_wait?: string | null;
       idempotency_key?: string;
       prefer?: string;
     } = {},

@@ -2059,9 +2059,9 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
-        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
+        max_wait: str | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> Execution:
@@ -2074,9 +2074,9 @@ class AsyncCalls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
-                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
+                "max_wait": max_wait,
             },
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
@@ -2236,9 +2236,9 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
-        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
+        max_wait: str | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> SubmitBatchResult:
@@ -2251,9 +2251,9 @@ class AsyncCalls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
-                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
+                "max_wait": max_wait,
             },
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )

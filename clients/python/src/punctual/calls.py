@@ -1294,11 +1294,11 @@ class ExplainedGate(TypedDict):
     detail: str | None
     """A sentence that explains why this check blocks work. `null` if it does not."""
     gate: str
-    """Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
-    `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
-    `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
-    `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of schedules also
-    `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
+    """Its name: `due`, `backoff`, `overlap`, `after`, `sequence`, `hosts`, `cluster_pause`, `tenant_pause`,
+    `queue_pause`, `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`,
+    `tenant_limit`, `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`,
+    `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `queue_key_rate`, `worker`; of
+    schedules also `schedule_pause`, `completed`, `parents`, `quota`. The list grows.
     """
     limit: int | None
     """The limit that is reached."""
@@ -2295,7 +2295,7 @@ class OnCompleted(TypedDict):
 # What to do when the unique key is held by an open execution.
 OnConflict = Literal["reject", "return_existing", "replace", "buffer_one"]
 
-# What a sequence does when a member becomes a dead letter.
+# What a sequence does when one of its members becomes a dead letter.
 OnFailure = Literal["hold", "continue"]
 
 
@@ -6793,9 +6793,9 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
-        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
+        max_wait: str | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> Execution:
@@ -6808,9 +6808,9 @@ class Calls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
-                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
+                "max_wait": max_wait,
             },
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
@@ -6970,9 +6970,9 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         keep_latest: bool | None = None,
-        max_wait: str | None = None,
         batch: str | None = None,
         added_by: str | None = None,
+        max_wait: str | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> SubmitBatchResult:
@@ -6985,9 +6985,9 @@ class Calls:
                 "dry_run": dry_run,
                 "reason": reason,
                 "keep_latest": keep_latest,
-                "max_wait": max_wait,
                 "batch": batch,
                 "added_by": added_by,
+                "max_wait": max_wait,
             },
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
