@@ -9,7 +9,14 @@ use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::command::{CommandBatch, Idempotency};
-use punctual_store::{Family, InlineKey, Txn, keys};
+use punctual_model::execution::Execution;
+use punctual_model::lease::Lease;
+use punctual_model::sequence::{Sequence, WaitingMember};
+use punctual_store::value::StoredRow;
+use punctual_store::{Family, InlineKey, Txn, View, keys};
+
+/// Keys in the `live` column family, each with its tenant.
+type LiveKeys = Vec<(TenantNo, InlineKey)>;
 
 /// Fetches the rows that the commands of `batch` will read.
 pub(super) fn fetch(
@@ -17,14 +24,64 @@ pub(super) fn fetch(
     txn: &mut Txn<'_>,
     batch: &CommandBatch,
 ) -> Result<(), Fault> {
-    txn.prefetch(keys_of(state, batch))
+    let wanted = keys_of(state, batch);
+    txn.prefetch(wanted.keys)?;
+    match wanted.ending.is_empty() {
+        true => Ok(()),
+        false => fetch_successors(txn, &wanted.ending),
+    }
+}
+
+/// Fetches the rows that give the next member of each sequence its turn. Each row names the next, so this takes three
+/// reads for the whole entry, instead of three for each job.
+fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault> {
+    let mut sequences = LiveKeys::new();
+    for key in ending {
+        let Some(row) = View::row(&*txn, Family::Live, key)? else {
+            continue;
+        };
+        let job = row.share::<Execution>()?;
+        if let Some(place) = &job.sequence {
+            sequences.push((job.tenant, keys::sequence(job.tenant, &place.key).into()));
+        }
+    }
+    let members = follow(txn, &sequences, |tenant, row: Sequence| {
+        (row.waiting > 0).then(|| keys::sequence_member(tenant, &row.key, row.next).into())
+    })?;
+    let successors = follow(txn, &members, |tenant, row: WaitingMember| {
+        Some(keys::inline::execution(tenant, &row.execution))
+    })?;
+    fetch_live(txn, &successors)
+}
+
+/// Fetches the rows `from`, and returns the key that `next` finds in each.
+fn follow<T: StoredRow>(
+    txn: &mut Txn<'_>,
+    from: &[(TenantNo, InlineKey)],
+    next: impl Fn(TenantNo, T) -> Option<InlineKey>,
+) -> Result<LiveKeys, Fault> {
+    fetch_live(txn, from)?;
+    let mut found = LiveKeys::with_capacity(from.len());
+    for (tenant, key) in from {
+        let row: Option<T> = txn.decode(Family::Live, key)?;
+        if let Some(named) = row.and_then(|row| next(*tenant, row)) {
+            found.push((*tenant, named));
+        }
+    }
+    Ok(found)
+}
+
+fn fetch_live(txn: &mut Txn<'_>, wanted: &[(TenantNo, InlineKey)]) -> Result<(), Fault> {
+    let live = wanted.iter().map(|(_, key)| (Family::Live, key.clone()));
+    txn.prefetch(live.collect())
 }
 
 /// Keys that the commands of `batch` read, in any order, perhaps more than once.
-pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family, InlineKey)> {
+fn keys_of<'a>(state: &'a MemoryState, batch: &CommandBatch) -> PrefetchKeys<'a> {
     let mut rows = PrefetchKeys {
         state,
         keys: Vec::with_capacity(batch.commands.len()),
+        ending: Vec::new(),
         newest_bucket: keys::idempotency_bucket(state.applied.now.max(batch.proposed_at)),
     };
     for envelope in &batch.commands {
@@ -37,7 +94,7 @@ pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family,
         }
         command.reads(&mut rows);
     }
-    rows.keys
+    rows
 }
 
 /// Collects the keys of the rows that commands will read.
@@ -45,6 +102,8 @@ pub(super) struct PrefetchKeys<'a> {
     /// The in-memory state before the entry is applied.
     pub(super) state: &'a MemoryState,
     keys: Vec<(Family, InlineKey)>,
+    /// The keys of the executions whose end may give a member of a sequence its turn.
+    ending: Vec<InlineKey>,
     newest_bucket: u32,
 }
 
@@ -64,6 +123,16 @@ impl PrefetchKeys<'_> {
     pub(super) fn execution(&mut self, tenant: impl Into<Option<TenantNo>>, id: &ExecutionId) {
         if let Some(tenant) = tenant.into() {
             self.add(Family::Live, keys::inline::execution(tenant, id));
+        }
+    }
+
+    /// Notes that the execution under `lease` will end. Its own row must be added too.
+    pub(super) fn ending(&mut self, lease: &Lease) {
+        // The next member usually waits in the same queue. Where nothing waits, ordinary jobs pay for no further look-up.
+        let counts = self.state.counts.get(&(lease.queue, lease.tenant));
+        if counts.is_some_and(|counts| counts.waiting > 0) {
+            let key = keys::inline::execution(lease.tenant, &lease.execution);
+            self.ending.push(key);
         }
     }
 

@@ -39,6 +39,9 @@ impl Apply for ReportLeases {
             let id = &item.lease.execution;
             for lease in rows.state.leases_on(id) {
                 rows.execution(lease.tenant, id);
+                if matches!(item.action, ReportAction::Complete { .. }) {
+                    rows.ending(lease);
+                }
             }
         }
     }

@@ -111,3 +111,17 @@ fn creating_granting_and_finishing_read_no_single_row() {
         "cancel"
     );
 }
+
+#[test]
+fn giving_the_next_member_its_turn_adds_no_single_read() {
+    let hold = punctual_model::sequence::OnFailure::Hold;
+    let reads = [submission(START), in_sequence("k", hold, START)].map(|wanted| {
+        let mut world = StateFixture::new();
+        let first = world.submit(wanted.clone());
+        world.submit(wanted);
+        let (lease, action) = (reference(&world.grant("w", &first).lease), complete());
+        let report = report_command("w", vec![ReportItem { lease, action }]);
+        single_reads(&mut world, by_anyone(report, None))
+    });
+    assert_eq!(reads[1], reads[0]);
+}
