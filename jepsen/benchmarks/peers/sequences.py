@@ -12,6 +12,7 @@ import contextlib
 import itertools
 import json
 import os
+import signal
 import tempfile
 import time
 from collections.abc import Iterator
@@ -79,43 +80,40 @@ class Side:
             raise RuntimeError(f"the sequence {key} begins with {found}, and {count} jobs are open")
 
     def rest(self) -> None:
-        """Waits for the compactions that follow a load, because they would slow down the other nodes too."""
-        deadline = time.monotonic() + PATIENCE_SECONDS / 2
+        """Waits for the compactions that follow a load. They belong to the load, not to the measured jobs."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
         while time.monotonic() < deadline:
             before = cpu_clock(self.pid)
             time.sleep(1)
             if cpu_clock(self.pid) - before < RESTING:
                 return
 
-    def turn(self, jobs: int) -> tuple[int, float]:
-        """Returns the number of completed jobs, and the seconds that the turn took."""
-        start = time.monotonic()
+    def turn(self, jobs: int) -> tuple[float, float]:
+        """Runs the suspended node for one turn. Returns the seconds and the server's CPU seconds for each job."""
+        os.kill(self.pid, signal.SIGCONT)
+        start, used = time.monotonic(), cpu_clock(self.pid)
         submitted = keep_busy(self.clients, jobs + self.owed, BATCH, claims=False)
         completed = keep_busy(self.clients, jobs, BATCH, claims=True)
+        os.kill(self.pid, signal.SIGSTOP)
         self.owed += completed - submitted
-        return completed, time.monotonic() - start
+        return (time.monotonic() - start) / completed, (cpu_clock(self.pid) - used) / completed
 
 
 def take_turns(sides: list[Side], jobs: int, seconds: float) -> None:
+    """Suspends the nodes outside their turns, so that each pays for its own flushes and compactions."""
+    for side in sides:
+        os.kill(side.pid, signal.SIGSTOP)
     for side in sides:
         side.turn(jobs)
     end = time.monotonic() + seconds
-    clocks: dict[Side, list[float]] = {side: [] for side in sides}
-    counts: dict[Side, list[int]] = {side: [] for side in sides}
-    # Each node follows each other node equally often, and so suffers equally from their background work.
-    for number, order in enumerate(itertools.cycle([sides, [sides[0], *reversed(sides[1:])]])):
-        if number >= TURNS_MIN and time.monotonic() > end:
-            break
-        for side in order:
-            clocks[side].append(cpu_clock(side.pid))
-            completed, took = side.turn(jobs)
-            counts[side].append(completed)
-            side.seconds.append(took / completed)
-        log(f"turn {number + 1}: " + ", ".join(f"{1 / side.seconds[-1]:,.0f}" for side in sides) + " jobs a second")
-    # A turn also pays for the flushes and compactions that follow it, until the node's next turn.
+    while len(sides[0].seconds) < TURNS_MIN or time.monotonic() < end:
+        for side in sides:
+            took, used = side.turn(jobs)
+            side.seconds.append(took)
+            side.cpu.append(used)
+        log(", ".join(f"{1 / side.seconds[-1]:,.0f}" for side in sides) + " jobs a second")
     for side in sides:
-        spans = itertools.pairwise([*clocks[side], cpu_clock(side.pid)])
-        side.cpu = [(after - before) / count for (before, after), count in zip(spans, counts[side], strict=True)]
+        os.kill(side.pid, signal.SIGCONT)
 
 
 def row(name: str, side: Side, other: Side, required: float) -> tuple[list[str], bool]:
