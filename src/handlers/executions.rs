@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use self::paging::ExecutionPager;
 use crate::json_writer::{self, EXECUTION_BYTES};
-use crate::{deleted_reply, words};
+use crate::{deleted_reply, plain_jobs, words};
 use punctual_api::Api;
 use punctual_api::actions::executions::{PreparedSubmission, prepare_submission};
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
 use punctual_api::http_jobs::{JobTargets, warnings_about};
 use punctual_api::reads::{ExecutionDetail, read_execution, show_execution, tenant_no};
-use punctual_api::reply::Reply;
+use punctual_api::reply::{JSON, Reply};
 use punctual_api::request::Call;
 use punctual_api::routes::{EarlyRepeat, Route, handler};
 use punctual_base::excerpt::excerpt;
@@ -28,9 +28,9 @@ use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{JobSelector, ListReader};
-use punctual_validate::convert::execution::cancelled_out;
+use punctual_validate::convert::execution::{as_created, cancelled_out};
 use punctual_validate::convert::filters::state_filter;
-use punctual_validate::problem::{Code, Error};
+use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{self as wire, v1};
 
 const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
@@ -241,6 +241,10 @@ fn submit_reply(
         let execution_id = call.shown_id(&id).unwrap_or_default();
         json_writer::reply(status, &OnlyId { execution_id }, 64)?
             .with("preference-applied", "return=minimal")
+    } else if matches!(written, Written::Created | Written::Replaced)
+        && let Some(reply) = created_reply(api, call, tenant, &id, done)?
+    {
+        reply
     } else {
         let (shown, revision) = shown_after(api, call, tenant, &id, done)?;
         json_writer::reply(status, &shown, EXECUTION_BYTES)?.etag(revision)
@@ -250,6 +254,47 @@ fn submit_reply(
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))
+}
+
+/// Shows an execution as a write created it. Returns `None` for a dry run, and if the caller cannot read it.
+fn created_reply(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ExecutionId,
+    done: &WriteResult,
+) -> Result<Option<Reply>, Error> {
+    if call.dry_run.is_some() {
+        return Ok(None);
+    }
+    // A new entry has just brought the replicated clock up to date.
+    let now = done.is_replayed.then(|| api.leader.now());
+    let reader = api.replica.read();
+    let found = reader.execution(tenant_no(&reader, tenant)?, id)?;
+    let Some(found) = found.filter(|it| call.rights.allows_work_in(&reader, it.execution().queue))
+    else {
+        return Ok(None);
+    };
+    let found = as_created(found, done.index);
+    let now = now.map_or(reader.now(), |now| now.max(reader.now()));
+    let shown = || {
+        let shown = show_execution(&reader, now, tenant, &found, None);
+        call.rights.redact_execution(shown)
+    };
+    let plain = plain_jobs::new_execution(&reader, now, tenant, &found);
+    let reply = match plain.map_err(|error| serialisation_error(&error))? {
+        Some(body) => {
+            #[cfg(test)]
+            plain_jobs::assert_same(&body, &shown());
+            Reply::raw(201, JSON, body)
+        }
+        None => {
+            let shown = shown();
+            drop(reader);
+            json_writer::reply(201, &shown, EXECUTION_BYTES)?
+        }
+    };
+    Ok(Some(reply.etag(found.execution().revision)))
 }
 
 /// The execution to show in the response to a write. If it has since been deleted, only its id and tenant are shown, so

@@ -32,10 +32,15 @@ pub(crate) fn reply(
 
 pub(crate) fn to_vec(value: &impl Serialize, capacity: usize) -> Result<Vec<u8>> {
     let mut body = Vec::with_capacity(capacity);
-    value.serialize(Writer::new(&mut body))?;
+    append(&mut body, value)?;
     #[cfg(test)]
     assert_eq!(body, serde_json::to_vec(value)?);
     Ok(body)
+}
+
+#[inline]
+pub(crate) fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<()> {
+    value.serialize(Writer::new(out))
 }
 
 /// Writes one value.

@@ -282,14 +282,7 @@ async fn respond_to_claim(
         _for_parents = tokio::time::timeout(REPORT_PERMIT_TIME, taking).await.ok();
     }
     let reply = move |api: &Api| {
-        let mut answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
-        if is_completed {
-            for lease in &mut answer.leases {
-                lease.expires_in_ms = 0;
-            }
-        }
-        lease::add_final_states(api, &items, &mut answer.reports)?;
-        let mut reply = claim_response::reply(api, answer, &claimed.leases)?;
+        let mut reply = claim_response::of_outcome(api, &claimed, &items, is_completed)?;
         if let Some(permit) = claimed.memory {
             reply.body = memory::holding(reply.body, permit);
         }

@@ -44,6 +44,7 @@ pub mod openapi;
 mod operations;
 mod overview;
 mod pauses;
+mod plain_jobs;
 mod problems;
 mod queues;
 mod schedules;

@@ -54,6 +54,7 @@ mod operator_options;
 mod overlaps;
 mod overview;
 mod payload_types;
+mod plain_jobs;
 mod problems;
 mod queue_permissions;
 mod reported_bugs;

@@ -4,13 +4,17 @@
 //! Invariant: a job without parents or a batch causes no read here.
 
 use crate::json_writer::{self, LEASE_BYTES, RESULT_BYTES};
+use crate::plain_jobs;
 use punctual_api::Api;
-use punctual_api::reply::Reply;
+use punctual_api::leases::{add_final_states, claimed_out};
+use punctual_api::reply::{JSON, Reply};
+use punctual_leader::ClaimOutcome;
+use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::Granted;
 use punctual_model::execution::Execution;
 use punctual_validate::convert::batch::batch_out;
 use punctual_validate::convert::result::result_out;
-use punctual_validate::problem::Error;
+use punctual_validate::problem::{Error, serialisation_error};
 use punctual_wire::{self as wire, Json, limits, v1};
 
 /// Counts the executions that the granted jobs depend on. Each must be read to put its result in the response.
@@ -22,6 +26,33 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
             + row.links.as_ref().map_or(0, |links| links.parents.len())
     };
     granted.iter().map(|granted| of(&granted.execution)).sum()
+}
+
+/// Builds the response to a claim that reported on `items`. `is_completed` says that its new leases have ended already.
+pub(super) fn of_outcome(
+    api: &Api,
+    claimed: &ClaimOutcome,
+    items: &[LeaseRef],
+    is_completed: bool,
+) -> Result<Reply, Error> {
+    let memory = api.replica.memory();
+    if !is_completed
+        && let Some(body) = plain_jobs::claim(&memory, claimed, items)
+            .map_err(|error| serialisation_error(&error))?
+    {
+        #[cfg(test)]
+        plain_jobs::assert_same(&body, &claimed_out(claimed, items, &memory));
+        return Ok(Reply::raw(200, JSON, body));
+    }
+    let mut answer = claimed_out(claimed, items, &memory);
+    drop(memory);
+    if is_completed {
+        for lease in &mut answer.leases {
+            lease.expires_in_ms = 0;
+        }
+    }
+    add_final_states(api, items, &mut answer.reports)?;
+    reply(api, answer, &claimed.leases)
 }
 
 /// Builds the response to a claim, adding each job's batch and the results of the jobs that it depends on. `granted`
