@@ -27,6 +27,8 @@ use crate::request_reader::parse_error_response;
 const AHEAD_MAX: usize = 64 * 1024;
 /// Maximum number of bytes of a rejected request that are read and discarded before closing.
 const LINGER_BYTES: usize = 64 << 20;
+/// A response up to this size is sent as one piece: copying it costs less than the kernel's path for `writev`.
+const JOINED_BYTES: usize = 2_048;
 
 #[derive(Debug)]
 pub(super) struct TimeoutStream<S> {
@@ -129,6 +131,17 @@ impl Deadline {
         }
         timer.as_mut().poll(context).is_ready()
     }
+}
+
+/// Copies `slices` to `space`, if they fit.
+fn join<'a>(slices: &[io::IoSlice<'_>], space: &'a mut [u8]) -> Option<&'a [u8]> {
+    let mut end = 0;
+    for slice in slices {
+        let start = end;
+        end += slice.len();
+        space.get_mut(start..end)?.copy_from_slice(slice);
+    }
+    space.get(..end)
 }
 
 fn timed_out(what: &str) -> io::Error {
@@ -281,7 +294,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
             let head = slices.first().map_or(&[][..], |slice| slice);
             return this.poll_reject(head, context).map_ok(|()| all);
         }
-        let poll = Pin::new(&mut this.inner).poll_write_vectored(context, slices);
+        let mut space = [0; JOINED_BYTES];
+        let poll = match join(slices, &mut space) {
+            Some(bytes) => Pin::new(&mut this.inner).poll_write(context, bytes),
+            None => Pin::new(&mut this.inner).poll_write_vectored(context, slices),
+        };
         this.written(poll, context)
     }
 
@@ -347,6 +364,14 @@ mod tests {
             idle: Duration::from_secs(60),
             ..ServerConfig::default()
         }
+    }
+
+    #[test]
+    fn slices_are_joined_only_if_all_of_them_fit() {
+        let slices = ["head", "", "body"].map(|text| io::IoSlice::new(text.as_bytes()));
+        assert_eq!(join(&slices, &mut [0; 9]), Some("headbody".as_bytes()));
+        assert_eq!(join(&slices, &mut [0; 8]), Some("headbody".as_bytes()));
+        assert_eq!(join(&slices, &mut [0; 7]), None);
     }
 
     struct TestConnection {
