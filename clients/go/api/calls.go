@@ -1357,6 +1357,11 @@ type DeadLetterResults struct {
 
 	// The operation that was started for a filter.
 	Operation *Operation `json:"operation"`
+
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // DeadLetterStats: A queue's dead letter limit, and how many dead letters of all tenants the server removed from

@@ -1089,6 +1089,12 @@ export interface DeadLetterResults {
   items: DeadLetterResult[];
   /** The operation that was started for a filter. */
   operation: Operation | null;
+  /**
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
+   */
+  warnings?: Warning[];
 }
 
 /** A queue's dead letter limit, and how many dead letters of all tenants the server removed from the queue. */

@@ -1063,6 +1063,11 @@ class DeadLetterResults(TypedDict):
     """One result for each id, in request order."""
     operation: Operation | None
     """The operation that was started for a filter."""
+    warnings: NotRequired[list[Warning]]
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
+    """
 
 
 class DeadLetterStats(TypedDict):
