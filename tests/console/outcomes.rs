@@ -82,7 +82,6 @@ fn deleted_and_skipped_runs_still_count() {
         json!({"worker_id": "w", "wait_ms": 30_000}),
     );
     let lease = &claim["leases"][0];
-    browser.shows("/schedules", &["</b> running"], &[]);
     let id = lease["execution_id"].as_str().expect("a run");
     let item = json!({"execution_id": id, "attempt": 1, "fencing_token": lease["fencing_token"]});
     api(

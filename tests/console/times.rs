@@ -19,7 +19,7 @@ fn forms_read_and_show_times_in_the_format_of_the_console() {
     let rule = json!({"at": "2040-10-28T01:30:00Z", "time_zone": "Europe/Berlin"});
     call(&browser, "PUT", PATH, &json!({"rule": rule}));
     browser.shows(PAGE, &["Once, at <time"], &[]);
-    browser.shows("/find?q=a", &["<code>at <time"], &[]);
+    browser.shows("/find?contains=a", &["<code>at <time"], &[]);
     let edit = |at: Option<&str>, zone: &str| {
         let form = browser.get(EDIT);
         let [before, old_zone] =
