@@ -15,7 +15,7 @@ use punctual_model::channel::{
 };
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::DueEntry;
-use punctual_model::execution::{AttemptOutcome, Cause, Execution};
+use punctual_model::execution::{AttemptOutcome, Cause, Execution, ExecutionState};
 use punctual_model::notification::{MuteTarget, NoticeEvent, NotificationHistory, Notify, SetMute};
 use punctual_model::problem::AcknowledgeProblem;
 
@@ -381,7 +381,12 @@ impl Model {
         if matches!(outcome, Failed | AttemptTimeout | LeaseExpired | Revoked)
             && row.host().is_none()
         {
+            // Between its lease and its next state, the execution does not count towards `max_pending`.
+            let name = (row.tenant.0, row.id.to_string());
+            let stored = &mut self.open.get_mut(&name).expect("open").row;
+            let state = std::mem::replace(&mut stored.state, ExecutionState::BackingOff);
             self.notify_attempt(row, NoticeEvent::AttemptFailed, &EventDetails::Retried(row));
+            self.open.get_mut(&name).expect("open").row.state = state;
         }
     }
 
