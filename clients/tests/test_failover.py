@@ -53,6 +53,8 @@ class Site:
         self.is_cli = test_rules.driver == [os.environ["PUNCTUAL_BIN"]]
         self.program = test_rules.driver
         self.variables = test_rules.environment(PUNCTUAL_TOKEN="secret", NO_PROXY="*")
+        # The CLI's commands share their write epoch through this folder, and a case must not see another case's.
+        self.variables["TMPDIR"] = stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
         self.producer: subprocess.Popen[str] | None = None
         tls = self.publish_name() if way == "name" else None
         self.nodes: list[Node] = []

@@ -147,6 +147,10 @@ class Trial:
             first_index = node.applied_index
             has_problems = node.supports("listProblems")
             listed = node.ok("GET", f"/v1/problems?tenant={self.user.name}")["items"] if has_problems else None
+            # The leader samples its lateness in real time, so a sample from within a jump of the clock can linger.
+            if any((it["object"], it["cause"]) == ("cluster", "late") for it in listed or []):
+                node.writes += 1
+                continue
             occurrences = {}
             for schedule in schedules:
                 # Occurrences are expensive to list, and a schedule's status changes with them.
@@ -168,7 +172,7 @@ class Trial:
                 self.latest = Snapshot(node.now, schedules, occurrences, executions, batches, is_paused, listed)
                 return self.latest
             node.writes += 1
-        raise NodeError("the node keeps writing although its clock stands still")
+        raise NodeError("the node keeps writing, or firing late, although its clock stands still")
 
     def _insist_on(self, wanted: set[Violation]) -> None:
         rounds = 0

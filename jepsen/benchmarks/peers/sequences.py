@@ -13,6 +13,7 @@ import itertools
 import json
 import os
 import signal
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -151,7 +152,7 @@ def main() -> None:
         row(f"Beside a held sequence of {options.held:,} jobs, against none", held, ordered, 0.9),
     ]
     header = ["Jobs per second", "Measured", "Compared with", "Ratio", "Ratio per server CPU second", "Target"]
-    print(table(header, [cells for cells, _ in rows]))
+    sys.stdout.write(table(header, [cells for cells, _ in rows]) + "\n")
     if not all(is_met for _, is_met in rows):
         raise SystemExit("error: a ratio misses its target")
 
