@@ -23,7 +23,7 @@ use crate::prefetch::PrefetchKeys;
 use crate::sequences;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
+use punctual_base::ids::{ExecutionId, Revision, TenantNo};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{
     AdvanceRetention, AdvanceWatermarks, CorrectClock, PutSettings, RaiseLevel, TakeOffice,
@@ -137,7 +137,9 @@ impl Apply for AdvanceRetention {
             }
         }
         for (tenant, id) in self.forget.iter().take(FORGET_MAX) {
-            delete_expired_pointer(context, tenant, id)?;
+            if let (Ok(tenant), Ok(id)) = (context.tenant(tenant), ExecutionId::new(id)) {
+                delete_expired_pointer(context, tenant, &id)?;
+            }
         }
         operations::forget_old(context, KEPT_MAX);
         Ok(Outcome::Done)
@@ -146,19 +148,16 @@ impl Apply for AdvanceRetention {
 
 /// Deletes the row that maps a client-chosen id to its finished execution, if that execution has expired from the
 /// history. The row stays while the id holds a sequence, so that only a reused id pays for that check in a submission.
-fn delete_expired_pointer(
+pub(super) fn delete_expired_pointer(
     context: &mut Context<'_>,
-    tenant: &TenantId,
-    id: &str,
+    tenant: TenantNo,
+    id: &ExecutionId,
 ) -> Result<(), Fault> {
-    let (Ok(tenant), Ok(id)) = (context.tenant(tenant), ExecutionId::new(id)) else {
-        return Ok(());
-    };
-    let key = keys::pointer(&id, tenant);
+    let key = keys::pointer(id, tenant);
     let chosen: Option<ChosenId> = context.get(Family::Keys, &key)?;
     if let Some((class, bucket)) = chosen.and_then(|chosen| chosen.history)
         && !is_kept(&context.state.cluster, RetentionClass(class), bucket)
-        && sequences::held_by_id(&context.txn, tenant, &id)?.is_none()
+        && sequences::held_by_id(&context.txn, tenant, id)?.is_none()
     {
         context.delete(Family::Keys, key);
     }

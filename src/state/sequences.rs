@@ -12,7 +12,7 @@
 use crate::context::Context;
 use crate::history::first_row;
 use crate::memory::read;
-use crate::{apply, executions};
+use crate::{admin, apply, executions};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -185,6 +185,7 @@ pub(super) fn release(
     mut row: Sequence,
 ) -> Result<(), Fault> {
     end_hold(context, tenant, &mut row);
+    admin::delete_expired_pointer(context, tenant, &row.first)?;
     advance(context, tenant, row)
 }
 

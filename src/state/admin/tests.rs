@@ -6,7 +6,7 @@ use crate::testkit::{
     START, StateFixture, TENANT, a_pause, a_put, complete, minute, queue_id, submission, template,
     tenant_id,
 };
-use punctual_base::ids::{Kind, QueueNo, Revision};
+use punctual_base::ids::{Kind, QueueNo, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue, SetPause};
 use punctual_model::command::outcome::Quota;

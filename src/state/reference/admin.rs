@@ -127,19 +127,21 @@ impl Model {
             *from = (*from).max(first.min(bound));
         }
         for (tenant, id) in &command.forget {
-            let Ok(tenant) = self.tenant(tenant) else {
-                continue;
-            };
-            let name = (tenant, id.clone());
-            let history = self.chosen.get(&name).and_then(|chosen| chosen.history);
-            if history.is_some_and(|(class, bucket)| !self.is_kept(class, bucket))
-                && self.sequence_held_by_id(&name).is_none()
-            {
-                self.chosen.remove(&name);
+            if let Ok(tenant) = self.tenant(tenant) {
+                self.forget_expired_id(&(tenant, id.clone()));
             }
         }
         self.forget_operations();
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn forget_expired_id(&mut self, name: &(u32, String)) {
+        let history = self.chosen.get(name).and_then(|chosen| chosen.history);
+        if history.is_some_and(|(class, bucket)| !self.is_kept(class, bucket))
+            && self.sequence_held_by_id(name).is_none()
+        {
+            self.chosen.remove(name);
+        }
     }
 
     fn put_tenant(&mut self, command: &PutTenant) -> CommandResult {

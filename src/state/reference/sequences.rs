@@ -76,8 +76,10 @@ impl Model {
     /// Removes the first member, with its hold, and gives the next one its turn.
     pub(super) fn continue_sequence(&mut self, name: &(u32, String)) {
         let mut sequence = self.sequences.remove(name).expect("there");
-        sequence.members.remove(0);
-        sequence.hold = None;
+        let (_, first) = sequence.members.remove(0);
+        if sequence.hold.take().is_some() {
+            self.forget_expired_id(&(name.0, first.to_string()));
+        }
         let Some((_, id)) = sequence.members.first() else {
             return;
         };

@@ -335,7 +335,6 @@ fn a_hold_and_its_id_outlast_retention_until_they_are_discarded() {
     };
     assert_eq!(written, Written::Deleted);
     assert_eq!(discard(&mut world, &dead), not_found);
-    outlast_retention(&mut world, &dead);
     assert_eq!(world.rows(Family::Keys, &[keys::POINTER]).len(), 0);
     let reused = world.submit(named(&world, "ev-1"));
     assert_runs(&mut world, &[second, reused]);

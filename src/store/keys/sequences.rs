@@ -30,8 +30,7 @@ pub fn sequence_member(tenant: TenantNo, key: &str, position: u64) -> Vec<u8> {
     member
 }
 
-/// Key that lists a held sequence in the problem index. An empty `key` gives the prefix of all that `dead_letter` holds.
-/// There can be several only if a client-chosen id was used again after its retention.
+/// Key that lists a held sequence in the problem index. An empty `key` gives the prefix that finds it by its dead letter.
 #[must_use]
 pub fn held_sequence(tenant: TenantNo, dead_letter: &ExecutionId, key: &str) -> Vec<u8> {
     let name = format!("{dead_letter}\0{key}");
