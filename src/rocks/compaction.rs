@@ -1,11 +1,14 @@
-//! Pauses the state's compaction, and measures how far it is behind.
+//! Sizes and pauses the state's compaction, and measures how far it is behind.
 //!
 //! Invariants:
 //! 1. A pause ends at [`PAUSED_FILES`] new files, and the next one begins only after compaction has caught up.
 //! 2. The files that collect during a pause never make RocksDB stall writes.
 
+use std::sync::atomic::Ordering;
+
 use super::RocksStore;
 use super::instance::{RocksInstance, fault};
+use super::options::BASE_LEVEL_FILES;
 use punctual_base::fault::Fault;
 use punctual_store::Family;
 
@@ -13,6 +16,9 @@ use punctual_store::Family;
 const USUAL_FILES: u64 = 19;
 /// A pause ends at this many new files in a column family, because every read must check each of them.
 const PAUSED_FILES: u64 = 16;
+/// `live` is divided into at least this many files, unless they would be smaller than [`SMALL_FILE_BYTES`].
+const LIVE_FILES: u64 = 16;
+const SMALL_FILE_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum CompactionState {
@@ -54,6 +60,27 @@ impl RocksStore {
         Ok(next != Running)
     }
 
+    /// Scales the files and levels of `live` with its size. With the full sizes, a million waiting jobs fit into one
+    /// level, and every compaction of the short-lived rows around them would rewrite them all.
+    pub(super) fn scale_levels(&self, live: &RocksInstance) -> Result<(), Fault> {
+        let family = live.family(Family::Live)?;
+        let size = (live.db()).property_int_value_cf(family, "rocksdb.live-sst-files-size");
+        let size = size.map_err(|e| fault("measure the table files", e))?;
+        let file_bytes = scaled_file_bytes(size.unwrap_or(0), self.memory.file_bytes());
+        if file_bytes == live.file_bytes.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let [file, level] = [1, BASE_LEVEL_FILES].map(|files| (files * file_bytes).to_string());
+        let options = [
+            ("target_file_size_base", file.as_str()),
+            ("max_bytes_for_level_base", level.as_str()),
+        ];
+        let changed = live.db().set_options_cf(family, &options);
+        changed.map_err(|e| fault("resize the table files", e))?;
+        live.file_bytes.store(file_bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
     fn configure(&self, live: &RocksInstance, state: CompactionState) -> Result<(), Fault> {
         let extra_files = match state {
             CompactionState::Running => 0,
@@ -72,6 +99,12 @@ impl RocksStore {
             changed.map_err(|e| fault("pause or resume compaction", e))
         })
     }
+}
+
+/// Rounds down to a power of two, because each change of the options writes a file.
+fn scaled_file_bytes(family_bytes: u64, full_bytes: u64) -> u64 {
+    let wanted = (family_bytes / LIVE_FILES).max(SMALL_FILE_BYTES);
+    full_bytes.min(1 << wanted.ilog2())
 }
 
 fn new_files(live: &RocksInstance) -> u64 {
@@ -97,6 +130,7 @@ mod tests {
     use super::*;
     use crate::RocksResourceLimits;
     use punctual_store::{StateStore, WriteBatch};
+    use std::collections::BTreeMap;
 
     fn opened() -> (tempfile::TempDir, RocksStore) {
         let dir = tempfile::tempdir().unwrap();
@@ -115,6 +149,55 @@ mod tests {
         let live = store.live();
         live.db().wait_for_compact(&Default::default()).unwrap();
         new_files(&live)
+    }
+
+    /// Flushes, waits for compaction, and returns the names and sizes of the files of `live`.
+    fn settled_files(store: &RocksStore) -> BTreeMap<String, usize> {
+        store.flush().unwrap();
+        let live = store.live();
+        live.db().wait_for_compact(&Default::default()).unwrap();
+        let files = live.db().live_files().unwrap().into_iter();
+        let files = files.filter(|file| file.column_family_name == Family::Live.name());
+        files.map(|file| (file.name, file.size)).collect()
+    }
+
+    #[test]
+    fn writes_around_a_backlog_do_not_rewrite_it() {
+        let (_dir, store) = opened();
+        let (mut batch, mut random) = (WriteBatch::default(), 1_u64);
+        let mut incompressible = || {
+            random ^= random << 13;
+            random ^= random >> 7;
+            random ^= random << 17;
+            random.to_le_bytes()
+        };
+        for key in 0..24 {
+            let row: Vec<u8> = (0..1 << 17).flat_map(|_| incompressible()).collect();
+            batch.put(Family::Live, vec![b'm', key], row);
+        }
+        store.write(batch).unwrap();
+        let backlog = settled_files(&store);
+        let mut files = BTreeMap::new();
+        for round in 0..8 {
+            let mut batch = WriteBatch::default();
+            for key in [b'a', b'z'] {
+                batch.put(Family::Live, vec![key], vec![round]);
+            }
+            store.write(batch).unwrap();
+            files = settled_files(&store);
+        }
+        files.retain(|name, _| !backlog.contains_key(name));
+        let rewritten: usize = files.values().sum();
+        assert!(rewritten < 1 << 20, "{files:?}");
+        assert_eq!(new_files(&store.live()), 0, "the writes were compacted");
+    }
+
+    #[test]
+    fn files_grow_with_the_data_up_to_the_size_that_the_disk_allows() {
+        let mib = |size: u64, full: u64| scaled_file_bytes(size << 20, full << 20) >> 20;
+        let sizes = [0, 127, 128, 1_023, 1_024, 100_000];
+        assert_eq!(sizes.map(|size| mib(size, 64)), [4, 4, 8, 32, 64, 64]);
+        assert_eq!(sizes.map(|size| mib(size, 2)), [2; 6]);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use rocksdb::{
@@ -46,6 +47,8 @@ pub(super) struct RocksInstance {
     directory: Arc<Directory>,
     sequence_at_open: u64,
     pub(super) compaction: Mutex<CompactionState>,
+    /// The current size of new table files in `live`.
+    pub(super) file_bytes: AtomicU64,
 }
 
 impl RocksInstance {
@@ -73,7 +76,7 @@ impl RocksInstance {
         let settings = options::instance(memory);
         let db = Db::open_cf_descriptors(&settings, path, options::families(memory))
             .map_err(|e| fault(format!("open {}", path.display()), e))?;
-        Self::checked(db, directory)
+        Self::checked(db, directory, memory)
     }
 
     /// Opens the instance in `directory` without changing a file of it.
@@ -87,15 +90,20 @@ impl RocksInstance {
         let families = options::families(memory);
         let db = tracked(|| Db::open_cf_descriptors_read_only(&settings, path, families, false))
             .map_err(|e| fault(format!("open {}", path.display()), e))?;
-        Self::checked(db, directory)
+        Self::checked(db, directory, memory)
     }
 
-    fn checked(db: Db, directory: Arc<Directory>) -> Result<Self, Fault> {
+    fn checked(
+        db: Db,
+        directory: Arc<Directory>,
+        memory: &RocksResourceLimits,
+    ) -> Result<Self, Fault> {
         check_marker(&db)?;
         let read = options::read();
         Ok(Self {
             sequence_at_open: db.latest_sequence_number(),
             compaction: Mutex::default(),
+            file_bytes: memory.file_bytes().into(),
             db,
             read,
             directory,

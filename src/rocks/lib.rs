@@ -195,7 +195,13 @@ impl StateStore for RocksStore {
     }
 
     fn flush(&self) -> Result<(), Fault> {
-        self.live().flush()
+        let live = self.live();
+        live.flush()?;
+        // The data is safe, and the next flush tries again.
+        if let Err(fault) = self.scale_levels(&live) {
+            tracing::warn!(%fault, "cannot adjust the store's compaction to its size");
+        }
+        Ok(())
     }
 
     fn snapshot(&self) -> Arc<dyn View> {

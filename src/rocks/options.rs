@@ -16,6 +16,8 @@ use punctual_store::{Family, KeyRange};
 const MIB: usize = 1 << 20;
 /// A table file size at or below this indicates a tiny disk, of at most 1 GiB.
 const TINY_FILE_BYTES: usize = 8 * MIB;
+/// The size of the first level below the flushed files, in table files.
+pub(super) const BASE_LEVEL_FILES: u64 = 4;
 /// Minimum size of a shard of the block cache. A shard must hold the largest block even after the cache has shrunk, or
 /// every lookup near a large payload would read and decompress that payload again.
 const SHARD_BYTES: usize = 8 * MIB;
@@ -94,6 +96,10 @@ impl RocksResourceLimits {
     pub const fn with_late_stalls(mut self, stalls_late: bool) -> Self {
         self.stalls_late = stalls_late;
         self
+    }
+
+    pub(super) const fn file_bytes(&self) -> u64 {
+        self.file_bytes as u64
     }
 
     /// The numbers of new files at which RocksDB slows writes down, and stops them. The lower ones are its defaults.
@@ -190,7 +196,7 @@ const fn access_pattern(family: Family) -> AccessPattern {
 pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
     options.set_write_buffer_size(file_bytes);
     options.set_target_file_size_base(file_bytes as u64);
-    options.set_max_bytes_for_level_base(4 * file_bytes as u64);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_FILES * file_bytes as u64);
     options.set_max_compaction_bytes((RocksResourceLimits::COMPACTION_FILES * file_bytes) as u64);
 }
 
