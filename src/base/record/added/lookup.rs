@@ -5,8 +5,13 @@ use super::{Added, FIRST_LEVEL};
 /// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
 #[inline]
 fn of<'a>(rows: &'a [Added], to: &'a str, variant: &'a str) -> impl Iterator<Item = &'a Added> {
+    // A struct's `variant` is empty. `==` would pass its dangling pointer to memcmp, which is then slow with AVX-512.
+    let is_variant = move |name: &str| match variant.is_empty() {
+        true => name.is_empty(),
+        false => name == variant,
+    };
     rows.iter()
-        .filter(move |row| row.to == to && row.variant == variant)
+        .filter(move |row| row.to == to && is_variant(row.variant))
 }
 
 /// The data version (feature level) needed to read the first `count` fields of a struct or variant.
