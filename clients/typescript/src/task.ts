@@ -273,7 +273,9 @@ export class Task<Args = void, Result = unknown> {
     }
     const submission = submissionOf(this.name, undefined, options);
     const { uniqueByArgs } = options;
-    const [onConflict, debounce] = [onConflictOf(options), given && debounceOf(options)];
+    // A bulk task's own `maxWait` is how long its worker collects jobs.
+    const debounce = given && debounceOf({ ...options, maxWait: given.maxWait });
+    const onConflict = onConflictOf(options);
     const needsSameTask = options.onConflict === undefined && !debounce;
     const finish = (parts: Split, acceptJson: boolean, areTyped = values === "typed", keyed?: Split): Call => {
       if (uniqueByArgs)

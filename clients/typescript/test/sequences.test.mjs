@@ -197,6 +197,16 @@ test("the fake debounces up to the longest wait", async (t) => {
   assert.deepEqual(fake.jobs.map(({ state, dueAt }) => [state, +dueAt]), [["cancelled", 3_601_000], ["succeeded", 3_601_000], ["ready", 3_603_000]]);
 });
 
+test("a bulk task's maxWait does not apply to enqueue", async (t) => {
+  t.mock.timers.enable({ apis: ["Date"], now: 1_000 });
+  const app = new App();
+  const [task, fake] = [app.bulkTask("t", { maxWait: "2s" }, () => {}), mockApp(app)];
+  await task.enqueue({}, { delay: "1m" });
+  await task.enqueue({}, { uniqueKey: "v", delay: "2h", keepLatest: true });
+  await task.enqueue({}, DEBOUNCED);
+  assert.deepEqual(fake.jobs.map(({ dueAt }) => +dueAt), [61_000, 7_201_000, 3_601_000]);
+});
+
 test("a server runs a sequence in order, holds it, and debounces", async (t) => {
   const app = new App({ client: new Client({ server: (await startNode(t)).url, timeout: PATIENCE_MS }) });
   const [{ apply, ran, failing }, task] = [accounts(app, 3), app.task("t", { queue: "unserved" })];
