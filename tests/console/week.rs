@@ -323,3 +323,26 @@ fn the_cli_counts_from_the_manual_clock_and_shows_every_field_error() {
     let error = site.cli("channel put mail --type email --url smtps://mail.example.com");
     assert!(error.contains("from:") && error.contains("to:"), "{error}");
 }
+
+#[test]
+fn a_hold_can_be_discarded_after_retention_has_removed_its_dead_letter() {
+    let site = Site::over(tempfile::tempdir().expect("a directory"));
+    for id in ["first", "second"] {
+        let job = json!({
+            "execution_id": id, "kind": "k", "queue": "q", "retry": {"max_attempts": 1}, "sequence": {"key": "s"},
+        });
+        site.api("POST", "tenants/default/executions", &job);
+    }
+    site.work("q", "fail");
+    site.advance("100d");
+    let holder = "/v1/tenants/default/executions/first";
+    site.until(|| site.browser.get(holder).status == 404);
+    let list = "/t/default/executions?sequence=s";
+    for page in [list, "/t/default/executions/second"] {
+        let present = ["The sequence is held", "Discard it"];
+        site.browser.shows(page, &present, &["Replay it"]);
+    }
+    let discard = "/do/deleteExecution?tenant=default&execution=first";
+    site.browser.submits(discard, &[("idempotency-key", "k")]);
+    site.browser.shows(list, &["second"], &["is held"]);
+}

@@ -4,6 +4,7 @@ use punctual_wire::v1::Execution;
 use punctual_wire::{ExecutionState, ExplainedGate, Explanation, Page};
 
 use super::of_tenant;
+use crate::formatting::encoded;
 use crate::layout::Button;
 use crate::visitor::RequestContext;
 
@@ -16,7 +17,8 @@ pub(super) fn awaited_turn(explained: &Explanation) -> Option<&ExplainedGate> {
 pub(super) struct HeldSequence {
     pub(super) tenant: String,
     pub(super) dead_letter: String,
-    pub(super) replay: Button,
+    /// `None` once retention has removed the dead letter.
+    pub(super) replay: Option<Button>,
     pub(super) discard: Button,
 }
 
@@ -26,19 +28,26 @@ impl HeldSequence {
         let path = of_tenant(tenant, "executions");
         let query = [("sequence", key), ("page_size", "1")];
         let page: Page<Execution> = visitor.try_get(&path, &query).await?;
-        let first = page.items.into_iter().next();
-        let first = first.filter(|it| it.state == ExecutionState::DeadLettered)?;
-        let named = [
-            ("tenant", tenant),
-            ("execution", first.execution_id.as_str()),
-        ];
+        let first = page.items.into_iter().next()?;
+        let is_kept = first.state == ExecutionState::DeadLettered;
+        let dead_letter = match first.state {
+            ExecutionState::DeadLettered => first.execution_id,
+            // Only a removed dead letter can block the first job of the list.
+            ExecutionState::Waiting => {
+                let explain = format!("{path}/{}:explain", encoded(&first.execution_id));
+                let explained: Explanation = visitor.try_get(&explain, &[]).await?;
+                awaited_turn(&explained)?.blockers.first()?.clone()
+            }
+            _ => return None,
+        };
+        let named = [("tenant", tenant), ("execution", dead_letter.as_str())];
         Some(Self {
             tenant: tenant.to_owned(),
-            replay: visitor.button("replayExecution", &named).named("Replay it"),
+            replay: is_kept.then(|| visitor.button("replayExecution", &named).named("Replay it")),
             discard: visitor
                 .button("deleteExecution", &named)
                 .named("Discard it"),
-            dead_letter: first.execution_id,
+            dead_letter,
         })
     }
 }

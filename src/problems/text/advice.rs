@@ -301,8 +301,8 @@ impl Advice<'_> {
                 )),
             N::DiscardHolders(ids) => self
                 .say(match ids.len() {
-                    1 => "retention has removed the following job, so it cannot be replayed; to continue without it, ",
-                    _ => "retention has removed the following jobs, so they cannot be replayed; to continue without them, ",
+                    1 => "retention has removed the dead letter, so it cannot be replayed; to continue without it, ",
+                    _ => "retention has removed the dead letters, so they cannot be replayed; to continue without them, ",
                 })
                 .run(&format!(
                     "execution discard {}",
