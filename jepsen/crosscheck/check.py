@@ -1,4 +1,4 @@
-"""Compares the chaos tool's verdicts on linearizability with those of the Z3 solver.
+"""Compares the chaos tool's verdicts on linearizability with those of Porcupine.
 
 It reads the export for Knossos, and shares no code with the tool. It checks each run as it was recorded, and then with
 planted faults.
@@ -19,11 +19,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import edn_format
-import z3
 
-TIMEOUT_MS = 120_000
 #: A line of history.jsonl.
 Line = dict[str, Any]
+
+
+class Checkers(NamedTuple):
+    """The paths of the two programs."""
+
+    chaos: str
+    porcupine: str
 
 
 class Operation(NamedTuple):
@@ -57,37 +62,13 @@ def operations(path: Path) -> list[Operation]:
     return found
 
 
-def is_linearizable(history: list[Operation]) -> bool:
-    """Asks Z3 for one instant within each operation, such that every read returns the latest write before it."""
-    solver = z3.SolverFor("QF_IDL")
-    solver.set(timeout=TIMEOUT_MS)
-    # The register starts empty. Each entry has an instant, whether the operation took effect, and a value.
-    writes = [(z3.IntVal(-1), z3.BoolVal(val=True), None)]
-    reads = []
-    # Between two events, there are enough instants for every operation.
-    scale = len(history) + 1
-    for start, end, f, value in history:
-        at = z3.Int(f"at{start}")
-        happened = z3.Bool(f"happened{start}")
-        solver.add(at > start * scale)
-        if end is not None:
-            solver.add(happened, at < end * scale)
-        if f != "write":
-            reads.append((at, happened, value[0] if f == "cas" else value))
-        if f != "read":
-            writes.append((at, happened, value[1] if f == "cas" else value))
-    for at, happened, value in reads:
-        sources = []
-        for written_at, was_written, written in writes:
-            if written == value and written_at is not at:
-                others = [(when, did) for when, did, _ in writes if when is not written_at and when is not at]
-                none_between = [z3.Or(z3.Not(did), when < written_at, when > at) for when, did in others]
-                sources.append(z3.And(was_written, written_at < at, *none_between))
-        solver.add(z3.Implies(happened, z3.Or(sources)))
-    result = solver.check()
-    if result == z3.unknown:
-        sys.exit(f"error: Z3 gave up ({solver.reason_unknown()}); record a shorter run")
-    return bool(result == z3.sat)
+def is_linearizable(porcupine: str, history: list[Operation]) -> bool:
+    # An EDN vector is not a list.
+    text = json.dumps(history, default=list)
+    verdict = subprocess.run([porcupine], input=text, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+    if verdict == "Unknown":
+        sys.exit("error: Porcupine gave up; record a shorter run")
+    return verdict == "Ok"
 
 
 def completed(lines: list[Line], *names: str) -> list[Line]:
@@ -126,27 +107,27 @@ FAULTS = {
 }
 
 
-def compare(chaos: str, run: Path, lines: list[Line]) -> bool:
+def compare(checkers: Checkers, run: Path, lines: list[Line]) -> bool:
     """Checks a history with both checkers, and returns their common verdict. Exits if they differ."""
     (run / "history.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
     shutil.rmtree(run / "edn", ignore_errors=True)
-    report = subprocess.run([chaos, "check", str(run)], capture_output=True, text=True, check=False)
+    report = subprocess.run([checkers.chaos, "check", str(run)], capture_output=True, text=True, check=False)
     ours = re.search(r"^(valid|invalid) +K1 ", report.stdout, re.MULTILINE)
     if not ours:
         sys.exit(f"error: the chaos tool has no verdict on linearizability for {run}:\n{report.stdout}{report.stderr}")
-    theirs = all(is_linearizable(operations(path)) for path in run.glob("edn/knossos-*.edn"))
+    theirs = all(is_linearizable(checkers.porcupine, operations(path)) for path in run.glob("edn/knossos-*.edn"))
     if theirs != (ours[1] == "valid"):
-        sys.exit(f"error: the chaos tool finds {run} {ours[1]}, and Z3 disagrees")
+        sys.exit(f"error: the chaos tool finds {run} {ours[1]}, and Porcupine disagrees")
     return theirs
 
 
-def check(chaos: str, recorded: Path, tries: int, dice: random.Random) -> None:
+def check(checkers: Checkers, recorded: Path, tries: int, dice: random.Random) -> None:
     # The copy is kept after a failure, because it has the history that shows the disagreement.
     run = Path(tempfile.mkdtemp(prefix="crosscheck-"))
     (run / "truth").mkdir()
     texts = (recorded / "history.jsonl").read_text().splitlines()
     lines = [json.loads(text) for text in texts]
-    if not compare(chaos, run, lines):
+    if not compare(checkers, run, lines):
         sys.exit(f"error: both checkers find that {recorded} is not linearizable")
     counts = [len(operations(run / "edn" / name)) for name in ("history.edn", "elle.edn")]
     print(f"{recorded}: both accept {counts[1]} operations on registers, out of {counts[0]}")
@@ -159,7 +140,7 @@ def check(chaos: str, recorded: Path, tries: int, dice: random.Random) -> None:
             key = dice.choice(keys)
             one = [json.loads(text) for text, line in zip(texts, lines, strict=True) if belongs(line, key)]
             plant(one, dice)
-            rejected += not compare(chaos, run, one)
+            rejected += not compare(checkers, run, one)
         # A planted fault can be legal, for example a stale read that overlaps the newer write.
         print(f"  {name}: both reject {rejected} histories, and both accept {tries - rejected}")
         if not rejected:
@@ -175,13 +156,14 @@ def main() -> None:
     parser = argparse.ArgumentParser("scripts/checks/crosscheck", description=__doc__)
     parser.add_argument("runs", nargs="+", type=Path, metavar="DIR", help="a run with the workload register")
     parser.add_argument("--chaos", required=True, help="the chaos tool's binary")
+    parser.add_argument("--porcupine", required=True, help="the binary of the folder porcupine")
     parser.add_argument("--tries", type=int, default=10, help="histories for each kind of planted fault (default: 10)")
     parser.add_argument("--seed", type=int, default=1, help="decides where the faults are planted (default: 1)")
     options = parser.parse_args()
     for run in options.runs:
         if not any(run.glob("edn/knossos-*.edn")):
             parser.error(f"{run} has no history of registers; record one with scripts/chaos --workload register --out DIR")
-        check(options.chaos, run, options.tries, random.Random(options.seed))
+        check(Checkers(options.chaos, options.porcupine), run, options.tries, random.Random(options.seed))
 
 
 if __name__ == "__main__":
