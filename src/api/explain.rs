@@ -15,7 +15,7 @@ mod schedule;
 mod sequence;
 mod workers;
 
-pub use execution::{brief, explain_execution};
+pub use execution::{brief, explain_execution, waiting_for};
 pub use queue::explain_queue;
 pub use schedule::explain_schedule;
 

@@ -28,7 +28,7 @@ use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{JobSelector, ListReader};
-use punctual_validate::convert::execution::{as_created, cancelled_out};
+use punctual_validate::convert::execution::{as_created, cancelled_out, is_as_created};
 use punctual_validate::convert::filters::state_filter;
 use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{self as wire, v1};
@@ -270,18 +270,23 @@ fn created_reply(
     // A new entry has just brought the replicated clock up to date.
     let now = done.is_replayed.then(|| api.leader.now());
     let reader = api.replica.read();
-    let found = reader.execution(tenant_no(&reader, tenant)?, id)?;
-    let Some(found) = found.filter(|it| call.rights.allows_work_in(&reader, it.execution().queue))
-    else {
+    let number = tenant_no(&reader, tenant)?;
+    let row = match reader.open_execution(number, id)? {
+        Some(row) if is_as_created(&row, done.index) => Some(row),
+        _ => reader
+            .execution(number, id)?
+            .map(|found| Arc::new(as_created(found, done.index).execution().clone())),
+    };
+    let Some(row) = row.filter(|row| call.rights.allows_work_in(&reader, row.queue)) else {
         return Ok(None);
     };
-    let found = as_created(found, done.index);
     let now = now.map_or(reader.now(), |now| now.max(reader.now()));
     let shown = || {
+        let found = StoredExecution::Open(Box::new((*row).clone()), None);
         let shown = show_execution(&reader, now, tenant, &found, None);
         call.rights.redact_execution(shown)
     };
-    let plain = plain_jobs::new_execution(&reader, now, tenant, &found);
+    let plain = plain_jobs::new_execution(&reader, now, tenant, &row);
     let reply = match plain.map_err(|error| serialisation_error(&error))? {
         Some(body) => {
             #[cfg(test)]
@@ -294,7 +299,7 @@ fn created_reply(
             json_writer::reply(201, &shown, EXECUTION_BYTES)?
         }
     };
-    Ok(Some(reply.etag(found.execution().revision)))
+    Ok(Some(reply.etag(row.revision)))
 }
 
 /// The execution to show in the response to a write. If it has since been deleted, only its id and tenant are shown, so

@@ -10,7 +10,7 @@ use serde_json::Result;
 use serde_json::value::RawValue;
 
 use crate::json_writer::{self, EXECUTION_BYTES, LEASE_BYTES, RESULT_BYTES};
-use punctual_api::explain::brief;
+use punctual_api::explain::waiting_for;
 use punctual_api::leases::accepts_logs;
 use punctual_base::command_job::USER_LABEL;
 use punctual_base::ids::TenantId;
@@ -22,7 +22,6 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 use punctual_state::memory::MemoryState;
-use punctual_state::reader::StoredExecution;
 use punctual_validate::convert::payload::{has_types, payload_out, types_out};
 use punctual_validate::convert::{command_job, policy, trace};
 use punctual_wire::{Instant, Json};
@@ -127,11 +126,8 @@ pub(crate) fn new_execution(
     memory: &MemoryState,
     now: Timestamp,
     tenant: &TenantId,
-    found: &StoredExecution,
+    row: &Execution,
 ) -> Result<Option<Vec<u8>>> {
-    let StoredExecution::Open(row, None) = found else {
-        return Ok(None);
-    };
     let queue = memory.queue_name(row.queue);
     let Some(queue) = queue.filter(|_| is_plain_and_new(row)) else {
         return Ok(None);
@@ -153,7 +149,7 @@ pub(crate) fn new_execution(
     out.trace(row.traceparent.as_deref())?;
     out.put(r#","state":"#, &row.state)?;
     out.time(r#","state_since":"#, row.state_since);
-    out.put(r#","waiting_for":"#, &brief(memory, now, found))?;
+    out.put(r#","waiting_for":"#, &waiting_for(memory, now, row))?;
     out.time(r#","nominal_at":null,"due_at":"#, row.due_at);
     out.time(r#","created_at":"#, row.created_at);
     out.raw(r#","started_at":null,"finished_at":null,"lateness_ms":null"#);

@@ -19,6 +19,8 @@ use punctual_model::circuit_breaker::{Brake, BrakeScope};
 use punctual_model::command::admin::PauseScope;
 use punctual_model::execution::Execution;
 use punctual_model::policy::{PauseInfo, RateLimit};
+use punctual_model::queue::Queue;
+use punctual_model::tenant::Tenant;
 use punctual_model::throttle::Throttle;
 
 /// The job, queue or tenant to check pauses and limits for. Conditions on unset fields are skipped.
@@ -40,6 +42,14 @@ impl<'a> GrantSubject<'a> {
             kind: Some(&execution.template.kind),
             key: execution.template.concurrency_key.as_deref(),
         }
+    }
+
+    /// Looks up the rows that most conditions read.
+    fn rows(self, state: &MemoryState) -> (Option<&Queue>, Option<&Tenant>) {
+        (
+            self.queue.and_then(|no| state.queues.get(&no)),
+            self.tenant.and_then(|no| state.tenants.get(&no)),
+        )
     }
 
     /// Whether this is the queue of alerts as a whole, or the delivery of one alert.
@@ -331,7 +341,7 @@ impl GrantCondition {
         subject: GrantSubject<'_>,
         under_way: u64,
     ) -> Option<BlockReason<'a>> {
-        self.check_setting(state, now, subject, under_way)
+        self.check_setting(state, subject.rows(state), now, subject, under_way)
             .filter(|_| !self.is_waived(state, subject))
     }
 
@@ -344,36 +354,35 @@ impl GrantCondition {
     fn check_setting<'a>(
         self,
         state: &'a MemoryState,
+        (queue, tenant): (Option<&'a Queue>, Option<&'a Tenant>),
         now: Timestamp,
         subject: GrantSubject<'_>,
         under_way: u64,
     ) -> Option<BlockReason<'a>> {
-        let queue = || state.queues.get(&subject.queue?);
-        let tenant = || state.tenants.get(&subject.tenant?);
         // Avoid copying the key's name in the common case that no key has a limit.
         let limited = subject.key.filter(|_| !state.keys.is_empty());
         let key = || state.keys.get(&(subject.tenant?, limited?.to_owned()));
         let full = |limit| self.full(state, subject, limit, None, under_way);
         match self {
             Self::ClusterPause => paused(state.cluster.paused.as_ref(), now),
-            Self::TenantPause => tenant_paused(state, subject, now),
-            Self::QueuePause => paused(queue()?.paused.as_ref(), now),
+            Self::TenantPause => tenant_paused(state, tenant?, subject, now),
+            Self::QueuePause => paused(queue?.paused.as_ref(), now),
             Self::KindPause => paused(state.cluster.paused_kinds.get(subject.kind?), now),
             Self::KeyPause => paused(key()?.paused.as_deref(), now),
             Self::QueueAccess => {
-                let allowed = queue()?.spec.allowed_tenants.as_ref()?;
+                let allowed = queue?.spec.allowed_tenants.as_ref()?;
                 subject.tenant?;
-                let is_open = tenant().is_some_and(|row| allowed.contains(&row.id));
+                let is_open = tenant.is_some_and(|row| allowed.contains(&row.id));
                 (!is_open).then_some(BlockReason::Closed)
             }
             Self::KeyLimit => full(key()?.max_leased?.into()),
             Self::QueueKeyLimit => {
                 subject.key?;
-                let limit = queue()?.spec.max_leased_per_key?;
+                let limit = queue?.spec.max_leased_per_key?;
                 full(limit.into()).filter(|_| key().is_none_or(|row| row.max_leased.is_none()))
             }
-            Self::QueueLimit => full(queue()?.spec.max_leased?),
-            Self::TenantLimit => full(tenant()?.spec.max_leased?),
+            Self::QueueLimit => full(queue?.spec.max_leased?),
+            Self::TenantLimit => full(tenant?.spec.max_leased?),
             Self::QueueKeyRate => {
                 key_rates::blocked_until(state, now, subject, under_way).map(BlockReason::Until)
             }
@@ -398,11 +407,11 @@ impl GrantCondition {
                 taken.err().map(BlockReason::Until)
             }
             Self::QueueRate => {
-                let row = queue()?;
+                let row = queue?;
                 rate_limited(row.spec.rate?, row.rate_tat_ns, under_way, now)
             }
             Self::TenantRate => {
-                let row = tenant()?;
+                let row = tenant?;
                 rate_limited(row.spec.rate?, row.rate_tat_ns, under_way, now)
             }
             Self::KeyRate => {
@@ -423,8 +432,9 @@ pub fn first_blocking<'a>(
     subject: GrantSubject<'_>,
     under_way: u64,
 ) -> Option<(GrantCondition, BlockReason<'a>)> {
+    let rows = subject.rows(state);
     for condition in conditions {
-        if let Some(reason) = condition.check_setting(state, now, subject, under_way)
+        if let Some(reason) = condition.check_setting(state, rows, now, subject, under_way)
             && !condition.is_waived(state, subject)
         {
             return Some((*condition, reason));
@@ -436,11 +446,11 @@ pub fn first_blocking<'a>(
 /// Checks whether a tenant's pause blocks the job. Notifications to channels are exempt, so that an alarm can report a
 /// forgotten pause, unless the tenant is paused because it is being deleted.
 fn tenant_paused<'a>(
-    state: &'a MemoryState,
+    state: &MemoryState,
+    tenant: &'a Tenant,
     subject: GrantSubject<'_>,
     now: Timestamp,
 ) -> Option<BlockReason<'a>> {
-    let tenant = state.tenants.get(&subject.tenant?)?;
     let reason = paused(tenant.paused.as_ref(), now)?;
     let is_exempt = subject
         .kind

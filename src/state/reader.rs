@@ -11,6 +11,7 @@ mod upcoming;
 pub use batches_and_chains::ParentResult;
 
 use std::ops::{ControlFlow, Deref};
+use std::sync::Arc;
 
 use crate::apply::{idempotency_buckets, idempotency_expires_at};
 use crate::history;
@@ -163,6 +164,20 @@ impl<'a> StateReader<'a> {
         let row: Option<CalendarUse> =
             read(self.store, Family::Meta, &keys::calendar_use(tenant, name))?;
         Ok(row.unwrap_or_default().schedules)
+    }
+
+    /// Reads an open execution without its lease. A row that was just written is not copied.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn open_execution(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+    ) -> Result<Option<Arc<Execution>>, Fault> {
+        let key = keys::inline::execution(tenant, id);
+        let row = self.store.row(Family::Live, &key)?;
+        row.map(|row| row.share()).transpose()
     }
 
     /// Reads an open or finished execution.

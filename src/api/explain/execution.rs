@@ -321,32 +321,37 @@ pub fn explain_execution(
 /// A short reason why an execution waits, for lists. Returns `None` if it is running or finished. Any node can compute
 /// this, because it does not check which workers are connected.
 pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> Option<String> {
-    let StoredExecution::Open(execution, None) = found else {
-        return None;
-    };
+    match found {
+        StoredExecution::Open(execution, None) => Some(waiting_for(memory, now, execution)),
+        _ => None,
+    }
+}
+
+/// [`brief`] for an open execution that has no lease.
+pub fn waiting_for(memory: &MemoryState, now: Timestamp, execution: &Execution) -> String {
     if let Some(first) = execution.awaited.as_ref().and_then(|a| a.blocker()) {
-        return Some(format!("execution {first}"));
+        return format!("execution {first}");
     }
     if execution.waits_in_sequence() {
-        return Some("its turn in its sequence".to_owned());
+        return "its turn in its sequence".to_owned();
     }
     if execution.buffered {
-        return Some("the execution before it".to_owned());
+        return "the execution before it".to_owned();
     }
     if execution.is_host_run() && execution.started_at.is_some() {
-        return Some("its hosts".to_owned());
+        return "its hosts".to_owned();
     }
     match execution.state {
-        ExecutionState::Waiting => return Some("its time".to_owned()),
-        ExecutionState::BackingOff => return Some("its next attempt".to_owned()),
+        ExecutionState::Waiting => return "its time".to_owned(),
+        ExecutionState::BackingOff => return "its next attempt".to_owned(),
         _ => {}
     }
     let subject = GrantSubject::of(execution);
     let Some((condition, _)) = first_blocking(GrantCondition::ALL, memory, now, subject, 0) else {
-        return Some("a worker".to_owned());
+        return "a worker".to_owned();
     };
     let what = object_name(memory, condition, subject);
-    Some(match condition {
+    match condition {
         GrantCondition::ClusterPause
         | GrantCondition::TenantPause
         | GrantCondition::QueuePause
@@ -375,5 +380,5 @@ pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> O
         | GrantCondition::QueueKeyRate => {
             format!("{what} (rate)")
         }
-    })
+    }
 }

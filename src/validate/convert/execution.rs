@@ -229,11 +229,20 @@ pub struct ExecutionDetails<'a> {
     pub waiting_for: Option<String>,
 }
 
+fn is_new(row: &Execution) -> bool {
+    row.state_since == row.created_at && row.attempts.is_empty() && !row.state.is_final()
+}
+
+/// Whether [`as_created`] would leave this row unchanged.
+#[must_use]
+pub fn is_as_created(row: &Execution, index: u64) -> bool {
+    row.revision < Revision::new(index + 1, 0) && is_new(row)
+}
+
 /// Resets an execution to its state when the log entry at `index` created it. A repeated request then gets the original
 /// response, although responses are not stored. Later changes of the due time or queue are not undone.
 #[must_use]
 pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
-    let is_new = |row: &Execution| row.state_since == row.created_at && row.attempts.is_empty();
     let mut row = match found {
         StoredExecution::Open(row, _) => row,
         StoredExecution::Final(done) => Box::new(done.execution),
@@ -241,7 +250,7 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
     if row.revision >= Revision::new(index + 1, 0) {
         row.revision = Revision::new(index, 0);
     }
-    if !is_new(&row) || row.state.is_final() {
+    if !is_new(&row) {
         // Only a replay can start at the front with a position above zero.
         if let Some(place) = &mut row.sequence {
             place.is_waiting |= place.position > 0 && row.replay_of.is_none();
