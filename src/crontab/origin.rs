@@ -86,6 +86,9 @@ pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
     let mut left: Vec<&Known> = known.iter().collect();
     let mut named = vec![false; jobs.len()];
     for (job, named) in jobs.iter_mut().zip(&mut named) {
+        if job.given_name.is_none() {
+            continue;
+        }
         let has_name = |k: &&Known| Some(&k.schedule_id) == job.given_name.as_ref();
         if let Some(at) = left.iter().position(has_name) {
             job.schedule_id.clone_from(&left.remove(at).schedule_id);
@@ -108,10 +111,10 @@ pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
             continue;
         };
         let open = jobs.iter().zip(&named).filter(|(_, named)| !**named);
-        let rivals = open.filter(|(j, _)| j.work() == work).count();
+        let rivals = open.filter(|(j, _)| j.work() == work);
         let mut candidates = left.iter().enumerate().filter(|(_, k)| k.work() == work);
         let only = candidates.next().filter(|_| candidates.next().is_none());
-        let found = only.map(|(i, _)| i).filter(|_| rivals == 1);
+        let found = only.map(|(i, _)| i).filter(|_| rivals.count() == 1);
         if let (Some(i), Some(job), Some(named)) = (found, jobs.get_mut(at), named.get_mut(at))
             && !*named
         {

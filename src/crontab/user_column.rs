@@ -3,6 +3,9 @@
 //!
 //! Invariant: this machine's user accounts are never consulted, because the file may come from another machine.
 
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
 use super::UserColumn;
 use super::fields::looks_like_field;
 use super::line::split_word;
@@ -114,9 +117,11 @@ fn listed(list: &str, word: &str) -> bool {
 
 /// Whether `word` is a script, or one of `PROGRAMS` with an optional version suffix.
 fn is_program(word: &str) -> bool {
+    static KNOWN: LazyLock<BTreeSet<&str>> =
+        LazyLock::new(|| PROGRAMS.split_ascii_whitespace().collect());
     let name = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     let ending = word.rsplit_once('.').map_or("", |(_, ending)| ending);
-    listed(PROGRAMS, word) || listed(PROGRAMS, name) || listed("bash js php pl py rb sh", ending)
+    KNOWN.contains(word) || KNOWN.contains(name) || listed("bash js php pl py rb sh", ending)
 }
 
 /// The role of the first word after the time fields.
