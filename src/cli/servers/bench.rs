@@ -9,7 +9,8 @@ use clap::{Args, value_parser};
 use futures::future::try_join_all;
 use serde::Serialize;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use crate::display::progress::Progress;
@@ -117,6 +118,8 @@ async fn measure(
 ) -> Result<Vec<BenchStepResult>, Failure> {
     let item =
         json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
+    // Serialise it once, so that the client leaves more CPU time to a server on the same machine.
+    let item = to_raw_value(&item).map_err(|error| Failure::other(error.to_string()))?;
     let mut all = Vec::new();
     for (name, size, submits) in [
         ("submit, 1 per request", 1, true),
@@ -153,7 +156,7 @@ async fn measure(
 }
 
 impl BenchStep<'_> {
-    async fn submit(&self, item: &Value) -> Result<(), Failure> {
+    async fn submit(&self, item: &RawValue) -> Result<(), Failure> {
         while self.begun.get() < self.count {
             let size = self.size.min(self.count - self.begun.get());
             self.begun.set(self.begun.get() + size);
