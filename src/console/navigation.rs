@@ -63,13 +63,14 @@ const MENU: &[(&str, &[MenuEntry])] = &[
         ],
     ),
 ];
-/// The pages that fold away while they are empty, each with the id of the API route that lists its content.
-const FOLDING: [(&str, &str); 5] = [
-    ("batches", "listBatches"),
-    ("dead-letters", "listDeadLetters"),
-    ("operations", "listOperations"),
-    ("plans", "listPlans"),
-    ("drift", "listDrift"),
+/// The pages that fold away while they are unused, each with the path and the id of the API route that lists its objects.
+const FOLDING: [(&str, &str, &str); 5] = [
+    ("batches", "batches", "listBatches"),
+    ("dead-letters", "dead-letters", "listDeadLetters"),
+    ("operations", "operations", "listOperations"),
+    ("plans", "plans", "listPlans"),
+    // Listing drift would compare every managed resource with its manifest, for each page view.
+    ("drift", "resources", "listResources"),
 ];
 /// Maximum number of tenants that are searched for a page's content. With more, the page does not fold away.
 const FOLDING_TENANTS: usize = 3;
@@ -145,14 +146,14 @@ pub(crate) async fn unused_pages(
         "" => tenants.names.clone(),
         _ => vec![tenant.to_owned()],
     };
-    'pages: for (page, call) in FOLDING {
-        let mut paths = vec![format!("/v1/{page}")];
+    'pages: for (page, list, call) in FOLDING {
+        let mut paths = vec![format!("/v1/{list}")];
         if LISTS.contains(&page) {
             let is_allowed = |it: &String| visitor.may_in(call, Some(it.as_str()));
             if shown.len() > FOLDING_TENANTS || !shown.iter().all(is_allowed) {
                 continue;
             }
-            let path = |it: &String| format!("/v1/tenants/{}/{page}", encoded(it));
+            let path = |it: &String| format!("/v1/tenants/{}/{list}", encoded(it));
             paths = shown.iter().map(path).collect();
         } else if !visitor.may(call) {
             continue;

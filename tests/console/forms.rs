@@ -146,6 +146,26 @@ fn a_channel_gets_only_the_fields_of_its_type_and_warns_about_its_address() {
     assert!(tested.contains("but the test failed"), "{tested}");
 }
 
+/// Finding out that no resource has drifted is too slow for a menu.
+#[test]
+fn the_drift_page_unfolds_with_the_first_managed_resource() {
+    let teams = TenantFixture::start();
+    let is_folded = || {
+        let page = teams.admin.get("/").body;
+        let (_, folded) = page.split_once("<summary>More").expect("a folded menu");
+        folded.contains(">Drift</a>")
+    };
+    assert!(is_folded());
+    let manifest =
+        json!({"kind": "Schedule", "name": "billing/job", "spec": {"rule": {"cron": "@daily"}}});
+    let request = json!({"collection": "one", "manifests": [manifest]});
+    let plan = teams.api("POST", "plans", &request);
+    let apply = format!("plans/{}:apply", plan["plan_id"].as_str().expect("an id"));
+    teams.api("POST", &apply, &json!({"plan_hash": plan["plan_hash"]}));
+    assert_eq!(teams.api("GET", "drift", &Value::Null)["items"], json!([]));
+    assert!(!is_folded());
+}
+
 #[test]
 fn a_failed_command_is_shown_as_text_and_unfolds_the_dead_letters() {
     let teams = TenantFixture::start();
