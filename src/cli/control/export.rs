@@ -78,6 +78,17 @@ struct Declared {
 }
 
 impl Declared {
+    /// Describes the first few schedules, and counts the rest.
+    fn notes(all: &[Self], is_skipped: bool) -> impl Iterator<Item = String> {
+        const SHOWN: usize = 20;
+        let rest = all.len().saturating_sub(SHOWN);
+        let more = (rest > 0).then(|| {
+            format!("the same applies to {rest} more; -o json lists them all under \"declared\"")
+        });
+        let shown = all.iter().take(SHOWN);
+        shown.map(move |it| it.note(is_skipped)).chain(more)
+    }
+
     fn of(manifest: &Manifest) -> Option<Self> {
         let is_native = manifest.provider.as_deref().is_none_or(|it| it == NATIVE);
         let is_schedule = is_native && manifest.kind == ResourceKind::Schedule.released();
@@ -207,8 +218,7 @@ impl ExportArgs {
             }
             false => files.iter().for_each(|file| output.line(file)),
         }
-        let of_owners = declared.iter().map(|it| it.note(self.skip_declared));
-        for note in of_owners
+        for note in Declared::notes(&declared, self.skip_declared)
             .chain(settings::warnings(&left_out))
             .chain(keyed_note(keyed.load(Ordering::Relaxed)))
             .chain(feed)
@@ -477,4 +487,22 @@ fn flow(value: &Value) -> String {
         .as_str()
         .filter(is_bare)
         .map_or_else(|| quote(value), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Declared;
+
+    #[test]
+    fn many_declared_schedules_get_few_notes() {
+        let declared = |number| Declared {
+            schedule: format!("default/job-{number}"),
+            owner: "an import".to_owned(),
+        };
+        let all: Vec<_> = (0..5_000).map(declared).collect();
+        assert_eq!(Declared::notes(&all[..20], false).count(), 20);
+        let notes: Vec<_> = Declared::notes(&all, false).collect();
+        assert_eq!(notes.len(), 21);
+        assert!(notes[20].contains("4980 more"), "{}", notes[20]);
+    }
 }
