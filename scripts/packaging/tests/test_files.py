@@ -101,6 +101,12 @@ def test_chaos_runs_wherever_the_server_does(archive: Path) -> None:
     assert chaos and all(version <= server.get(library, []) for library, version in chaos.items()), (chaos, server)
 
 
+def test_the_server_has_full_relro(archive: Path) -> None:
+    """The compiler is told to use partial RELRO, so this depends on a linker flag in .cargo/config.toml."""
+    headers = output("readelf", "--program-headers", "--dynamic", archive / "punctual")
+    assert "GNU_RELRO" in headers and "BIND_NOW" in headers, headers
+
+
 def test_the_configurations_in_the_compose_file_are_valid(archive, tmp_path):
     (tmp_path / "admin-token").write_text(TOKEN)
     text = (archive / "container/compose.yml").read_text().split("\nconfigs:\n")[1]
