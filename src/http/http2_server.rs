@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::{Method, Request};
 use axum::response::Response;
 use futures::FutureExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -23,6 +23,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
 use super::connections::{ActiveRequest, CHUNK_BYTES, Connection};
+use super::self_wake::next_frame;
+use super::timeouts::LINGER_BYTES;
 use super::{HEAD_BYTES, ServerConfig, ServerState, reply, streamed_body, to_response};
 use punctual_api::reply::Reply;
 use punctual_validate::problem::{Code, Error};
@@ -107,11 +109,31 @@ async fn idle_timeout(carrier: &Connection, config: &ServerConfig) {
     }
 }
 
+/// Reads and discards the rest of a rejected request for a while. Some clients, such as httpx, read the response only
+/// after they have sent the whole body, and hang if its stream is reset.
+async fn discard(shared: Arc<ServerState>, mut body: Incoming) {
+    let reading = async {
+        let mut left = LINGER_BYTES;
+        while left > 0
+            && let Some(Ok(frame)) = next_frame(&mut body).await
+        {
+            left = left.saturating_sub(frame.data_ref().map_or(0, |data| data.len()));
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.api.stop_begun() => {}
+        () = tokio::time::sleep(shared.config.linger) => {}
+        () = reading => {}
+    }
+}
+
 async fn respond(
     context: Arc<StreamContext>,
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
-    let (shared, is_head) = (&context.shared, request.method() == Method::HEAD);
+    let (head, mut body) = request.into_parts();
+    let (shared, is_head) = (&context.shared, head.method == Method::HEAD);
     let stream = shared.connections.open_stream(&context.carrier);
     let exchange = ActiveRequest::new(Arc::clone(&stream), Arc::clone(&shared.connections));
     let mut reply = tokio::select! {
@@ -120,8 +142,12 @@ async fn respond(
             let detail = "the request arrived too slowly while other requests were waiting; try again";
             Reply::problem(&Error::new(Code::TooManyRequests, detail), "")
         }
-        reply = reply(shared, &exchange, request) => reply,
+        reply = reply(shared, &exchange, &head, &mut body) => reply,
     };
+    if reply.status >= 400 && !body.is_end_stream() {
+        let task = discard(Arc::clone(shared), body).boxed();
+        let _detached = shared.api.runtime.spawn("http discard", task);
+    }
     // The `Connection` header is valid only in HTTP/1.1. GOAWAY sends the client of an unavailable node elsewhere.
     if reply.status == 503 && reply.header("connection").is_some() {
         context.go_away.notify_one();

@@ -369,7 +369,8 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     let exchange = ActiveRequest::new(connection, Arc::clone(&shared.connections));
-    let mut reply = reply(&shared, &exchange, request).await;
+    let (head, mut body) = request.into_parts();
+    let mut reply = reply(&shared, &exchange, &head, &mut body).await;
     exchange.set_buffered(reply.body.len());
     let pool = shared.api.budget().pool(Part::Connections);
     if pool.used() > pool.size() && reply.header("connection").is_none() {
@@ -385,13 +386,13 @@ async fn respond(
 async fn reply(
     shared: &ServerState,
     exchange: &ActiveRequest,
-    request: Request<Incoming>,
+    head: &Parts,
+    body: &mut Incoming,
 ) -> Reply {
-    let (head, body) = request.into_parts();
     let known = KnownHeaders::of(&head.headers);
     let mut space = [0; 32];
     let id = request_reader::request_id(&shared.api, &known, &mut space);
-    let handled = handle_request(shared, exchange, &head, &known, body, id).await;
+    let handled = handle_request(shared, exchange, head, &known, body, id).await;
     let budget = shared.api.budget();
     match handled.and_then(|reply| exchange.charge_response(budget, &reply).map(|()| reply)) {
         Ok(reply) => reply,
@@ -426,7 +427,7 @@ async fn handle_request(
     exchange: &ActiveRequest,
     head: &Parts,
     known: &KnownHeaders<'_>,
-    mut body: Incoming,
+    body: &mut Incoming,
     id: &str,
 ) -> Result<Reply, Error> {
     let began = shared.api.runtime.clock().wall();
@@ -441,13 +442,12 @@ async fn handle_request(
     let budget = shared.api.budget();
     let bytes = match manner.lists {
         true => LIST_BYTES,
-        false => request_reader::length(&body),
+        false => request_reader::length(body),
     };
     // With a memory limit, the part `bodies` already gives each tenant a share.
     let buffered = share.filter(|_| !budget.is_limited() || manner.lists);
     let _buffer = shared.buffer(buffered, bytes).await?;
-    let body =
-        request_reader::body(exchange, &mut body, shared.config.body, budget, &caller).await?;
+    let body = request_reader::body(exchange, body, shared.config.body, budget, &caller).await?;
     let request = request_reader::request(head, credential, body, id, began)?;
     exchange.work(match manner.waits {
         true => RequestMode::LongPoll,

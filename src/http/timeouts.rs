@@ -26,7 +26,7 @@ use crate::request_reader::parse_error_response;
 /// Maximum number of bytes that are read ahead, past the end of the current request.
 const AHEAD_MAX: usize = 64 * 1024;
 /// Maximum number of bytes of a rejected request that are read and discarded before closing.
-const LINGER_BYTES: usize = 64 << 20;
+pub(super) const LINGER_BYTES: usize = 64 << 20;
 /// A response up to this size is sent as one piece: copying it costs less than the kernel's path for `writev`.
 const JOINED_BYTES: usize = 2_048;
 

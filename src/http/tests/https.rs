@@ -100,6 +100,30 @@ async fn many_requests_go_over_one_connection_of_http2() {
     assert!(futures::poll!(waiting.as_mut()).is_pending());
 }
 
+/// Some clients read no response until they have sent the whole body.
+#[tokio::test]
+async fn a_client_can_finish_sending_a_rejected_body_over_http2() {
+    static PIECE: [u8; 1 << 16] = [b' '; 1 << 16];
+    let node = TestNode::leading();
+    let secured = secured(&node, ServerConfig::default()).await;
+    let sender = http2(&secured).await;
+    for (pieces, encoding, status) in [(160, "identity", 413), (16, "gzip", 415)] {
+        let (upload, mut source) = tokio::sync::mpsc::channel::<std::io::Result<&[u8]>>(1);
+        let body = futures::stream::poll_fn(move |context| source.poll_recv(context));
+        let request = Request::post("https://localhost/v1/tenants/default/executions")
+            .header("content-length", pieces * PIECE.len())
+            .header("content-encoding", encoding)
+            .body(Body::from_stream(body));
+        let response = sender.clone().send_request(request.unwrap()).await.unwrap();
+        assert_eq!(response.status(), status);
+        response.into_body().collect().await.unwrap();
+        for sent in 0..pieces {
+            let is_open = upload.send(Ok(&PIECE)).await.is_ok();
+            assert!(is_open, "the stream was reset after {sent} pieces");
+        }
+    }
+}
+
 #[tokio::test]
 async fn cancelling_a_stream_frees_its_slot() {
     let node = TestNode::leading();
