@@ -70,6 +70,13 @@ pub const fn is_direction_control(character: char) -> bool {
     matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Replaces control characters other than tab, and [direction controls](is_direction_control), with U+FFFD.
+#[must_use]
+pub fn replace_controls(line: &str) -> String {
+    let is_control = |c: char| (c.is_control() && c != '\t') || is_direction_control(c);
+    line.replace(is_control, "\u{fffd}")
+}
+
 /// Writes each [direction control](is_direction_control) as an escape such as `\u202e`. JSON keeps its value, and so do
 /// double-quoted strings in YAML.
 #[must_use]

@@ -8,6 +8,9 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::yaml_tree::{self, NodeKind, YamlDialect, YamlNode};
+use punctual_validate::body;
+use punctual_validate::problem::Error;
+use punctual_wire::Manifest;
 
 pub use super::yaml_tree::{AliasBudget, quote};
 
@@ -22,6 +25,14 @@ impl Document {
     #[must_use]
     pub fn json(&self) -> Value {
         self.0.json()
+    }
+
+    /// Parses the document as a manifest, without checking its `spec`.
+    ///
+    /// # Errors
+    /// The same as for a request's body.
+    pub fn manifest(&self) -> Result<Manifest, Error> {
+        body::read(self.json().to_string().as_bytes())
     }
 
     /// Returns the position of the field at a JSON pointer, or of its nearest existing parent.

@@ -21,7 +21,7 @@ use terminal_size::{Width, terminal_size_of};
 
 use super::exit::Code;
 use super::failure::Failure;
-use punctual_base::terminal::{escape_direction_controls, is_direction_control};
+use punctual_base::terminal::{escape_direction_controls, is_direction_control, replace_controls};
 use punctual_client::Answer;
 
 /// The values of `--output`.
@@ -137,19 +137,19 @@ impl Output {
 
     /// Prints a human-readable line to standard output.
     pub fn line(&self, text: &str) {
-        self.write_line(&self.out, &self.paint(&clean(text)));
+        self.write_line(&self.out, &self.paint(&replace_controls(text)));
     }
 
     /// Prints a message to standard error, whatever the output format.
     pub fn note(&self, text: &str) {
-        self.write_line(&self.err, &clean(text));
+        self.write_line(&self.err, &replace_controls(text));
     }
 
     /// Prints a table. Columns are as wide as their content, as far as the terminal allows.
     pub fn table(&self, headings: &[&str], rows: &[Vec<String>]) {
         let rows: Vec<Vec<String>> = rows
             .iter()
-            .map(|r| r.iter().map(|c| clean(c)).collect())
+            .map(|r| r.iter().map(|c| replace_controls(c)).collect())
             .collect();
         let mut widths: Vec<usize> = headings.iter().map(|h| h.chars().count()).collect();
         for row in &rows {
@@ -212,7 +212,7 @@ impl Output {
             "error:"
         };
         for (i, line) in failure.lines().iter().enumerate() {
-            let line = clean(line);
+            let line = replace_controls(line);
             self.write_line(
                 &self.err,
                 &if i == 0 {
@@ -247,7 +247,7 @@ impl Output {
     /// Replaces the current terminal line with `text`.
     pub fn redraw(&self, text: &str) {
         if let Some(columns) = self.error_columns {
-            let line = cut(&clean(text), columns.saturating_sub(1));
+            let line = cut(&replace_controls(text), columns.saturating_sub(1));
             self.write_raw(true, format!("\r\u{1b}[K{line}").as_bytes());
         }
     }
@@ -357,27 +357,11 @@ fn cut(text: &str, width: usize) -> String {
 fn aligned(cells: &[String], widths: &[usize]) -> String {
     let mut line = String::new();
     for (cell, width) in cells.iter().zip(widths) {
-        line.extend(
-            cut(cell, *width)
-                .chars()
-                .chain(std::iter::repeat(' '))
-                .take(width + 2),
-        );
+        let cell = cut(cell, *width);
+        line.push_str(&cell);
+        line.push_str(&" ".repeat((width + 2).saturating_sub(cell.chars().count())));
     }
     line.trim_end().to_owned()
-}
-
-/// Replaces control characters, which a terminal would interpret.
-fn clean(text: &str) -> String {
-    text.chars()
-        .map(|c| {
-            if (c.is_control() && c != '\t') || is_direction_control(c) {
-                '\u{fffd}'
-            } else {
-                c
-            }
-        })
-        .collect()
 }
 
 /// Captures output, for the tests of this crate and of those that use it.

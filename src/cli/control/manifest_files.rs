@@ -88,7 +88,7 @@ impl Manifests {
                 });
             let documents = documents.map_err(|why| wrong.push(format!("{}{why}", path.display())));
             for document in documents.unwrap_or_default() {
-                match punctual_validate::body::read(document.json().to_string().as_bytes()) {
+                match document.manifest() {
                     Ok(manifest) => {
                         read.manifests.push(manifest);
                         read.origins.push((path.clone(), document));
