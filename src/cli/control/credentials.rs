@@ -85,9 +85,20 @@ pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     ))
 }
 
-/// Warns about the credentials in exported channels. With `replaces`, refers to secrets instead.
+/// Keeps the first few warnings about credentials, and counts the rest.
+fn shorten(warnings: &mut Vec<String>) {
+    const SHOWN: usize = 20;
+    if warnings.len() > SHOWN {
+        let rest = warnings.len() - SHOWN;
+        warnings.truncate(SHOWN);
+        warnings.push(format!("warning: the same applies to {rest} more"));
+    }
+}
+
+/// Warns about the credentials in exported channels. With `replaces`, refers to secrets instead. Every such secret is
+/// named, because the user must store it.
 pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec<String> {
-    let (mut notes, mut secrets) = (Vec::new(), BTreeSet::new());
+    let (mut notes, mut warnings, mut secrets) = (Vec::new(), Vec::new(), BTreeSet::new());
     for manifest in manifests {
         let Some((ResourceKind::Channel, channel)) = manifest.resource() else {
             continue;
@@ -115,7 +126,7 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
                     continue;
                 }
             };
-            notes.push(format!(
+            warnings.push(format!(
                 "warning: the file of the channel {channel} contains a credential ({path}); {advice}"
             ));
         }
@@ -123,6 +134,11 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
             manifest.spec = Json::from_stored(spec.to_string().as_bytes());
         }
     }
+    // With `replaces`, each remaining warning names a file to edit by hand.
+    if !replaces {
+        shorten(&mut warnings);
+    }
+    notes.append(&mut warnings);
     notes
 }
 
@@ -181,17 +197,22 @@ pub(super) fn mask(plan: &mut Plan) {
     }
 }
 
-/// Names each resource whose credentials the printed plan shows.
+/// Names the resources whose credentials the printed plan shows.
 pub(super) fn warn(plan: &mut Plan, output: &Output) {
+    let mut warnings = Vec::new();
     for change in &mut plan.changes {
         let shows_fields = !matches!(change.action, ChangeAction::Delete | ChangeAction::Release);
         if shows_fields && !credentials_in(change).is_empty() {
-            output.note(&format!(
+            warnings.push(format!(
                 "warning: the plan shows a credential of {}; pass --hide-credentials, and write '${{NAME}}' in the \
                  manifest to refer to a secret",
                 change.resource
             ));
         }
+    }
+    shorten(&mut warnings);
+    for warning in warnings {
+        output.note(&warning);
     }
 }
 
@@ -230,6 +251,19 @@ mod tests {
                 json!({"url": "${own}", "headers": {"Authorization": "${hook_authorization}", "Content-Type": "text/plain"}}),
             ]
         );
+    }
+
+    #[test]
+    fn many_credentials_get_few_warnings_but_every_secret_is_named() {
+        let channel = |number| Manifest {
+            spec: Json::from_stored(br#"{"key": "1"}"#),
+            ..Manifest::of(ResourceKind::Channel, &format!("t/c{number}"))
+        };
+        let mut manifests: Vec<_> = (0..100).map(channel).collect();
+        let warnings = check_manifests(&mut manifests, false);
+        assert_eq!(warnings.len(), 21);
+        assert!(warnings[20].contains("80 more"), "{}", warnings[20]);
+        assert_eq!(check_manifests(&mut manifests, true).len(), 100);
     }
 
     #[test]
