@@ -39,7 +39,7 @@ Example: create a token for one team's applications, and save it in a file:
         #[arg(long, value_parser = span, value_name = "DURATION")]
         expires_in: Option<Duration>,
     },
-    /// Revoke a token and all tokens derived from it, immediately. Names the other tokens that its holder created.
+    /// Revoke a token and all tokens derived from it. New requests fail at once. Names the other tokens that its holder created.
     Revoke {
         /// Token name.
         token: String,
