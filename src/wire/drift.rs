@@ -101,6 +101,7 @@ impl ResourceHealth {
             (SyncState::InSync, _) => None,
             (_, Some(drift)) => Some(drift.since),
             (SyncState::Stale, None) => self.observed.as_ref()?.updated_at,
+            (SyncState::Deleting, None) if self.operation.is_none() => Some(self.updated.at),
             _ => Some(self.operation.as_ref()?.created_at),
         }
     }
@@ -276,5 +277,22 @@ object! {
         pub providers: Vec<ProviderInstance>,
         /// The counts of each collection, by its name.
         pub collections: BTreeMap<String, CollectionSummary>,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use punctual_base::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_pruned_resource_is_deleting_since_its_plan_was_applied() {
+        let mut health = ResourceHealth::default();
+        health.updated.at = Instant(Timestamp::from_millis(1_000));
+        health.sync = SyncState::InSync;
+        assert_eq!(health.since(), None);
+        health.sync = SyncState::Deleting;
+        assert_eq!(health.since(), Some(health.updated.at));
     }
 }
