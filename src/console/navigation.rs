@@ -63,14 +63,11 @@ const MENU: &[(&str, &[MenuEntry])] = &[
         ],
     ),
 ];
-/// The pages that fold away while they are unused, each with the path and the id of the API route that lists its objects.
-const FOLDING: [(&str, &str, &str); 5] = [
-    ("batches", "batches", "listBatches"),
-    ("dead-letters", "dead-letters", "listDeadLetters"),
-    ("operations", "operations", "listOperations"),
-    ("plans", "plans", "listPlans"),
-    // Listing drift would compare every managed resource with its manifest, for each page view.
-    ("drift", "resources", "listResources"),
+/// The pages that fold away while they are empty, each with the id of the API route that lists its content.
+const FOLDING: [(&str, &str); 3] = [
+    ("batches", "listBatches"),
+    ("dead-letters", "listDeadLetters"),
+    ("operations", "listOperations"),
 ];
 /// Maximum number of tenants that are searched for a page's content. With more, the page does not fold away.
 const FOLDING_TENANTS: usize = 3;
@@ -146,14 +143,14 @@ pub(crate) async fn unused_pages(
         "" => tenants.names.clone(),
         _ => vec![tenant.to_owned()],
     };
-    'pages: for (page, list, call) in FOLDING {
-        let mut paths = vec![format!("/v1/{list}")];
+    'pages: for (page, call) in FOLDING {
+        let mut paths = vec![format!("/v1/{page}")];
         if LISTS.contains(&page) {
             let is_allowed = |it: &String| visitor.may_in(call, Some(it.as_str()));
             if shown.len() > FOLDING_TENANTS || !shown.iter().all(is_allowed) {
                 continue;
             }
-            let path = |it: &String| format!("/v1/tenants/{}/{list}", encoded(it));
+            let path = |it: &String| format!("/v1/tenants/{}/{page}", encoded(it));
             paths = shown.iter().map(path).collect();
         } else if !visitor.may(call) {
             continue;
@@ -164,6 +161,14 @@ pub(crate) async fn unused_pages(
             }
         }
         unused.push(page);
+    }
+    // Listing drift or plans checks every managed resource, so ask whether there is one first. For a scoped token, even
+    // that list could scan all other teams' resources.
+    if !visitor.is_scoped() && is_empty(visitor, "/v1/resources").await {
+        unused.push("drift");
+        if is_empty(visitor, "/v1/plans").await {
+            unused.push("plans");
+        }
     }
     unused
 }

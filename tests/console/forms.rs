@@ -146,24 +146,37 @@ fn a_channel_gets_only_the_fields_of_its_type_and_warns_about_its_address() {
     assert!(tested.contains("but the test failed"), "{tested}");
 }
 
-/// Finding out that no resource has drifted is too slow for a menu.
+/// The lists of plans and of drift check every managed resource, which is too slow for a menu.
 #[test]
-fn the_drift_page_unfolds_with_the_first_managed_resource() {
+fn plans_and_drift_unfold_without_checking_every_resource() {
     let teams = TenantFixture::start();
-    let is_folded = || {
-        let page = teams.admin.get("/").body;
+    let are_folded = || {
+        let page = teams.admin.get("/queues").body;
         let (_, folded) = page.split_once("<summary>More").expect("a folded menu");
-        folded.contains(">Drift</a>")
+        [">Plans</a>", ">Drift</a>"].map(|link| folded.contains(link))
     };
-    assert!(is_folded());
+    let responses = |route: &str| {
+        let headers = format!("authorization: Bearer {}\r\n", teams.token);
+        let metrics = Browser::at(&teams.admin.listen).ask("GET", "/metrics", &headers, "");
+        let metrics = metrics.expect("a response").body;
+        let name = format!("punctual_http_requests_total{{route=\"{route}\",status=\"2xx\"}} ");
+        let count = metrics.lines().find_map(|line| line.strip_prefix(&name));
+        count.expect("a counter").parse::<u64>().expect("a number")
+    };
+    assert_eq!(are_folded(), [true, true]);
     let manifest =
         json!({"kind": "Schedule", "name": "billing/job", "spec": {"rule": {"cron": "@daily"}}});
     let request = json!({"collection": "one", "manifests": [manifest]});
     let plan = teams.api("POST", "plans", &request);
+    assert_eq!(are_folded(), [false, true]);
     let apply = format!("plans/{}:apply", plan["plan_id"].as_str().expect("an id"));
     teams.api("POST", &apply, &json!({"plan_hash": plan["plan_hash"]}));
-    assert_eq!(teams.api("GET", "drift", &Value::Null)["items"], json!([]));
-    assert!(!is_folded());
+    let [plans, drift, resources] = ["listPlans", "listDrift", "listResources"].map(responses);
+    assert_eq!(are_folded(), [false, false]);
+    assert_eq!(
+        ["listPlans", "listDrift", "listResources"].map(responses),
+        [plans, drift, resources + 1]
+    );
 }
 
 #[test]

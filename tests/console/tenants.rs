@@ -10,7 +10,7 @@ pub(super) struct TenantFixture {
     _node: Process,
     _data: tempfile::TempDir,
     pub(super) admin: Browser,
-    token: String,
+    pub(super) token: String,
 }
 
 impl TenantFixture {
