@@ -55,6 +55,11 @@ impl BatchDelay {
         false
     }
 
+    /// How many more commands would end the current wait, given that `waiting` commands are queued.
+    pub(crate) fn missing(&self, waiting: usize) -> Option<usize> {
+        self.waits.map(|(wanted, _)| wanted.saturating_sub(waiting))
+    }
+
     /// When the wait ends at the latest.
     pub(crate) fn until(&self) -> Option<Instant> {
         self.waits.map(|(_, until)| until)
@@ -72,7 +77,9 @@ mod tests {
         assert!(!gathering.should_wait(1));
         gathering.record_entry(8, 16);
         assert!(gathering.should_wait(15));
+        assert_eq!(gathering.missing(15), Some(1));
         assert!(!gathering.should_wait(16));
+        assert_eq!(gathering.missing(0), None);
         assert!(!gathering.should_wait(1));
     }
 

@@ -27,6 +27,7 @@ use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, WorkerId};
 use punctual_base::time::Timestamp;
+use punctual_base::width;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Effect, ReadyItem};
 use punctual_model::command::schedules::Replan;
@@ -117,6 +118,17 @@ pub enum Message {
     Failed(Fault),
 }
 
+impl Message {
+    /// How many commands or jobs a client's request can add to a log entry. `None` for other messages.
+    fn request_size(&self) -> Option<usize> {
+        match self {
+            Self::Submit { commands, .. } | Self::Report { commands, .. } => Some(commands.len()),
+            Self::Claim(new) => Some(new.reports.len() + width::to_usize(new.claim.max.into())),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct InboxState {
     open: bool,
@@ -125,6 +137,8 @@ struct InboxState {
     messages: VecDeque<Message>,
     effects: Vec<Effect>,
     overflowed: bool,
+    /// Requests do not wake the event loop until they add up to this size.
+    missing: usize,
 }
 
 /// Everything taken from the inbox in one call.
@@ -200,10 +214,22 @@ impl Inbox {
         if !state.open {
             return Err(Box::new(message));
         }
+        let size = message
+            .request_size()
+            .map_or(usize::MAX, |size| size.max(1));
+        state.missing = state.missing.saturating_sub(size);
         state.messages.push_back(message);
-        drop(state);
-        self.notify.notify_one();
+        if state.missing == 0 {
+            drop(state);
+            self.notify.notify_one();
+        }
         Ok(())
+    }
+
+    /// Lets requests collect without waking the event loop, until they can yield this many commands. Any other message
+    /// still wakes it. This lasts until the next [`Inbox::take`], so the caller must set a timer.
+    pub fn collect(&self, commands: usize) {
+        self.state.lock().missing = commands;
     }
 
     /// Queues the state machine's change notifications, or drops them if the inbox is closed or full. There is no need
@@ -241,6 +267,7 @@ impl Inbox {
 }
 
 fn take(state: &mut InboxState) -> InboxContents {
+    state.missing = 0;
     InboxContents {
         effects: std::mem::take(&mut state.effects),
         messages: std::mem::take(&mut state.messages),
@@ -259,6 +286,31 @@ mod tests {
         inbox.state.lock().effects.push(Effect::ReviewAdmission);
         inbox.forget_effects();
         assert!(inbox.take().effects.is_empty());
+    }
+
+    #[test]
+    fn requests_collect_without_waking_the_event_loop() {
+        use futures::FutureExt as _;
+        let inbox = Inbox::default();
+        inbox.open();
+        let wakes = |message| {
+            inbox.push(message).unwrap();
+            inbox.added().now_or_never().is_some()
+        };
+        let request = || Message::Submit {
+            commands: Vec::new(),
+            reply: oneshot::channel().0,
+        };
+        inbox.collect(3);
+        assert_eq!(
+            [(); 4].map(|()| wakes(request())),
+            [false, false, true, true]
+        );
+        inbox.collect(3);
+        assert!(wakes(Message::HangUp(1)));
+        inbox.collect(3);
+        assert_eq!(inbox.take().messages.len(), 5);
+        assert!(wakes(request()));
     }
 
     #[test]

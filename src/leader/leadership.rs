@@ -227,6 +227,11 @@ impl Leadership {
                 shared.heavy_leases.include_all();
                 return ended;
             }
+            // While the next entry waits for more commands, one turn can handle all of them. The timer ends that wait.
+            let commands = &self.term.commands;
+            if let Some(missing) = commands.batch_delay.missing(commands.ready_len()) {
+                shared.inbox.collect(missing);
+            }
             let wake = self.next_wake();
             // Most turns end before the timer does, and setting it takes a lock that all threads share.
             if timer.is_elapsed() || timer.deadline() != wake {
