@@ -333,3 +333,24 @@ fn a_refreshed_page_is_not_shared_between_tokens_with_different_collections() {
         assert_eq!(page.expect("a response").status, status);
     }
 }
+
+#[test]
+fn a_team_sees_the_drift_of_its_own_collection() {
+    let fixture = TenantFixture::start();
+    for name in ["ours", "theirs"] {
+        let manifest = json!({"kind": "Schedule", "name": format!("billing/{name}"), "spec": {"rule": {"cron": "@daily"}}});
+        let request = json!({"collection": name, "manifests": [manifest]});
+        let plan = fixture.api("POST", "plans", &request);
+        let apply = format!("plans/{}:apply", plan["plan_id"].as_str().expect("an id"));
+        fixture.api("POST", &apply, &json!({"plan_hash": plan["plan_hash"]}));
+    }
+    let spec = json!({"token": "team", "roles": ["operator"], "tenants": ["billing"], "collections": ["ours"]});
+    let created = fixture.api("POST", "tokens", &spec);
+    let mut browser = Browser::at(&fixture.admin.listen);
+    browser.sign_in(created["secret"].as_str().expect("a secret"));
+    let page = browser.get("/drift").body;
+    assert!(page.contains("All resources match"), "{page}");
+    let page = browser.get("/drift?sync=all").body;
+    assert!(page.contains("Schedule/billing/ours"), "{page}");
+    assert!(!page.contains("theirs"), "{page}");
+}

@@ -34,12 +34,18 @@ const WORST: usize = 50;
 struct DriftListPage<'a> {
     f: &'a Layout,
     summary: &'a ControlSummary,
+    is_unused: bool,
     counts: Vec<(&'static str, u64)>,
     list: PagedList<ResourceHealth>,
 }
 
 pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
-    let summary: &ControlSummary = &visitor.get("/v1/drift:summary", &[]).await?;
+    // The summary covers the whole cluster, so a scoped token gets only the list.
+    let has_summary = visitor.may("getControlSummary");
+    let summary: &ControlSummary = &match has_summary {
+        true => visitor.get("/v1/drift:summary", &[]).await?,
+        false => ControlSummary::default(),
+    };
     let count = |state: &'static str| {
         let count = summary.resources.get(state).filter(|count| **count > 0)?;
         Some((state, *count))
@@ -52,7 +58,7 @@ pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
         &[],
     )
     .await?;
-    if rows.next.is_some() && !rows.is_filtered {
+    if has_summary && rows.next.is_some() && !rows.is_filtered {
         // The most severe resources may be on any page, so fetch them state by state.
         (rows.items, rows.next, rows.goes_on) = (Vec::new(), None, false);
         for (state, _) in &counts {
@@ -71,6 +77,7 @@ pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     render(&DriftListPage {
         f: &Layout::new(visitor, "Drift", "Drift").await,
         summary,
+        is_unused: has_summary && counts.is_empty(),
         counts,
         list: rows,
     })
