@@ -4,7 +4,7 @@ import contextlib
 
 from node import Node
 from open_changes import LATER, SPREAD, TENANT, jitters, put_peak, rejects, subscribe, widen, write_in_epoch
-from open_work import ONE_ATTEMPT, PATIENCE, Work, equal, until, webhook
+from open_work import ONE_ATTEMPT, Work, equal, next_alert, until, webhook
 
 
 class ClusterNode(Node):
@@ -35,7 +35,7 @@ class ChangeLoad:
         self.work.schedule("sync", **LATER, **ONE_ATTEMPT)
         self.work.post("schedules/sync:trigger")
         self.work.fail(self.work.claim("sync"))
-        equal(self.messages.get(timeout=PATIENCE)["event"], "problem")
+        equal(next_alert(self.messages), ("problem", "sync"))
         write_in_epoch(node, 1)
 
     def continues(self) -> None:
@@ -50,5 +50,5 @@ class ChangeLoad:
         """The alert that was open throughout closes, and was not sent again."""
         self.work.post("schedules/sync:trigger")
         self.work.complete(self.work.claim("sync"))
-        equal(self.messages.get(timeout=PATIENCE)["event"], "recovered")
+        equal(next_alert(self.messages), ("recovered", "sync"))
         return f"{self.steps} write epochs and changes of jitter"

@@ -1,7 +1,7 @@
 """State of feature level 5 that one release stores and a later one has to honour: an open alert, a suspect and fair keys."""
 
 from node import Node
-from open_work import ONE_ATTEMPT, PATIENCE, Work, equal, until, webhook
+from open_work import ONE_ATTEMPT, Work, equal, next_alert, until, webhook
 
 # Its subscription would otherwise announce the problems of the other recorded work.
 TENANT = "/v1/tenants/shop"
@@ -37,7 +37,7 @@ def begin(node: Node) -> list[str]:
         work.fail(work.claim("sync"))
         node.advance("10s")
         until("the alert", lambda: work.get("channels/ops")["status"]["delivered_at"])
-        equal(messages.get(timeout=PATIENCE)["event"], "problem")
+        equal(next_alert(messages), ("problem", "sync"))
     paths = ["schedules?view=full", "executions?view=full", "channels", "notify"]
     return [f"{TENANT}/{path}" for path in paths] + ["/v1/activity?tenant=shop"]
 
@@ -53,7 +53,7 @@ def finish(node: Node) -> None:
         work.post("schedules/sync:trigger")
         equal(work.complete(work.claim("sync"))["payload_types"], TYPES)
         node.advance("10s")
-        equal(messages.get(timeout=PATIENCE)["event"], "recovered")
+        equal(next_alert(messages), ("recovered", "sync"))
         node.request("PUT", f"{TENANT}/notify", {})
 
     # Only a worker without other jobs proves that the suspect causes the crashes.

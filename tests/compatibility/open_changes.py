@@ -6,7 +6,7 @@ It has a write epoch, a paused change of jitter, success codes and an alert whos
 import secrets
 
 from node import Node
-from open_work import ONE_ATTEMPT, PATIENCE, Work, equal, until, webhook
+from open_work import ONE_ATTEMPT, Work, equal, next_alert, until, webhook
 
 TENANT = "/v1/tenants/fleet"
 PEAK = "2095-01-01T00:00:00Z"
@@ -83,5 +83,5 @@ def finish(node: Node, operation: str) -> None:
     with webhook() as (channel, messages):
         subscribe(node, channel)
         until("the retried alert", lambda: node.advance("1s") or not messages.empty())
-        equal(messages.get(timeout=PATIENCE)["event"], "problem")
+        equal(next_alert(messages), ("problem", "sync"))
         node.request("PUT", f"{TENANT}/notify", {})

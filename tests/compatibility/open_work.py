@@ -53,6 +53,12 @@ def webhook():
             server.shutdown()
 
 
+def next_alert(messages: queue.Queue) -> tuple[str, str]:
+    """Returns the event and the object's name, so that an alert about another object cannot pass for the expected one."""
+    message = messages.get(timeout=PATIENCE)
+    return message["event"], message["name"]
+
+
 class Work:
     """The requests of a producer and its workers."""
 

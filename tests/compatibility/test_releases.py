@@ -127,6 +127,10 @@ class Data(unittest.TestCase):
         node.request("POST", "/v1/leases:complete", {"worker_id": "w", "leases": [stored["lease"]]})
         self.assertEqual(node.get(f"{repeat['path']}/leased")["state"], "succeeded")
 
+        # This comes before the clock moves. After five minutes without a worker, its queues get alerts of their own.
+        if stored.get("open_alerts"):
+            open_alerts.finish(node)
+
         ticks = f"{repeat['path']}?schedule=tick"
         before = len(node.get(ticks)["items"])
         for _ in range(3):
@@ -135,8 +139,6 @@ class Data(unittest.TestCase):
 
         if stored.get("open_changes"):
             open_changes.finish(node, stored["open_changes"])
-        if stored.get("open_alerts"):
-            open_alerts.finish(node)
         if stored.get("open_problems"):
             open_problems.finish(node)
         if stored.get("open_work"):
