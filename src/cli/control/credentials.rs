@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::display::paging::shorten;
 use crate::output::Output;
 use punctual_model::control::ResourceKind;
 use punctual_wire::v1::Plan;
@@ -85,14 +86,8 @@ pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     ))
 }
 
-/// Keeps the first few warnings about credentials, and counts the rest.
-fn shorten(warnings: &mut Vec<String>) {
-    const SHOWN: usize = 20;
-    if warnings.len() > SHOWN {
-        let rest = warnings.len() - SHOWN;
-        warnings.truncate(SHOWN);
-        warnings.push(format!("warning: the same applies to {rest} more"));
-    }
+fn more_warnings(count: usize) -> String {
+    format!("warning: the same applies to {count} more")
 }
 
 /// Warns about the credentials in exported channels. With `replaces`, refers to secrets instead. Every such secret is
@@ -136,7 +131,7 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
     }
     // With `replaces`, each remaining warning names a file to edit by hand.
     if !replaces {
-        shorten(&mut warnings);
+        shorten(&mut warnings, more_warnings);
     }
     notes.append(&mut warnings);
     notes
@@ -210,7 +205,7 @@ pub(super) fn warn(plan: &mut Plan, output: &Output) {
             ));
         }
     }
-    shorten(&mut warnings);
+    shorten(&mut warnings, more_warnings);
     for warning in warnings {
         output.note(&warning);
     }

@@ -18,6 +18,7 @@ use self::settings::SettingsExport;
 use super::lists::fetch_all;
 use super::manifest_files::checker;
 use super::{credentials, providers};
+use crate::display::paging::shorten;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -80,13 +81,11 @@ struct Declared {
 impl Declared {
     /// Describes the first few schedules, and counts the rest.
     fn notes(all: &[Self], is_skipped: bool) -> impl Iterator<Item = String> {
-        const SHOWN: usize = 20;
-        let rest = all.len().saturating_sub(SHOWN);
-        let more = (rest > 0).then(|| {
+        let mut notes = all.iter().map(|it| it.note(is_skipped)).collect();
+        shorten(&mut notes, |rest| {
             format!("the same applies to {rest} more; -o json lists them all under \"declared\"")
         });
-        let shown = all.iter().take(SHOWN);
-        shown.map(move |it| it.note(is_skipped)).chain(more)
+        notes.into_iter()
     }
 
     fn of(manifest: &Manifest) -> Option<Self> {

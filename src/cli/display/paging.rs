@@ -12,6 +12,16 @@ use punctual_wire::{Json, Page};
 /// Maximum number of items in one page.
 const PAGE_MAX: u32 = 1_000;
 
+/// Keeps the first few of many similar notes, so that they do not hide the others. `describe_rest` gets the number left out.
+pub(crate) fn shorten(notes: &mut Vec<String>, describe_rest: impl FnOnce(usize) -> String) {
+    const SHOWN: usize = 20;
+    if notes.len() > SHOWN {
+        let rest = notes.len() - SHOWN;
+        notes.truncate(SHOWN);
+        notes.push(describe_rest(rest));
+    }
+}
+
 /// The pagination flags of list commands.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct PageArgs {
