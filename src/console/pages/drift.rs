@@ -34,7 +34,7 @@ const WORST: usize = 50;
 struct DriftListPage<'a> {
     f: &'a Layout,
     summary: &'a ControlSummary,
-    is_unused: bool,
+    has_summary: bool,
     counts: Vec<(&'static str, u64)>,
     list: PagedList<ResourceHealth>,
 }
@@ -77,7 +77,7 @@ pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     render(&DriftListPage {
         f: &Layout::new(visitor, "Drift", "Drift").await,
         summary,
-        is_unused: has_summary && counts.is_empty(),
+        has_summary,
         counts,
         list: rows,
     })
