@@ -63,6 +63,8 @@ class Scheduler(ABC):
         self.crontab.parent.mkdir()
         for name in ("log", "finished", "etc/crontab"):
             (directory / name).touch()
+        # Cron reloads a crontab only if its modification time has changed by a whole second.
+        os.utime(self.crontab, (time.time() - 60,) * 2)
         self.run("mount -t tmpfs -o size=8g,mode=755 none disk")
         (directory / "punctual").hardlink_to(programs.before_upgrade if outdated else programs.punctual)
         if fake_clock:
