@@ -217,3 +217,23 @@ async fn declared_schedules_and_credentials_are_named_or_left_out() {
            grep -F 'spec.brake.notify.http.url: "(hidden)"' comment"#,
     );
 }
+
+#[tokio::test]
+async fn a_plan_counts_the_declared_schedules_and_channels_that_it_does_not_name() {
+    let cluster = Cluster::start(1, "").await.expect("a node");
+    run(
+        &cluster,
+        r#"for n in $(seq 23); do echo "@yearly echo $n"; done > crontab
+           punctual import crontab crontab --queue q --apply
+           punctual export plain
+           punctual plan plain -c c --adopt --format md > comment # exit code 2
+           test $(grep -c 'declares .*--skip-declared`$' comment) = 20
+           grep 'the same applies to 3 more' comment
+           channels() { for n in $(seq $1); do printf -- '---\n{kind: Channel, name: default/c%s, spec: {type: slack, url: "${absent}"}}\n' $n; done; }
+           channels 100 > few.yaml; channels 102 > many.yaml
+           punctual plan few.yaml -c c 2> notes # exit code 2
+           test $(grep -c warning: notes) = 100
+           punctual plan many.yaml -c c 2> notes # exit code 2
+           grep 'also store the secrets of the other 2$' notes"#,
+    );
+}

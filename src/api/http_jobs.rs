@@ -276,7 +276,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
 
 /// Checks the channels in `manifests` that refer to secrets, because applying one too early stops its notifications.
 fn warnings_about_secrets(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
-    let channels = manifests.iter().filter_map(|manifest| {
+    let mut channels = manifests.iter().filter_map(|manifest| {
         let (kind, name) = manifest.resource()?;
         let is_checked = kind == punctual_model::control::ResourceKind::Channel
             && is_small_enough_to_parse(&manifest.spec)
@@ -285,14 +285,23 @@ fn warnings_about_secrets(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warnin
         Some((name, name.split_once('/')?.0, channel))
     });
     let mut all = Vec::new();
-    for (name, tenant, channel) in channels.take(CHECKED_ITEMS_MAX) {
+    for (name, tenant, channel) in channels.by_ref().take(CHECKED_ITEMS_MAX) {
         let found = channel_warnings(api, tenant, &channel).into_iter();
-        all.extend(found.map(|warning| Warning {
-            code: "channel_cannot_send".to_owned(),
-            detail: format!("Channel/{name}: {}", warning.detail),
-        }));
+        all.extend(found.map(|warning| format!("Channel/{name}: {}", warning.detail)));
     }
-    all
+    // Without a finding, this would be a warning that no user could clear.
+    let unchecked = if all.is_empty() { 0 } else { channels.count() };
+    if unchecked > 0 {
+        all.push(format!(
+            "only the first {CHECKED_ITEMS_MAX} channels that refer to secrets were checked; also store the secrets of \
+             the other {unchecked}"
+        ));
+    }
+    let warning = |detail| Warning {
+        code: "channel_cannot_send".to_owned(),
+        detail,
+    };
+    all.into_iter().map(warning).collect()
 }
 
 /// Warnings about notifications that are sent over HTTP or to channels.

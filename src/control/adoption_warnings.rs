@@ -1,7 +1,5 @@
 //! Warns when a plan adopts schedules that a program or file declares, because that owner can then no longer change them.
 
-use std::collections::BTreeMap;
-
 use crate::{responses, stored_resources};
 use punctual_model::control::{ChangeAction, ResourceKind};
 use punctual_state::control::ResourceRegistry;
@@ -10,11 +8,11 @@ use punctual_validate::problem::Error;
 use punctual_wire::Warning;
 
 /// Maximum number of schedules that the warnings about one plan name.
-const NAMED_MAX: usize = 1_000;
+const NAMED_MAX: usize = 20;
 
 pub(crate) fn of_plan(registry: ResourceRegistry<'_>, hash: &str) -> Result<Vec<Warning>, Error> {
     let plan = responses::plan_row(registry, hash)?;
-    let (mut by_owner, mut count) = (BTreeMap::<String, Vec<String>>::new(), 0_usize);
+    let (mut details, mut count) = (Vec::new(), 0_usize);
     for change in stored_resources::changes(registry, &plan, 0) {
         let change = change?;
         let is_adopted = change.action == ChangeAction::Adopt
@@ -24,24 +22,23 @@ pub(crate) fn of_plan(registry: ResourceRegistry<'_>, hash: &str) -> Result<Vec<
         if let Some(owner) = stored.and_then(|it| owner_in_spec(&it.spec)) {
             count += 1;
             if count <= NAMED_MAX {
-                by_owner.entry(owner).or_default().push(change.name.name);
+                details.push(format!(
+                    "{owner} declares {}, but cannot change a schedule that a manifest manages; to leave declared \
+                     schedules to their owners, remove their manifests, or use `export --skip-declared`",
+                    change.name.name
+                ));
             }
         }
     }
-    let named = by_owner.into_iter().map(|(owner, names)| {
-        format!(
-            "{owner} declares {}, but cannot change a schedule that a manifest manages; to leave declared schedules to \
-             their owners, remove their manifests, or use `export --skip-declared`",
-            names.join(", ")
-        )
-    });
-    let rest = (count > NAMED_MAX).then(|| {
-        let more = count - NAMED_MAX;
-        format!("the plan adopts {more} more declared schedules; `punctual export` names them all")
-    });
+    if count > NAMED_MAX {
+        details.push(format!(
+            "the same applies to {} more; `punctual export -o json` lists them all under \"declared\"",
+            count - NAMED_MAX
+        ));
+    }
     let warning = |detail| Warning {
         code: "declared_schedule".to_owned(),
         detail,
     };
-    Ok(named.chain(rest).map(warning).collect())
+    Ok(details.into_iter().map(warning).collect())
 }
