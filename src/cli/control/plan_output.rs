@@ -192,19 +192,15 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
     }
     lines.push("```diff".to_owned());
     let (mut bytes, mut is_cut) = (0, plan.changes.len() < plan.change_count as usize);
-    for line in [format!("# {}", verdict(plan, context))]
+    let of_plan = [format!("# {}", verdict(plan, context))]
         .into_iter()
         .chain(context.warnings.clone())
         .chain(remarks(plan))
-        .chain(changes(plan))
-        // Last, so that many warnings cannot push a change out of the comment.
-        .chain(
-            context
-                .manifest_warnings
-                .iter()
-                .map(|it| format!("! warning: {}", it.detail)),
-        )
-    {
+        .chain(changes(plan));
+    let warnings = context.manifest_warnings.iter();
+    let warnings = warnings.map(|it| (format!("! warning: {}", it.detail), false));
+    // Warnings come last, so that many of them cannot push a change out of the comment.
+    for (line, is_of_plan) in of_plan.map(|line| (line, true)).chain(warnings) {
         let mut short: String = line
             .chars()
             .take(LINE_MAX)
@@ -212,7 +208,7 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
             .collect();
         if line.chars().nth(LINE_MAX).is_some() {
             short.push('…');
-            is_cut = true;
+            is_cut |= is_of_plan;
         }
         bytes += short.len() + 1;
         if bytes > MARKDOWN_BYTES {
@@ -277,6 +273,19 @@ pub(super) fn print_with(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_shortened_line_of_the_plan_means_that_changes_are_not_shown() {
+        let long = "x".repeat(LINE_MAX);
+        let (mut plan, mut context) = (Plan::default(), PlanPrintContext::default());
+        context.manifest_warnings = vec![Warning {
+            code: "long".to_owned(),
+            detail: long.clone(),
+        }];
+        assert!(!markdown(&plan, &context).contains(&more(&plan)));
+        plan.kept = vec![long];
+        assert!(markdown(&plan, &context).contains(&more(&plan)));
+    }
 
     #[test]
     fn a_full_list_of_kept_resources_says_that_there_may_be_more() {
