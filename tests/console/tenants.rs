@@ -349,7 +349,7 @@ fn a_team_sees_the_drift_of_its_own_collection() {
     let mut browser = Browser::at(&fixture.admin.listen);
     browser.sign_in(created["secret"].as_str().expect("a secret"));
     let page = browser.get("/drift").body;
-    assert!(page.contains("that your token can see"), "{page}");
+    assert!(page.contains("in others may still need"), "{page}");
     let page = browser.get("/drift?sync=all").body;
     assert!(page.contains("Schedule/billing/ours"), "{page}");
     assert!(!page.contains("theirs"), "{page}");
