@@ -229,6 +229,7 @@ async fn a_plan_counts_the_declared_schedules_and_channels_that_it_does_not_name
            punctual plan plain -c c --adopt --format md > comment # exit code 2
            test $(grep -c 'declares .*--skip-declared`$' comment) = 20
            grep 'the same applies to 3 more' comment
+           $(grep -o 'punctual export [^`]*json' comment) | grep '"declared"'
            channels() { for n in $(seq $1); do printf -- '---\n{kind: Channel, name: default/c%s, spec: {type: slack, url: "${absent}"}}\n' $n; done; }
            channels 100 > few.yaml; channels 102 > many.yaml
            punctual plan few.yaml -c c 2> notes # exit code 2

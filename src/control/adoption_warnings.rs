@@ -32,7 +32,7 @@ pub(crate) fn of_plan(registry: ResourceRegistry<'_>, hash: &str) -> Result<Vec<
     }
     if count > NAMED_MAX {
         details.push(format!(
-            "the same applies to {} more; `punctual export -o json` lists them all under \"declared\"",
+            "the same applies to {} more; `punctual export DIR -o json` lists them all under \"declared\"",
             count - NAMED_MAX
         ));
     }
