@@ -3,7 +3,7 @@
 mod guards;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +37,8 @@ struct UnresponsiveTransport {
     /// Node `n` responds after `5 * n` milliseconds.
     fake_peers: Mutex<Option<FakePeers>>,
     deadlines: Mutex<Vec<Duration>>,
+    /// The node under test. Fake peers return its polls, because a leader that gets none hands leadership over.
+    subject: OnceLock<Weak<dyn PeerHandler>>,
 }
 
 impl PeerTransport for UnresponsiveTransport {
@@ -44,7 +46,7 @@ impl PeerTransport for UnresponsiveTransport {
         &self,
         to: u64,
         _address: &NodeAddress,
-        _kind: ConnectionKind,
+        kind: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
@@ -54,8 +56,12 @@ impl PeerTransport for UnresponsiveTransport {
         }
         let peers = *self.fake_peers.lock();
         let reply = peers.and_then(|peers| peers(to, Request::decode(&request).ok()?));
+        let subject = self.subject.get().and_then(Weak::upgrade);
         Box::pin(async move {
             if let Some(reply) = reply {
+                if let (Reply::Clock { .. }, Some(subject)) = (&reply, subject) {
+                    subject.handle(to, kind, request).await;
+                }
                 tokio::time::sleep(Duration::from_millis(5 * to)).await;
                 return Ok(reply.encode());
             }
@@ -125,6 +131,7 @@ async fn start_on(
         on_stop: Arc::new(move |why| noted.lock().push(why.to_string())),
     };
     let (node, peers) = RaftNode::start(parts).await?;
+    silence.subject.get_or_init(|| Arc::downgrade(&peers));
     Ok(NodeFixture {
         node,
         machine,
