@@ -12,7 +12,7 @@ pub(super) use lookup::{fields_in_format_1, level};
 /// The data version (feature level) of the first release. It covers all types and fields not listed in [`ADDED`].
 pub const FIRST_LEVEL: u16 = 1;
 /// The newest version of stored data (feature level) that this build reads and writes.
-pub const LEVEL: u16 = 7;
+pub const LEVEL: u16 = 8;
 
 /// An extension of the stored data since the first release: new fields, a new variant, or a new type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

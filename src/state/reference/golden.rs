@@ -2,8 +2,8 @@
 //! type definitions.
 //!
 //! `values.txt` and `commands.txt` hold format 1, which is no longer written. `values2.txt` and `commands2.txt` hold
-//! format 2 up to feature level 2, and the files numbered 3 to 6 hold data of those levels. All these are released and
-//! never change. `values7.txt` and `commands7.txt` hold data that needs level 7.
+//! format 2 up to feature level 2, and the files numbered 3 to 7 hold data of those levels. All these are released and
+//! never change. `values8.txt` and `commands8.txt` hold data that needs level 8.
 //!
 //! Each line is `kind version hex debug`: the bytes of one value or one-command batch, and its `Debug` text. Decoding
 //! must give that text, apart from fields added later, and encoding must give the same bytes (in format 2). Lines are
@@ -63,26 +63,28 @@ const SHAPES_MAX: usize = 8;
 const BYTES_MAX: usize = 900;
 /// The highest feature level (version of the stored data) that has been released. New golden lines are written only for
 /// data that needs a higher one.
-const RELEASED_LEVEL: u16 = 6;
+const RELEASED_LEVEL: u16 = 7;
 const _: () = assert!(LEVEL == RELEASED_LEVEL + 1);
 /// The released golden files in the current format, each with its highest feature level.
-const RELEASED_VALUES: [(&str, u16); 5] = [
+const RELEASED_VALUES: [(&str, u16); 6] = [
     ("values2.txt", 2),
     ("values3.txt", 3),
     ("values4.txt", 4),
     ("values5.txt", 5),
     ("values6.txt", 6),
+    ("values7.txt", 7),
 ];
-const RELEASED_COMMANDS: [(&str, u16); 5] = [
+const RELEASED_COMMANDS: [(&str, u16); 6] = [
     ("commands2.txt", 2),
     ("commands3.txt", 3),
     ("commands4.txt", 4),
     ("commands5.txt", 5),
     ("commands6.txt", 6),
+    ("commands7.txt", 7),
 ];
 /// The golden files for data that needs a feature level above [`RELEASED_LEVEL`].
-const VALUES: &str = "values7.txt";
-const COMMANDS_FILE: &str = "commands7.txt";
+const VALUES: &str = "values8.txt";
+const COMMANDS_FILE: &str = "commands8.txt";
 
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../tests", "golden", name]

@@ -1,5 +1,5 @@
 //! Tests that the definitions of stored and logged types only grow. `tests/golden/shapes.txt` has one line for each
-//! struct and variant up to feature level 2. `shapes3.txt` to `shapes7.txt` hold the lines that differ at those
+//! struct and variant up to feature level 2. `shapes3.txt` to `shapes8.txt` hold the lines that differ at those
 //! levels. Only the last file may change.
 //!
 //! Each addition needs a row in [`ADDED`], which is used to decode old bytes. A field that is moved, renamed, retyped
@@ -19,14 +19,15 @@ use punctual_model::control::PlanStatus;
 
 /// The files with the released type definitions. The newest comes first, so the first line for each type is its latest
 /// released definition.
-const RELEASED_SHAPES: [&str; 5] = [
+const RELEASED_SHAPES: [&str; 6] = [
+    "shapes7.txt",
     "shapes6.txt",
     "shapes5.txt",
     "shapes4.txt",
     "shapes3.txt",
     "shapes.txt",
 ];
-const SHAPES: &str = "shapes7.txt";
+const SHAPES: &str = "shapes8.txt";
 /// Number of random samples needed to see every variant of a type. Outcomes are nested more deeply, and need more.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
@@ -115,15 +116,15 @@ fn shapes_are_written() {
 fn additions_must_be_marked_with_a_new_level() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
-    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@7/B::C=0/B::D=1@7/E@7 z:u8@7"] {
+    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@8/B::C=0/B::D=1@8/E@8 z:u8@8"] {
         assert!(broken(&then, &lines(good)).is_empty(), "{good}");
     }
     for bad in [
         "A x:u8 y:u8/B::C=0",
-        "A x:u8 y:?u8@6/B::C=0",
-        "A y:?u8@7 x:u8/B::C=0",
+        "A x:u8 y:?u8@7/B::C=0",
+        "A y:?u8@8 x:u8/B::C=0",
         "A x:u16/B::C=0",
-        "A x:u8/B::D=0@7/B::C=1",
+        "A x:u8/B::D=0@8/B::C=1",
         "A x:u8",
         "A x:u8/B::C=0/E z:u8",
     ] {
