@@ -241,7 +241,7 @@ fn a_stop_or_crash_reaches_the_background_steps_that_su_left_behind() {
     use std::os::unix::fs::PermissionsExt;
     // Only root can switch users, or signal their processes.
     if !nix::unistd::geteuid().is_root() {
-        return;
+        return crate::skip::skip("signalling the processes of another user, which needs root");
     }
     let steps = [
         ("su USER -c 'WORK &'", false),

@@ -15,7 +15,7 @@ env:
   RELEASE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
 
 jobs:
-  # As in test.yml, but without a cache, and with the checks that take turns there.
+  # As in test.yml, but without a cache, and with the slow checks on the test build.
   test:
     runs-on: ubuntu-24.04
     container:
@@ -37,6 +37,7 @@ jobs:
           rustup toolchain install "$(cat .ci/rust-version)" --component clippy,rustfmt --no-self-update
           echo "RUSTUP_TOOLCHAIN=$(cat .ci/rust-version)" >>"$GITHUB_ENV"
       - run: scripts/test --all
+      - run: scripts/test --slow
 
   build:
     strategy:

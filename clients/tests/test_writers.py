@@ -322,6 +322,8 @@ def check(argument: str) -> None:
                 scenario(site)
             except unittest.SkipTest as why:
                 sys.stderr.write(f"skipped {writer}: {scenario.__name__}: {why}\n")
+                with open(os.environ.get("PUNCTUAL_SKIPPED", os.devnull), "a") as skipped:
+                    skipped.write(f"{scenario.__name__}, because {why}\n")
             except Exception as error:
                 sys.stderr.write(f"FAILED {writer}: {scenario.__name__}: {error!r}\n{site.log()}")
                 raise
