@@ -86,11 +86,10 @@ struct Options {
     /// Write the chart of the `data-growth` benchmark to this SVG file.
     #[arg(long)]
     plot: Option<PathBuf>,
-    /// Compare with the baseline in this file. Fail if a measurement is over 1.5 times its baseline in all of five
-    /// tries.
+    /// Compare with the baseline in this file. Fail if the median of three runs is over 1.5 times its baseline.
     #[arg(long)]
     check: Option<PathBuf>,
-    /// Run one try of `--check`.
+    /// Do one of the runs of `--check`.
     #[arg(long, hide = true)]
     once: bool,
 }
@@ -171,7 +170,7 @@ fn run_in_new_process() -> Result<Vec<(String, Value)>, Box<dyn std::error::Erro
         .stderr(Stdio::inherit())
         .output()?;
     if !output.status.success() {
-        return Err(format!("a try ended with {}", output.status).into());
+        return Err(format!("a run ended with {}", output.status).into());
     }
     let mut results = Vec::new();
     for line in String::from_utf8(output.stdout)?.lines() {
@@ -187,13 +186,13 @@ fn check(file: &Path) -> Result<(), String> {
     let text = std::fs::read(file).map_err(|e| format!("{}: {e}", file.display()))?;
     let recorded = serde_json::from_slice(&text).map_err(|e| format!("{}: {e}", file.display()))?;
     let mut runs = Vec::new();
-    for _ in 0..5 {
+    for _ in 0..3 {
         runs.extend(run_in_new_process().map_err(|e| e.to_string())?);
-        if regressions(&recorded, &runs).is_empty() {
-            return Ok(());
-        }
     }
     let found = regressions(&recorded, &runs).join("\n");
+    if found.is_empty() {
+        return Ok(());
+    }
     Err(format!(
         "{found}\nFind the cause; if it is meant, change {}.",
         file.display()

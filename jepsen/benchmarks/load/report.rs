@@ -44,19 +44,19 @@ pub fn percentiles(mut values: Vec<u64>) -> Value {
     json!({"count": values.len(), "p50": at(500), "p95": at(950), "p99": at(990), "max": at(1_000)})
 }
 
-/// Lists the metrics that are missing, or exceed 1.5 times their `recorded` value in all `runs`. `recorded` is keyed by
-/// workload, then by metric name.
+/// Lists the metrics that are missing, or whose median in `runs` exceeds 1.5 times their `recorded` value. `recorded`
+/// is keyed by workload, then by metric name.
 #[must_use]
 pub fn regressions(recorded: &Value, runs: &[(String, Value)]) -> Vec<String> {
     let mut found = Vec::new();
     for (workload, metrics) in recorded.as_object().into_iter().flatten() {
         for (name, then) in metrics.as_object().into_iter().flatten() {
             let same = runs.iter().filter(|(it, _)| it == workload);
-            let best = same
-                .filter_map(|(_, now)| now[name].as_f64())
-                .fold(f64::INFINITY, f64::min);
-            if best > 1.5 * then.as_f64().unwrap_or(0.0) {
-                found.push(format!("{workload}: {name} is {best}, and was {then}"));
+            let mut values: Vec<_> = same.filter_map(|(_, now)| now[name].as_f64()).collect();
+            values.sort_by(f64::total_cmp);
+            let median = *values.get(values.len() / 2).unwrap_or(&f64::INFINITY);
+            if median > 1.5 * then.as_f64().unwrap_or(0.0) {
+                found.push(format!("{workload}: {name} is {median}, and was {then}"));
             }
         }
     }
@@ -94,12 +94,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_regression_is_what_no_run_stays_under() {
+    fn one_outlier_neither_causes_nor_hides_a_regression() {
         let recorded = json!({"W": {"cpu": 100}});
         let run = |cpu: u32| ("W".to_owned(), json!({"cpu": cpu}));
-        assert!(regressions(&recorded, &[run(400), run(150)]).is_empty());
+        assert!(regressions(&recorded, &[run(400), run(150), run(90)]).is_empty());
         assert_eq!(
-            regressions(&recorded, &[run(400), run(151)]),
+            regressions(&recorded, &[run(400), run(90), run(151)]),
             ["W: cpu is 151, and was 100"]
         );
         assert_eq!(regressions(&recorded, &[]).len(), 1);
