@@ -32,3 +32,7 @@ mod release_b818e4c4 {
 mod release_42daf5b7 {
     include!("compatibility/42daf5b7/library.in");
 }
+
+mod release_c8a40807 {
+    include!("compatibility/c8a40807/library.in");
+}

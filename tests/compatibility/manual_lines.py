@@ -7,7 +7,7 @@ from pathlib import Path
 BLOCK = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 WORD = r"""(?!#|\d>)(?:'[^']*'|"[^"]*"|\$\([^)]*\)|[^\s'"|;&<>()])+"""
 COMMAND = re.compile(
-    rf"(?:^|[|;&({{$]|\b(?:until|do|if|then)| --) *(?:\w+=\S+ +)*(?:\S*/)?punctual((?: +{WORD})+)", re.MULTILINE
+    rf"(?:^|[|;&({{$]|\b(?:until|do|if|then)| --) *(?:\w+=\S+ +)*(?:[^\s=]*/)?punctual((?: +{WORD})+)", re.MULTILINE
 )
 
 

@@ -15,6 +15,7 @@ import names
 import open_alerts
 import open_changes
 import open_problems
+import open_sequences
 import open_work
 import openapi
 from node import running
@@ -68,6 +69,9 @@ def populate(node):
     if "/v1/invitations" in routes:
         operation, changed_paths = open_changes.begin(node)
         begun_paths += changed_paths
+    has_sequences = "/v1/tenants/{tenant}/schedule-groups" in routes
+    if has_sequences:
+        begun_paths += open_sequences.begin(node)
     node.request("PUT", TENANT, {"weight": 3, "max_leased": 50})
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
@@ -114,6 +118,7 @@ def populate(node):
         "open_problems": has_problems,
         "open_alerts": has_alerts,
         "open_changes": operation,
+        "open_sequences": has_sequences,
         "responses": {path: node.get(path) for path in paths + begun_paths},
     }
 

@@ -15,6 +15,7 @@ echo x | punctual schedule put a \\
   --command 'b > c' 2> log &  # a comment
 id=$(punctual batch create); until punctual status; do sleep 1; done
 python3 -m punctual worker
+PUNCTUAL_BIN=target/punctual python3 check.py
 ```
 ```text
 punctual prints this

@@ -15,6 +15,7 @@ import names
 import open_alerts
 import open_changes
 import open_problems
+import open_sequences
 import open_work
 import openapi
 from node import running
@@ -143,3 +144,5 @@ class Data(unittest.TestCase):
             open_problems.finish(node)
         if stored.get("open_work"):
             open_work.finish(node, stored["open_work"])
+        if stored.get("open_sequences"):
+            open_sequences.finish(node)

@@ -49,7 +49,7 @@ def breaks(released, current):
     return found
 
 
-@pytest.mark.parametrize("release", ["0_1_0", "0_2_0", "0_3_0", "0_4_0", "0_5_0"])
+@pytest.mark.parametrize("release", ["0_1_0", "0_2_0", "0_3_0", "0_4_0", "0_5_0", "0_6_0"])
 def test_the_released_api_is_intact(release):
     assert breaks(json.loads((HERE / f"public_api_{release}.json").read_text()), describe()) == []
 

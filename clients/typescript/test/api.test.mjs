@@ -55,6 +55,8 @@ const entryPoints = [
   ["api/released/0.4.0/testing.d.ts", "../dist/testing.d.ts"],
   ["api/released/0.5.0/index.d.ts", "../dist/index.d.ts"],
   ["api/released/0.5.0/testing.d.ts", "../dist/testing.d.ts"],
+  ["api/released/0.6.0/index.d.ts", "../dist/index.d.ts"],
+  ["api/released/0.6.0/testing.d.ts", "../dist/testing.d.ts"],
 ];
 const samples = breakingChanges([
   ...entryPoints.map((pair) => pair.map((path) => fileURLToPath(new URL(path, import.meta.url)))),

@@ -10,7 +10,13 @@ import ts from "typescript";
 import { start, temporaryDirectory } from "../support/processes.mjs";
 
 const library = fileURLToPath(new URL("../..", import.meta.url));
-const RELEASES = { "0.2.0": "deb716f9", "0.3.0": "05482e69", "0.4.0": "b818e4c4", "0.5.0": "42daf5b7" };
+const RELEASES = {
+  "0.2.0": "deb716f9",
+  "0.3.0": "05482e69",
+  "0.4.0": "b818e4c4",
+  "0.5.0": "42daf5b7",
+  "0.6.0": "c8a40807",
+};
 const archives = Object.entries(RELEASES).map(([version, commit]) => ({
   version,
   ...spawnSync("git", ["archive", commit, "src", "package.json"], { cwd: library, maxBuffer: 1 << 26 }),

@@ -1,0 +1,45 @@
+import type { Lease, LeaseRef, ReportItem, ReportResult } from "./calls.js";
+import { Stopped } from "./job.js";
+import type { Output } from "./output.js";
+export declare class Held {
+    #private;
+    readonly lease: Lease;
+    readonly reference: LeaseRef;
+    readonly receivedAt: number;
+    state: "waiting" | "running" | "reporting";
+    isPrefetched: boolean;
+    isConfirmed: boolean;
+    readonly confirmsStart: boolean;
+    awaitsTurn: boolean;
+    isLost: boolean;
+    loss: {
+        at: number;
+        response: ReportResult | undefined;
+    } | undefined;
+    job: unknown;
+    outcome: unknown;
+    hasFailed: boolean;
+    isRetryable: boolean;
+    nonRetryableEntry: string | undefined;
+    progress: unknown;
+    hasDroppedProgress: boolean;
+    afterProgress: (() => void) | undefined;
+    acceptsOutput: boolean;
+    output: Output | undefined;
+    report: ReportItem | undefined;
+    reportBytes: number;
+    isSuspect: boolean;
+    stopped: Stopped | undefined;
+    renewAt: number;
+    deadline: number;
+    length: number;
+    constructor(lease: Lease, sentAt: number, receivedAt: number, serverTime: number, grace: number);
+    get signal(): AbortSignal;
+    get isLastAttempt(): boolean;
+    get timeLimit(): number;
+    get stopAt(): number;
+    get overdueAt(): number;
+    expire(): void;
+    stop(reason: string): void;
+    renewed(sentAt: number): void;
+}
