@@ -92,7 +92,10 @@ export interface RecordedJob<Args = unknown> {
   readonly tracestate?: string | undefined;
   /** The batch that the job is a member of. */
   readonly batchId: string | undefined;
-  /** When `delay`, `runAt` and `maxWait` would let a server start the job. The fake does not wait for it. */
+  /**
+   * When `delay`, `runAt` and `maxWait` would let a server start the job. The fake does not wait for it.
+   * It depends on the clock, so it is not enumerable, and snapshots leave it out.
+   */
   readonly dueAt?: Date;
   state: ExecutionState;
   result?: unknown;
@@ -312,6 +315,7 @@ export class FakeClient extends Client {
       dueAt: new Date(maxWait && submission.unique ? Math.min(due, began + millisecondsOf(maxWait)) : due),
       state: submission.after?.length ? "waiting" : "ready",
     };
+    Object.defineProperty(job, "dueAt", { enumerable: false });
     this.jobs.push(job);
     this.#seriesBegan.set(job, began);
     this.#sequences.join(job, replayed);

@@ -47,6 +47,10 @@ class Epochs:
     def __init__(self) -> None:
         self.restart()
 
+    def __reduce__(self) -> tuple[type[Epochs], tuple[()]]:
+        """A copy gets a new id. With the same one, each client would end the other's epochs."""
+        return Epochs, ()
+
     def restart(self) -> None:
         self._latest = Epoch()
         #: For each repeat in flight: its epoch, and when it stops holding back others.

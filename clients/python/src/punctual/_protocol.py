@@ -19,7 +19,7 @@ from contextvars import ContextVar
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from time import monotonic
-from typing import Any, Optional, Union, cast
+from typing import Any, Optional, TypeVar, Union, cast
 from urllib.parse import urlencode
 
 from . import _leader, _payloads, _settings
@@ -57,6 +57,9 @@ _EXPECTED_FIELD = {
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 _is_target = re.compile(r"[!-~]+").fullmatch
 _clients: weakref.WeakValueDictionary[int, Settings] = weakref.WeakValueDictionary()
+_Client = TypeVar("_Client", bound="Settings")
+# The attributes of either client that hold connections, locks or calls under way.
+_CONNECTION_STATE = ("_failover", "_turns", "_queues", "_latest_queue", "_lines", "_login", "_states")
 _waits_for_disk = ContextVar("waits_for_disk", default=True)
 
 
@@ -313,6 +316,20 @@ class Settings:
         # The lock of each schedule that has a call under way, by event loop, tenant and id.
         self._turns: weakref.WeakValueDictionary[tuple[object, str, str], Any] = weakref.WeakValueDictionary()
         _clients[id(self)] = self
+
+    def __getstate__(self) -> dict[str, Any]:
+        """A deep copy or a pickle has the settings, but its own connections and write epoch, as a forked child does."""
+        return {name: value for name, value in vars(self).items() if name not in _CONNECTION_STATE}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._reset()
+
+    def __copy__(self: _Client) -> _Client:
+        """A shallow copy shares the connections and the write epoch, so its writes stay in order with the original's."""
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        return other
 
     def _for_server(self, body: Any) -> Any:
         return _payloads.in_old_format(body) if self._old_format_until and monotonic() < self._old_format_until else body

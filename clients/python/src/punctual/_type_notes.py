@@ -14,6 +14,7 @@ import collections
 import contextlib
 import dataclasses
 import functools
+import importlib
 import json
 import re
 import sys
@@ -64,6 +65,13 @@ class Scope:
         self._classes: dict[str, type] = {}
         self._names: weakref.WeakKeyDictionary[type, str | None] = weakref.WeakKeyDictionary()
 
+    def __deepcopy__(self, _: object) -> Scope:
+        """Copies share a scope, as they share the task's function and module."""
+        return self
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _scope_in, (self._annotations, self._module.get("__name__"))
+
     def name_of(self, kind: type) -> str | None:
         known = self._names
         if kind not in known:
@@ -99,6 +107,10 @@ class Scope:
         classes = {**aliases, **{f"{kind.__module__}.{kind.__qualname__}": kind for kind in found}, **short}
         if classes != self._classes:
             self._classes, self._names = classes, weakref.WeakKeyDictionary()
+
+
+def _scope_in(annotations: Iterable[Any], module: str | None) -> Scope:
+    return Scope(annotations, vars(importlib.import_module(module)) if module else {})
 
 
 def _parts(hint: Any) -> list[Any]:

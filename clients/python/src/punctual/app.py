@@ -72,6 +72,13 @@ class BatchError(Error):
         self.results = results
 
 
+class _Workers(weakref.WeakSet["Worker"]):
+    """The workers of an app. They do not run for a copy of it."""
+
+    def __reduce__(self) -> tuple[type[_Workers], tuple[()]]:
+        return _Workers, ()
+
+
 class App:
     """An application's tasks. The same object enqueues them and runs them.
 
@@ -108,7 +115,7 @@ class App:
         self._key_limits: dict[str, _key_limits.Declared] = {}
         self._before_enqueue: list[Callable[[Submission], Any]] = []
         self._on_enqueued: list[Callable[[str, Submission], Any]] = []
-        self._workers: weakref.WeakSet[Worker] = weakref.WeakSet()
+        self._workers = _Workers()
         if client is not None:
             self.client = client
 

@@ -114,7 +114,8 @@ class Enqueued(Submission):
     #: The batch that the job is a member of.
     batch_id: str | None = None
     #: When `delay`, `run_at` and `max_wait` would let a server start the job. The fake does not wait for it.
-    due_at: datetime | None = field(default=None, compare=False)
+    #: It depends on the clock, so `==` and `repr` leave it out.
+    due_at: datetime | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._shown: dict[str, Any] = {}
