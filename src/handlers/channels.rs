@@ -153,10 +153,12 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     may_define_channel(&call.rights)?;
     let (body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
     let expect = call.expect(body.revision.as_deref())?;
-    let body = with_kept_fields("putChannel", body, &call.request.body, || {
+    let stored = || {
         let row = find(&api, &call).ok()?;
         Some(channel::channel_definition_out(&row.definition, false))
-    })?;
+    };
+    let before = stored();
+    let body = with_kept_fields("putChannel", body, &call.request.body, stored)?;
     // An older node would ignore the setting, and send the body.
     if body.response_body.is_some() && !api.state(&call).cluster.has(feature::HIDDEN_RESPONSES) {
         let detail = "response_body needs release 0.5.0 on every node; finish the upgrade";
@@ -167,6 +169,9 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let Outcome::Written { revision, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
+    let object = format!("channel {}/{id}", call.tenant()?);
+    let after = channel::channel_definition_out(&definition, false);
+    crate::write_backs::log_removed(&call, "putChannel", &object, before, &after);
     // The response shows this write, even if another one has followed it.
     let current = find(&api, &call)
         .ok()

@@ -57,6 +57,7 @@ mod throttles;
 mod tokens;
 mod tzdata;
 mod workers;
+mod write_backs;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -162,11 +162,13 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::Queue = call.body()?;
     let queue = call.queue()?;
     let expect = call.expect(body.revision.as_deref())?;
-    let body = with_kept_fields("putQueue", body, &call.request.body, || {
+    let stored = || {
         let reader = api.state(&call);
         let row = reader.queues.get(reader.queue_numbers.get(&queue)?)?;
         Some(queue_spec_out(&row.spec))
-    })?;
+    };
+    let before = stored();
+    let body = with_kept_fields("putQueue", body, &call.request.body, stored)?;
     let mut issues = ValidationErrors::default();
     let spec = queue_spec(&mut issues, body, &queue);
     issues.finish()?;
@@ -177,8 +179,9 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     });
     let purpose = api.write_context(&call, None)?;
     let object = format!("queue {queue}");
-    let done = actions::admin::administer(&api, &call, object, &purpose, command).await;
+    let done = actions::admin::administer(&api, &call, object.clone(), &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
+    crate::write_backs::log_removed(&call, "putQueue", &object, before, &queue_spec_out(&spec));
     let first = super::first_written(&done, spec);
     written_reply(&done, &shown_as(&api, &call, &queue, first)?)
 }

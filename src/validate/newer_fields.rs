@@ -1,6 +1,7 @@
 //! Decides what happens to the fields that an older client drops when it reads an object and writes it back.
 //!
 //! Such a write-back is recognised by the `revision` in its body. A field that is `null` was removed on purpose.
+//! A client that moves the revision to `If-Match` may be replacing the object on purpose, so it only gets a warning.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,9 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::body;
-use crate::declared::field;
+use crate::declared::{field, field_names};
 use crate::problem::{Error, serialisation_error};
+use punctual_wire::Warning;
 
 /// What a write-back without the fields does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,42 @@ pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static 
 #[must_use]
 pub fn is_write_back(json: &[u8]) -> bool {
     body::member(json, "revision").is_some()
+}
+
+/// Pointers to the fields that the body `json` lacks and does not keep, if it is a write-back in either form.
+#[must_use]
+pub fn lost_by_write_back(
+    route: &str,
+    json: &[u8],
+    has_revision_header: bool,
+) -> Vec<&'static str> {
+    let rules: &[IfMissing] = match (is_write_back(json), has_revision_header) {
+        (true, _) => &[IfMissing::Warn],
+        (false, true) => &[IfMissing::Warn, IfMissing::Keep],
+        (false, false) => &[],
+    };
+    let lacking = rules.iter().flat_map(|rule| missing(route, *rule, json));
+    lacking.collect()
+}
+
+/// The warning about those of the `lacking` fields that a write has removed. `fix` says how to get them back.
+#[must_use]
+pub fn setting_removed(
+    lacking: &[&str],
+    [before, after]: [&Value; 2],
+    fix: &str,
+) -> Option<Warning> {
+    let is_removed =
+        |it: &&&str| field(before, it).is_some_and(|old| field(after, it) != Some(old));
+    let removed = lacking.iter().filter(is_removed).map(|it| (*it).to_owned());
+    let names = field_names(&Vec::from_iter(removed))?;
+    Some(Warning {
+        code: "setting_removed".to_owned(),
+        detail: format!(
+            "the write removed {names}, which its body lacks, as when an older client reads an object and writes it back; \
+             if that was not intended, {fix} and upgrade the client"
+        ),
+    })
 }
 
 /// Whether the member at `pointer` is absent. Returns `None` if its parent is absent too.

@@ -2,16 +2,15 @@
 
 use serde_json::Value;
 
+use crate::write_backs::has_revision_header;
 use punctual_api::Api;
 use punctual_api::leases::queue_name_of;
 use punctual_api::reads::schedule_rows;
 use punctual_api::request::Call;
 use punctual_base::ids::{ScheduleId, TenantId};
-use punctual_model::command::Expect;
 use punctual_model::schedule::Schedule;
 use punctual_validate::convert::schedule::spec_out;
-use punctual_validate::declared::{field, field_names};
-use punctual_validate::newer_fields::{IfMissing, is_write_back, missing};
+use punctual_validate::newer_fields::{lost_by_write_back, setting_removed};
 use punctual_wire::Warning;
 
 /// The schedule and its queue before and after the write that stored a `generation`; by default, the newest.
@@ -51,25 +50,17 @@ pub(super) fn removal_warning(
     generation: Option<u64>,
     json: &[u8],
 ) -> Option<Warning> {
-    let lacking = missing("putSchedule", IfMissing::Warn, json);
-    // Some clients move the revision to the header.
-    let has_revision = || matches!(call.expect(None), Ok(Expect::Revision(_)));
-    if lacking.is_empty() || !(is_write_back(json) || has_revision()) {
+    let lacking = lost_by_write_back("putSchedule", json, has_revision_header(call));
+    if lacking.is_empty() {
         return None;
     }
-    let [(old, queue), _] = versions(api, call, (tenant, id), generation)?;
-    let before = definition(&old, &queue);
-    let removed = lacking.iter().filter(|it| field(&before, it).is_some());
-    let names = field_names(&Vec::from_iter(removed.map(|it| (*it).to_owned())))?;
-    let detail = format!(
-        "the write removed {names}, which its body lacks, as when an older client reads a schedule and writes it back; \
-         if that was not intended, restore generation {} and upgrade the client",
-        old.generation
-    );
+    let [(old, queue), (new, _)] = versions(api, call, (tenant, id), generation)?;
+    let [before, after] = [&old, &new].map(|row| definition(row, &queue));
+    let fix = format!("restore generation {}", old.generation);
+    let warning = setting_removed(&lacking, [&before, &after], &fix)?;
     // An older client may not show the warning to anyone.
     if call.dry_run.is_none() {
-        tracing::warn!(%tenant, schedule = %id, "{detail}");
+        tracing::warn!(%tenant, schedule = %id, "{}", warning.detail);
     }
-    let code = "setting_removed".to_owned();
-    Some(Warning { code, detail })
+    Some(warning)
 }

@@ -214,3 +214,33 @@ async fn only_a_write_back_that_removes_success_codes_warns() {
         ));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_back_with_if_match_warns_when_it_removes_the_group() {
+    let admin = TestUser::upgraded().await;
+    let (path, example) = example("putSchedule");
+    let bearer = format!("Bearer {}", admin.1);
+    for (lacking, is_warned) in [
+        (&["/schedule_group", "/revision"][..], true),
+        (&["/schedule_group"], false),
+        (&["/revision"], false),
+    ] {
+        let mut read = admin.ask("PUT", path, example.clone()).await.body;
+        let tag = read["revision"].to_string();
+        read["description"] = json!("edited");
+        let headers = [("authorization", &*bearer), ("if-match", &*tag)];
+        let body = without(read, lacking).to_string();
+        let written = admin.0.ask_with("PUT", path, &body, &headers).await;
+        let written = written.must(200).body;
+        let has_lost_group = written["schedule_group"].is_null();
+        assert_eq!(
+            (has_lost_group, warns(&written)),
+            (is_warned, is_warned),
+            "{lacking:?}"
+        );
+        assert_eq!(
+            written.to_string().contains("removed schedule_group,"),
+            is_warned
+        );
+    }
+}

@@ -1,0 +1,29 @@
+//! Logs the settings that an older client removes when it writes a queue or a channel back with `If-Match`.
+
+use serde::Serialize;
+
+use punctual_api::request::Call;
+use punctual_model::command::Expect;
+use punctual_validate::newer_fields::{lost_by_write_back, setting_removed};
+
+pub(crate) fn has_revision_header(call: &Call) -> bool {
+    matches!(call.expect(None), Ok(Expect::Revision(_)))
+}
+
+/// Logs the settings that the `PUT` route `route` has removed from `object`, such as "queue mail". The response does not
+/// get the warning, because programs send it back as their next request, which must have no unknown field.
+pub(crate) fn log_removed<T: Serialize>(
+    call: &Call,
+    route: &str,
+    object: &str,
+    before: Option<T>,
+    after: &T,
+) {
+    let lacking = lost_by_write_back(route, &call.request.body, has_revision_header(call));
+    if let (Ok(before), Ok(after)) = (serde_json::to_value(before), serde_json::to_value(after))
+        && let Some(warning) = setting_removed(&lacking, [&before, &after], "set the values again")
+        && call.dry_run.is_none()
+    {
+        tracing::warn!(object, "{}", warning.detail);
+    }
+}
