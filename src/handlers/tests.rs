@@ -68,6 +68,7 @@ mod schedule_warnings;
 mod schedules;
 mod search;
 mod sequences;
+mod short_history;
 mod simulated_workers;
 mod sso;
 mod system;

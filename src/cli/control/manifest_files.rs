@@ -17,7 +17,7 @@ use punctual_handlers::manifest_schema::json_schema;
 use punctual_import::manifests::{self, Document};
 use punctual_manifest::ManifestChecker;
 use punctual_model::control::{ResourceKind, ResourceName};
-use punctual_validate::convert::rule_warnings;
+use punctual_validate::convert::rule_warnings::{self, Surroundings};
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
 /// Maximum directory depth. It also stops symbolic link loops.
@@ -166,7 +166,12 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
             times.map(|at| at.to_string()).collect::<Vec<_>>(),
         )
     });
-    let warnings = rule_warnings::of_manifests(&read.manifests, &checker.zones, now);
+    let around = Surroundings {
+        zones: &checker.zones,
+        now,
+        retention_of: &|_| None,
+    };
+    let warnings = rule_warnings::of_manifests(&read.manifests, around).into_list();
     if output.is_json() {
         let items: Vec<_> = rows
             .map(|(name, next)| serde_json::json!({"resource": name, "next": next}))

@@ -1,6 +1,7 @@
 //! Implements the endpoints for plans. `control::grants` defines the permissions of tokens that are limited to some
 //! tenants.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply_plan::PlanActionRequest;
@@ -20,7 +21,8 @@ use punctual_model::command::control::PlanReview;
 use punctual_model::control::ResourceKind;
 use punctual_state::control::ResourceRegistry;
 use punctual_validate::convert::json::is_small_enough_to_parse;
-use punctual_validate::convert::rule_warnings;
+use punctual_validate::convert::rule_warnings::{self, Surroundings};
+use punctual_validate::convert::short_history::stored_retention;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -151,8 +153,8 @@ fn decisions() -> [Route; 4] {
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreatePlan = call.body()?;
     let mut warnings = manifest_warnings(&api, &body.manifests);
-    let (zones, now) = (active_zones(&api), api.leader.now().shown());
-    warnings.extend(rule_warnings::of_manifests(&body.manifests, &zones, now));
+    let mut of_schedules =
+        with_surroundings(&api, |it| rule_warnings::of_manifests(&body.manifests, it));
     let mut obstacles = DowngradeObstacles::default();
     for manifest in &body.manifests {
         if manifest.kind == Some(wire::ResourceKind::Schedule)
@@ -161,7 +163,6 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             obstacles.check_spec(&manifest.name, manifest.spec.text());
         }
     }
-    warnings.extend(obstacles.warning(&api));
     let has_children =
         |manifest: &wire::Manifest| manifest.spec.text().contains("\"after_schedules\"");
     let chained = body
@@ -170,16 +171,25 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .any(has_children)
         .then(|| body.manifests.clone());
     let plan = create_plan(&api, &call, PlanSource::Manifests(body)).await?;
+    // Otherwise every plan of the collection would repeat the hint.
+    let (hinted, hash) = (
+        std::mem::take(&mut of_schedules.short_history),
+        plan.plan_hash.clone(),
+    );
+    if plan.change_count > 0 && !hinted.is_empty() {
+        of_schedules.short_history =
+            read_registry(&api, &call, move |it| saved_by_plan(it, &hash, &hinted)).await?;
+    }
+    warnings.extend(of_schedules.into_list());
+    warnings.extend(obstacles.warning(&api));
     if plan.counts.contains_key("adopt") {
-        let (hash, copy) = (plan.plan_hash.clone(), call.dry_run.clone());
-        let look = move |api: &Api| match &copy {
-            Some(copy) => crate::adoption_warnings::of_plan(copy.read().registry(), &hash),
-            None => {
-                let (view, ..) = api.replica.view();
-                crate::adoption_warnings::of_plan(ResourceRegistry(view.as_ref()), &hash)
-            }
-        };
-        warnings.extend(api.long_read(look).await?);
+        let hash = plan.plan_hash.clone();
+        warnings.extend(
+            read_registry(&api, &call, move |it| {
+                crate::adoption_warnings::of_plan(it, &hash)
+            })
+            .await?,
+        );
     }
     // Compute these warnings after planning, which has checked the size of each manifest.
     if let Some(manifests) = chained {
@@ -187,6 +197,44 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         warnings.extend(api.long_read(look).await?);
     }
     Ok(created(&plan)?.with_warnings(&warnings))
+}
+
+fn with_surroundings<T>(api: &Api, check: impl FnOnce(Surroundings<'_>) -> T) -> T {
+    check(Surroundings {
+        zones: &active_zones(api),
+        now: api.leader.now().shown(),
+        retention_of: &|name| stored_retention(&api.replica.memory(), name),
+    })
+}
+
+/// Reads the registry that holds the plan of `call`. A dry run has its own.
+async fn read_registry<T: Send + 'static>(
+    api: &Arc<Api>,
+    call: &Call,
+    read: impl Fn(ResourceRegistry<'_>) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let copy = call.dry_run.clone();
+    let look = move |api: &Api| match &copy {
+        Some(copy) => read(copy.read().registry()),
+        None => read(ResourceRegistry(api.replica.view().0.as_ref())),
+    };
+    api.long_read(look).await
+}
+
+/// Those of the `schedules` that the plan creates or changes.
+fn saved_by_plan(
+    registry: ResourceRegistry<'_>,
+    hash: &str,
+    schedules: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
+    let (plan, mut saved) = (responses::plan_row(registry, hash)?, BTreeSet::new());
+    for change in crate::stored_resources::changes(registry, &plan, 0) {
+        let name = change?.name;
+        if name.kind == ResourceKind::Schedule && schedules.contains(&name.name) {
+            saved.insert(name.name);
+        }
+    }
+    Ok(saved)
 }
 
 async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -256,8 +304,7 @@ fn applied_warnings(api: &Api, id: &str, from: u32) -> Result<Vec<wire::Warning>
             obstacles.check_spec(&change.name.name, &saved.spec);
         }
     });
-    let now = api.leader.now().shown();
-    let mut warnings = rule_warnings::of_changes(changes, &active_zones(api), now);
+    let mut warnings = with_surroundings(api, |it| rule_warnings::of_changes(changes, it));
     warnings.extend(obstacles.warning(api));
     Ok(warnings)
 }

@@ -1,16 +1,13 @@
 //! Suggests `long_history` in the response to a write that saves a rare schedule.
 
 use punctual_api::Api;
+use punctual_api::leases::queue_name_of;
 use punctual_api::reads::{compile, schedule_rows};
 use punctual_api::request::Call;
 use punctual_base::ids::{ScheduleId, TenantId};
-use punctual_state::history::{KEEP_SUCCEEDED, class_for};
-use punctual_validate::convert::rule_warnings::short_history;
-use punctual_validate::declared::Owner;
-use punctual_wire::{ExecutionState, Warning};
+use punctual_validate::convert::short_history::{self, HistorySettings, stored_retention};
+use punctual_wire::Warning;
 
-/// Returns the hint, unless somebody has chosen a retention. The schedules of a task get none,
-/// because libraries put every warning into the log of a running application.
 pub(super) fn history_hint(
     api: &Api,
     call: &Call,
@@ -18,16 +15,22 @@ pub(super) fn history_hint(
 ) -> Option<Warning> {
     let reader = api.state(call);
     let (row, status) = schedule_rows(&reader, tenant, id).ok()?;
-    let kept = class_for(&reader, row.tenant, row.queue, ExecutionState::Succeeded);
-    drop(reader);
-    let is_chosen = row.spec.long_history.is_some() || kept.span() != KEEP_SUCCEEDED;
-    let owner = Owner::of(&row.spec.template.labels, &row.spec.template.requires);
-    let is_task = row.spec.key.is_some() || matches!(owner, Some(Owner::App(_) | Owner::Beat));
-    if is_chosen || is_task || row.spec.has_long_history() {
+    let settings = HistorySettings {
+        tenant: tenant.as_str(),
+        queue: &queue_name_of(&reader, row.queue),
+        sets_long_history: row.spec.long_history.is_some(),
+        is_command: row.spec.has_command_field,
+        has_key: row.spec.key.is_some(),
+        labels: &row.spec.template.labels,
+        requires: &row.spec.template.requires,
+    };
+    if !settings.may_surprise(&|name| stored_retention(&reader, name)) {
         return None;
     }
+    drop(reader);
     let rule = compile(api, call, tenant, (&row, &status)).ok()?;
-    let mut hint = short_history(&rule, api.leader.now().shown())?;
+    let mut hint =
+        short_history::is_rare(&rule, api.leader.now().shown()).then(short_history::warning)?;
     hint.detail = format!("{id}: {}", hint.detail);
     Some(hint)
 }

@@ -21,7 +21,8 @@ use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
-use punctual_validate::convert::rule_warnings;
+use punctual_validate::convert::rule_warnings::{self, Surroundings};
+use punctual_validate::convert::short_history::stored_retention;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::newer_fields::{IfMissing, batch_items, missing};
 use punctual_validate::problem::{Code, Error};
@@ -277,8 +278,11 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     warnings.extend(rule_warnings::of_batch(
         tenant.as_str(),
         &body.items,
-        &zones,
-        now,
+        Surroundings {
+            zones: &zones,
+            now,
+            retention_of: &|name| stored_retention(&api.replica.memory(), name),
+        },
     ));
     let batch = BatchContext {
         call: &call,

@@ -26,6 +26,7 @@ pub mod result;
 pub mod rule;
 pub mod rule_warnings;
 pub mod schedule;
+pub mod short_history;
 pub mod trace;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,89 @@
+//! Decides which schedules get the warning `short_history`, for single writes, batches and manifests alike.
+
+use punctual_base::command_job::CRONTAB_LABEL;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::CompiledRule;
+use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_model::execution::Labels;
+use punctual_model::retention::RetentionClass;
+use punctual_state::history::KEEP_SUCCEEDED;
+use punctual_state::memory::MemoryState;
+use punctual_wire::Warning;
+
+use crate::declared::Owner;
+
+/// The shortest gap of a monthly rule whose runs roll around holidays.
+const MONTHLY: Millis = Millis::days(22);
+
+/// Returns how long a queue or a tenant keeps successful runs, if it sets that.
+pub type RetentionOf<'a> = &'a dyn Fn(&ResourceName) -> Option<Millis>;
+
+/// The [`RetentionOf`] a queue or tenant in the stored state.
+#[must_use]
+pub fn stored_retention(memory: &MemoryState, name: &ResourceName) -> Option<Millis> {
+    let id = name.name.as_str();
+    let retention = match name.kind {
+        ResourceKind::Queue => {
+            memory
+                .queues
+                .get(memory.queue_numbers.get(id)?)?
+                .spec
+                .retention
+        }
+        _ => {
+            memory
+                .tenants
+                .get(memory.tenant_numbers.get(id)?)?
+                .spec
+                .retention?
+        }
+    };
+    retention.succeeded
+}
+
+/// The settings of a schedule that decide how long its runs are kept.
+#[derive(Clone, Copy, Debug)]
+pub struct HistorySettings<'a> {
+    pub tenant: &'a str,
+    pub queue: &'a str,
+    pub sets_long_history: bool,
+    pub is_command: bool,
+    pub has_key: bool,
+    pub labels: &'a Labels,
+    pub requires: &'a Labels,
+}
+
+impl HistorySettings<'_> {
+    /// Whether the schedule gets the warning if its rule [is rare](is_rare). The schedules of a task never do, because
+    /// libraries put every warning into the log of a running application.
+    #[must_use]
+    pub fn may_surprise(&self, retention_of: RetentionOf<'_>) -> bool {
+        let owner = Owner::of(self.labels, self.requires);
+        let is_task = self.has_key || matches!(owner, Some(Owner::App(_) | Owner::Beat));
+        let is_long_by_default = self.is_command || self.requires.contains_key(CRONTAB_LABEL);
+        if is_task || is_long_by_default || self.sets_long_history {
+            return false;
+        }
+        retention_of(&ResourceName::new(ResourceKind::Queue, self.queue))
+            .or_else(|| retention_of(&ResourceName::new(ResourceKind::Tenant, self.tenant)))
+            .is_none_or(|span| RetentionClass::for_span(span).span() == KEEP_SUCCEEDED)
+    }
+}
+
+/// Whether a rule fires monthly or less often.
+#[must_use]
+pub fn is_rare(rule: &CompiledRule, now: Timestamp) -> bool {
+    let next = |at: &Timestamp| Some(rule.next(*at)?.nominal);
+    let later = |at: &Timestamp| next(at).filter(|it| it.since(*at) >= MONTHLY);
+    std::iter::successors(next(&now), later).nth(2).is_some()
+}
+
+#[must_use]
+pub fn warning() -> Warning {
+    Warning {
+        code: "short_history".to_owned(),
+        detail: "by default, a successful run and its log are deleted after 3 days, long before the next run; set \
+            long_history (--long-history) to keep them, or set it to false to hide this warning"
+            .to_owned(),
+    }
+}
