@@ -154,9 +154,12 @@ fn text_from_users_cannot_reverse_the_direction_of_a_line() {
         until punctual execution list --state dead_lettered | grep ' dead_lettered '; do sleep 0.1; done
         punctual schedule pause one --reason "$TEXT"
         for command in 'logs one' 'schedule get one' 'audit list'; do
-          punctual $command | grep 'שלום�end'
+          punctual $command --color always | grep 'שלום�end'
           punctual $command -o json | grep -F 'שלום\u202eend'
         done
+        punctual schedule get one | grep 'שלום�end'
+        test "$(punctual logs one)" = "$TEXT"
+        python3 -c 'import pty; pty.spawn(["punctual", "logs", "one", "--color", "never"])' </dev/null | grep 'שלום�end'
         punctual status
         ! punctual "$TEXT"
         ! punctual schedule put two --file "$TEXT"

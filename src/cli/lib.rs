@@ -294,6 +294,9 @@ async fn run_with_client(
         _ => Ok(exit::Code::Ok),
     };
     newer_server::warn(&client, output);
+    if done.is_ok() {
+        output.release_warnings();
+    }
     done
 }
 

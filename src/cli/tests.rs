@@ -17,6 +17,7 @@ mod hosts;
 mod http_job;
 mod import;
 mod limits_and_pauses;
+mod newer_server;
 mod problems;
 mod reference;
 mod schedules;

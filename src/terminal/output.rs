@@ -4,6 +4,7 @@
 //! 1. Control characters are replaced, so text from a server or a file cannot move the cursor, change colours or
 //!    reverse the direction of a line. JSON keeps its values, with direction controls as escapes.
 //! 2. A closed pipe ends the output without a panic.
+//! 3. With `--output json`, a [warning](Output::warning) never precedes the error object on standard error.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -23,6 +24,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use punctual_base::terminal::{escape_direction_controls, is_direction_control, replace_controls};
 use punctual_client::Answer;
+use punctual_client::wire::Warning;
 
 /// The values of `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -48,6 +50,12 @@ pub enum ColorMode {
 
 type OutputSink = Mutex<Box<dyn Write + Send>>;
 
+/// A warning that waits for the outcome of a command with `--output json`.
+struct HeldWarning {
+    warning: Warning,
+    is_shown_after_success: bool,
+}
+
 /// Standard output and error of a command.
 pub struct Output {
     format: OutputFormat,
@@ -56,7 +64,9 @@ pub struct Output {
     columns: Option<usize>,
     /// Terminal width of standard error, or `None` if it is not a terminal.
     error_columns: Option<usize>,
+    is_terminal: bool,
     is_closed: AtomicBool,
+    held: Mutex<Vec<HeldWarning>>,
     out: OutputSink,
     err: OutputSink,
 }
@@ -72,6 +82,7 @@ impl Output {
         Self {
             columns: terminal_size_of(io::stdout()).map(columns),
             error_columns: terminal_size_of(io::stderr()).map(columns),
+            is_terminal: io::stdout().is_terminal(),
             ..Self::new(
                 format,
                 color,
@@ -92,7 +103,9 @@ impl Output {
             color,
             columns: None,
             error_columns: None,
+            is_terminal: false,
             is_closed: AtomicBool::new(false),
+            held: Mutex::default(),
             out: Mutex::new(out),
             err: Mutex::new(err),
         }
@@ -115,6 +128,11 @@ impl Output {
 
     pub const fn has_colours(&self) -> bool {
         self.color
+    }
+
+    /// Whether a person reads standard output: it is a terminal, or has colours for a pager.
+    pub const fn is_for_display(&self) -> bool {
+        self.is_terminal || self.color
     }
 
     /// Prints a response: unchanged with `--output json`, and otherwise through `show`.
@@ -143,6 +161,35 @@ impl Output {
     /// Prints a message to standard error, whatever the output format.
     pub fn note(&self, text: &str) {
         self.write_line(&self.err, &replace_controls(text));
+    }
+
+    /// Prints a warning to standard error. Scripts parse that as JSON after a failure, so with `--output json` the warning
+    /// waits for [`Output::release_warnings`], or becomes part of the error object.
+    pub fn warning(&self, warning: &Warning) {
+        self.warn_or_hold(warning, true);
+    }
+
+    /// Like [`Output::warning`], for a warning that the JSON result of a successful command already shows.
+    pub fn warning_in_result(&self, warning: &Warning) {
+        self.warn_or_hold(warning, false);
+    }
+
+    fn warn_or_hold(&self, warning: &Warning, is_shown_after_success: bool) {
+        match self.is_json() {
+            true => self.held.lock().push(HeldWarning {
+                warning: warning.clone(),
+                is_shown_after_success,
+            }),
+            false => self.note(&format!("warning: {}", warning.detail)),
+        }
+    }
+
+    /// Prints the warnings that have waited, once the command has ended without an error object.
+    pub fn release_warnings(&self) {
+        let held = std::mem::take(&mut *self.held.lock());
+        for it in held.iter().filter(|it| it.is_shown_after_success) {
+            self.note(&format!("warning: {}", it.warning.detail));
+        }
     }
 
     /// Prints a table. Columns are as wide as their content, as far as the terminal allows.
@@ -204,7 +251,13 @@ impl Output {
     /// Prints an error to standard error, as text or as one JSON object.
     pub fn failure(&self, failure: &Failure) {
         if self.is_json() {
-            return self.write_line(&self.err, &failure.to_json().to_string());
+            let mut error = failure.to_json();
+            let held = std::mem::take(&mut *self.held.lock());
+            if !held.is_empty() {
+                error["warnings"] =
+                    serde_json::json!(Vec::from_iter(held.iter().map(|it| &it.warning)));
+            }
+            return self.write_line(&self.err, &error.to_string());
         }
         let mark = if self.color {
             "\u{1b}[31merror:\u{1b}[0m"

@@ -3,6 +3,7 @@
 //! Invariant: running `punctual adopt` on the exported manifests changes no object, unless `--hide-credentials` has
 //! replaced a channel's credentials.
 
+mod newer_fields;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +13,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Args;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use self::newer_fields::NewerFields;
 use self::settings::SettingsExport;
 use super::lists::fetch_all;
 use super::manifest_files::checker;
@@ -152,12 +155,18 @@ fn payloads_hidden_error() -> Failure {
 
 impl ExportArgs {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let newer = Mutex::new(NewerFields::new(self.hide_credentials));
         let managed = fetch_all(async |size, cursor| {
-            client
+            let page = client
                 .list_resources(self.collection.as_deref(), size, cursor)
-                .await
+                .await?;
+            if self.collection.is_some() {
+                newer.lock().check_stored(&page.text, &self.prefix);
+            }
+            Ok::<_, Error>(page)
         })
         .await?;
+        let mut newer = newer.into_inner();
         let managed: BTreeMap<_, _> = managed
             .into_iter()
             .filter(|row| row.resource.starts_with(&self.prefix))
@@ -176,7 +185,7 @@ impl ExportArgs {
             }
             None => {
                 let managed = managed.keys().cloned().collect();
-                self.unmanaged(client, &managed, &mut outdated, &keyed)
+                self.unmanaged(client, &managed, &mut outdated, &mut newer, &keyed)
                     .await?
             }
         };
@@ -203,7 +212,7 @@ impl ExportArgs {
         };
         let (left_out, feed) = match self.provider.is_empty() {
             true => (
-                settings.run(&mut manifests).await?,
+                settings.run(&mut manifests, &mut newer).await?,
                 settings.feed_note().await?,
             ),
             false => (Vec::new(), None),
@@ -221,6 +230,7 @@ impl ExportArgs {
             .chain(settings::warnings(&left_out))
             .chain(keyed_note(keyed.load(Ordering::Relaxed)))
             .chain(feed)
+            .chain(newer.warnings())
             .chain(manifests.iter().filter_map(settings::engaged_warning))
             .chain(of_channels)
             .chain(credentials::webhook_warning(&manifests))
@@ -284,6 +294,7 @@ impl ExportArgs {
         client: &Client,
         managed: &BTreeSet<String>,
         outdated: &mut OutdatedFields,
+        newer: &mut NewerFields,
         keyed: &AtomicU64,
     ) -> Result<Vec<Manifest>, Failure> {
         let ((checker, _), mut manifests) = (checker()?, Vec::new());
@@ -314,12 +325,7 @@ impl ExportArgs {
             if let Some(fields) = object.as_object_mut() {
                 fields.retain(|field, _| !SET_BY_SERVER.contains(&field.as_str()));
             }
-            let spec = checker.canonical(&name, &object).map_err(|error| {
-                Failure::other(format!(
-                    "{name} cannot be exported as a manifest: {}",
-                    error.detail
-                ))
-            })?;
+            let spec = newer.spec(&checker, &name, &object)?;
             // Skip queues and the tenant `default` if they have no settings, because they are created automatically.
             if spec != "{}" || (name.kind != ResourceKind::Queue && name.name != "default") {
                 manifests.push(Manifest {

@@ -351,7 +351,7 @@ impl PlanArgs {
 }
 
 fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
-    // These warnings are common, and scripts parse standard error as JSON after a failure.
+    // Scripts that merge standard error into the JSON result rely on these common warnings not being printed.
     let is_common = |code: &str| {
         punctual_calendar::WARNINGS.contains(&code)
             || [
@@ -363,8 +363,9 @@ fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
             .contains(&code)
     };
     for warning in warnings {
-        if !output.is_json() || !is_common(&warning.code) {
-            output.note(&format!("warning: {}", warning.detail));
+        match is_common(&warning.code) {
+            true => output.warning_in_result(warning),
+            false => output.warning(warning),
         }
     }
 }

@@ -166,7 +166,7 @@ async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output
             &*warning.code,
             "no_command_worker" | "command_worker_silent"
         ) {
-            output.note(&format!("warning: {}", warning.detail));
+            output.warning(&warning);
         }
     }
 }

@@ -33,7 +33,10 @@ pub(super) async fn warn(plan: &Plan, client: &Client, output: &Output) {
             .iter()
             .filter(|it| it.code == "outdated_run")
         {
-            output.note(&format!("warning: {name}: {}", warning.detail));
+            output.warning(&punctual_wire::Warning {
+                code: warning.code.clone(),
+                detail: format!("{name}: {}", warning.detail),
+            });
         }
     }
 }

@@ -8,16 +8,18 @@ use serde_json::Value;
 
 use crate::output::Output;
 use punctual_client::{Answer, Client};
-use punctual_wire::Page;
+use punctual_wire::{Page, Warning};
 
 /// Prints a warning for each unknown value that the command received.
 pub(crate) fn warn(client: &Client, output: &Output) {
     for unknown in client.unknown_values() {
-        output.note(&format!(
-            "warning: this version does not know the {} {:?} that the server sent, and may show or export a default in \
+        let detail = format!(
+            "this version does not know the {} {:?} that the server sent, and may show or export a default in \
              its place; upgrade punctual, or read the exact value with --output json",
             unknown.field, unknown.value
-        ));
+        );
+        let code = "unknown_value".to_owned();
+        output.warning(&Warning { code, detail });
     }
 }
 

@@ -193,7 +193,7 @@ impl PutChannelArgs {
 
 fn warn(channel: &Channel, output: &Output) {
     for warning in channel.status.iter().flat_map(|status| &status.warnings) {
-        output.note(&format!("warning: {}", warning.detail));
+        output.warning(warning);
     }
 }
 

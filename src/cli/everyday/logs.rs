@@ -284,8 +284,11 @@ impl<'a> LogPrinter<'a> {
         } else {
             Colours::Remove
         };
-        let text = terminal::clean(entry.text.as_bytes(), colours)
-            .replace(terminal::is_direction_control, "\u{fffd}");
+        let mut text = terminal::clean(entry.text.as_bytes(), colours);
+        // A program needs the job's own text: localisation libraries enclose each value in direction controls.
+        if self.output.is_for_display() {
+            text = text.replace(terminal::is_direction_control, "\u{fffd}");
+        }
         self.is_coloured |= text.contains('\u{1b}');
         if let Some(last) = terminal::clean(text.as_bytes(), Colours::Remove)
             .chars()

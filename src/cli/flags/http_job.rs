@@ -128,7 +128,7 @@ pub(crate) fn no_secrets(call: Option<&HttpCall>) -> String {
 /// Prints the warnings that came with a saved HTTP job or notification.
 pub(crate) fn show_warnings<T>(answer: &Answer<T>, output: &Output) {
     for warning in answer.warnings() {
-        output.note(&format!("warning: {}", warning.detail));
+        output.warning(&warning);
     }
 }
 

@@ -172,7 +172,7 @@ pub(crate) async fn run(
 
 fn show_warnings(calendar: &Calendar, output: &Output) {
     for warning in calendar.status.iter().flat_map(|it| &it.warnings) {
-        output.note(&format!("warning: {}", warning.detail));
+        output.warning(warning);
     }
 }
 

@@ -106,3 +106,20 @@ fn a_problem_shows_detail_place_and_code() {
     );
     assert_eq!(failure.code(), Code::Failed);
 }
+
+#[test]
+fn after_a_success_json_output_prints_the_warnings_that_its_result_lacks() {
+    let (output, out, err) = testing::captured(OutputFormat::Json, false);
+    let warning = |detail: &str| Warning {
+        code: "any".to_owned(),
+        detail: detail.to_owned(),
+    };
+    output.warning(&warning("only here"));
+    output.warning_in_result(&warning("in the result"));
+    assert_eq!(err.text(), "");
+    output.release_warnings();
+    assert_eq!(
+        (out.text().as_str(), err.text().as_str()),
+        ("", "warning: only here\n")
+    );
+}

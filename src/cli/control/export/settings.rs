@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::lists::fetch_all;
 use super::super::manifest_files::checker;
+use super::newer_fields::NewerFields;
 use super::payloads_hidden_error;
 use crate::failure::Failure;
 use punctual_client::{Call, Client, Error, Method};
@@ -153,7 +154,11 @@ impl SettingsExport<'_> {
     }
 
     /// Adds the settings that no manifest manages yet to `manifests`, if they are to be written. Returns the others.
-    pub(super) async fn run(&self, manifests: &mut Vec<Manifest>) -> Result<Vec<LeftOut>, Failure> {
+    pub(super) async fn run(
+        &self,
+        manifests: &mut Vec<Manifest>,
+        newer: &mut NewerFields,
+    ) -> Result<Vec<LeftOut>, Failure> {
         let name_of = |it: &Manifest| it.resource().map(|(kind, id)| ResourceName::new(kind, id));
         let places = manifests.iter().enumerate();
         let places: BTreeMap<_, _> = places
@@ -189,9 +194,7 @@ impl SettingsExport<'_> {
             let written = existing.as_ref().and_then(|it| it.spec.parse().ok());
             let mut spec: Map<String, Value> = written.unwrap_or_default();
             spec.extend(fields);
-            let spec = checker.canonical(&name, &spec.into()).map_err(|error| {
-                Failure::other(format!("{name} cannot be exported: {}", error.detail))
-            })?;
+            let spec = newer.spec(&checker, &name, &spec.into())?;
             let spec = Json::from_stored(spec.as_bytes());
             match existing {
                 Some(manifest) => manifest.spec = spec,

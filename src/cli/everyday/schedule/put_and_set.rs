@@ -366,7 +366,7 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
         output.line(&format!("runs {}", chain::rule(schedule)));
     }
     for warning in &status.warnings {
-        output.note(&format!("warning: {}", warning.detail));
+        output.warning(warning);
     }
     if answer.replayed {
         output.note("this request had already been applied");
