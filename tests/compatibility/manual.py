@@ -28,6 +28,7 @@ class Outcome:
     code: int
     fields: set[str]
     errors: str
+    output: str = ""
 
 
 def paths(value: Any, at: str = "") -> Iterator[str]:
@@ -66,16 +67,16 @@ def outcome(sandbox: Sandbox, step: dict[str, Any], line: str) -> Outcome:
     if "before" in step:
         sandbox.prepare(step["before"])
     code, output, errors = sandbox.run(f"{line} {step.get('add', '')}", step.get("stdin", ""), step.get("stop_when", ""))
-    return Outcome(code, fields(output), errors)
+    return Outcome(code, fields(output), errors, output)
 
 
-def play(binary: str, data: Path, lines: Collection[str]) -> dict[str, Outcome]:
+def play(binary: str, data: Path, lines: Collection[str], sandbox_type: type[Sandbox] = Sandbox) -> dict[str, Outcome]:
     assigned = {line: step_of(line) for line in sorted(lines)}
 
     def play_scene(steps: list[dict[str, Any]]) -> dict[str, Outcome]:
         outcomes: dict[str, Outcome] = {}
         with contextlib.ExitStack() as stack:
-            sandbox = Sandbox(binary, data, stack, steps[0].get("tokens", False))
+            sandbox = sandbox_type(binary, data, stack, steps[0].get("tokens", False))
             for step in steps:
                 if "setup" in step:
                     sandbox.prepare(step["setup"])
