@@ -145,7 +145,8 @@ groups:
           summary: "Node {{ $labels.node }} and {{ $labels.instance }} have different replicated state"
           description: Replace the node that stops itself. Its log has the steps.
       - alert: PunctualCertificateRunsOut
-        expr: min by (instance) (punctual_certificate_left_seconds) < 14 * 86400
+        # The series appears two weeks ahead, or later for a short-lived certificate.
+        expr: min by (instance) (punctual_deadline_left_seconds{kind="certificate"})
         labels: { severity: ticket }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

@@ -17,6 +17,7 @@
 
 pub mod access;
 pub mod actions;
+pub mod certificates;
 pub mod chains;
 mod command_warnings;
 pub mod cursor;
@@ -108,8 +109,8 @@ pub struct ApiComponents {
     pub runtime: Arc<dyn Runtime>,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// Returns the earliest expiry time of the node's certificates, or `None` without TLS.
-    pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
+    /// Returns the validity of each of the node's certificates. There are none without TLS.
+    pub certificate_expiry: Box<dyn Fn() -> Vec<certificates::Validity> + Send + Sync>,
     pub routes: Vec<Route>,
     pub config: ApiConfig,
 }
@@ -126,7 +127,7 @@ pub struct Api {
     pub forward: Arc<dyn RequestForwarder>,
     pub runtime: Arc<dyn Runtime>,
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
+    pub certificate_expiry: Box<dyn Fn() -> Vec<certificates::Validity> + Send + Sync>,
     pub config: ApiConfig,
     pub compiler: RuleCompiler,
     pub routes: Routes,

@@ -79,7 +79,7 @@ punctual_leader::metrics! {
             => "Alert if the value is 1. A node whose data differs from the majority's exits; replace that node. If no majority agrees, no node exits; then compare the nodes with `punctual store verify --peer`.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
-            => "Alert if less than two weeks (1,209,600 seconds) remain. Replace the certificate file; no restart is needed.";
+            => "Alert if less than two weeks (1,209,600 seconds) remain, or a quarter of the life of a certificate that lasts under six weeks. Replace the certificate file; no restart is needed.";
         DeadlineLeft: Gauge "deadline_left_seconds" Seconds ["kind" "tenant" "name"]
             "Time until a `certificate` of this node, a `token` in use, the dates of a `calendar` or the `tzdata` run out. A series appears two weeks ahead, and is negative afterwards."
             => "Alert if any series exists. `punctual status` shows each deadline and its next step.";

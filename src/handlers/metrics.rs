@@ -144,7 +144,8 @@ fn clock_metrics(api: &Api, all: &mut Vec<MetricSample>) {
             all.push(NodeMetric::StateDiffers.sample(&[&peer.node.to_string()], value));
         }
     }
-    if let Some(ends_at) = (api.certificate_expiry)() {
+    let certificates = (api.certificate_expiry)();
+    if let Some(ends_at) = certificates.iter().map(|it| it.ends_at).min() {
         let left = Value::Real(seconds(ends_at.millis() - wall.millis()));
         all.push(NodeMetric::CertificateLeft.sample(&[], left));
     }

@@ -312,7 +312,7 @@ fn api_over(
         forward: Arc::<FakeForwarder>::clone(wire),
         runtime: Arc::new(runtime),
         free_bytes: Box::new(move || Some(free.load(Ordering::SeqCst))),
-        certificate_expiry: Box::new(|| None),
+        certificate_expiry: Box::new(Vec::new),
         routes: crate::all(),
         config: ApiConfig {
             node: 1,

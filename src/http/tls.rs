@@ -4,7 +4,7 @@
 //! Invariants:
 //! 1. Unreadable or mismatched files never replace a working certificate.
 //! 2. A new certificate applies to new connections. Open connections continue.
-//! 3. The log and the metrics warn two weeks before a certificate expires.
+//! 3. The log and the metrics warn before a certificate expires.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 
+use punctual_api::certificates::{Validity, near_expiry};
 use punctual_base::rt::{self, Runtime};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -33,8 +34,6 @@ mod usage;
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// The log and `config check` warn about a certificate that expires within this time.
-const WARN_BEFORE: Millis = punctual_api::problems::node_warnings::CERTIFICATE_WARNING;
 /// The interval between expiry warnings in the log.
 const WARN_INTERVAL: Millis = Millis::days(1);
 /// The ALPN protocol name of HTTP/2.
@@ -92,7 +91,7 @@ impl CertificateFiles {
     fn load(&self, texts: &PemContents) -> Result<LoadedCertificate, String> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain = certificates(&self.certificate, &texts.certificate)?;
-        let ends_at = chain.iter().filter_map(|part| expiry::ends_at(part)).min();
+        let validities = Vec::from_iter(chain.iter().filter_map(|part| expiry::validity(part)));
         let mistake = chain
             .first()
             .filter(|_| self.authority.is_none())
@@ -115,7 +114,7 @@ impl CertificateFiles {
         Ok(LoadedCertificate {
             acceptor: Some(Arc::new(server).into()),
             connector,
-            ends_at,
+            validities,
             mistake: mistake.map(|why| format!("the certificate in {certificate} {why}")),
         })
     }
@@ -164,7 +163,7 @@ struct LoadedCertificate {
     acceptor: Option<TlsAcceptor>,
     /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,
-    ends_at: Option<Timestamp>,
+    validities: Vec<Validity>,
     mistake: Option<String>,
 }
 
@@ -223,13 +222,19 @@ impl Tls {
     /// The earliest expiry time in the certificate chain.
     #[must_use]
     pub fn ends_at(&self) -> Option<Timestamp> {
-        self.loaded.read().ends_at
+        self.validities().iter().map(|it| it.ends_at).min()
+    }
+
+    /// The validity of each certificate in the chain.
+    #[must_use]
+    pub fn validities(&self) -> Vec<Validity> {
+        self.loaded.read().validities.clone()
     }
 
     /// Returns a warning if the certificate has expired or expires soon.
     #[must_use]
     pub fn warning(&self, now: Timestamp) -> Option<String> {
-        let end = self.ends_at().filter(|end| *end < now.plus(WARN_BEFORE))?;
+        let end = near_expiry(&self.validities(), now)?;
         let file = self.files.certificate.display();
         let (does, then) = match end < now {
             true => ("expired", "is rejected by clients"),
@@ -482,6 +487,24 @@ mod tests {
         let repaired = other.renew();
         additional.reload();
         assert!(is_trusted(&tls, &repaired).await);
+    }
+
+    #[test]
+    fn a_six_day_certificate_gets_no_warning_until_its_renewal_is_overdue() {
+        let files = TestCertificate::new();
+        let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(2031, 2, 1);
+        params.not_after = rcgen::date_time_ymd(2031, 2, 7);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let pem = params.self_signed(&key).unwrap().pem();
+        std::fs::write(&files.files.certificate, pem).unwrap();
+        std::fs::write(&files.files.key, key.serialize_pem()).unwrap();
+        let tls = Tls::open(files.files).unwrap();
+        let warns = ["01", "05", "06"].map(|day| {
+            let now: punctual_wire::Instant = format!("2031-02-{day}T00:00:00Z").parse().unwrap();
+            tls.warning(now.0).is_some()
+        });
+        assert_eq!(warns, [false, false, true]);
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use punctual_api::certificates::Validity;
 use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock};
-use punctual_base::time::{Clock as _, Timestamp};
+use punctual_base::time::Clock as _;
 use punctual_config::{BadSetting, ServeConfig, TlsConfig};
 use punctual_http::tls::authority::{Authority, Signer};
 use punctual_http::tls::{CertificateFiles, Tls};
@@ -62,10 +63,10 @@ impl Certificates {
         all.into_iter().flatten().cloned().collect()
     }
 
-    /// Returns a function that gives the earliest expiry of the current certificates, including reloaded ones.
-    pub(super) fn expiry(&self) -> Box<dyn Fn() -> Option<Timestamp> + Send + Sync> {
+    /// Returns a function that gives the validity of the current certificates, including reloaded ones.
+    pub(super) fn expiry(&self) -> Box<dyn Fn() -> Vec<Validity> + Send + Sync> {
         let all = self.all();
-        Box::new(move || all.iter().filter_map(|tls| tls.ends_at()).min())
+        Box::new(move || all.iter().flat_map(|tls| tls.validities()).collect())
     }
 
     /// Starts tasks that reload the certificates when their files change. Dropping the handles stops the tasks.

@@ -12,8 +12,6 @@ use punctual_model::problem::ProblemCause;
 use punctual_problems::deadlines::Deadline;
 use punctual_problems::text::{deadline_detail, disk_warning};
 
-pub use punctual_problems::deadlines::NOTICE as CERTIFICATE_WARNING;
-
 /// The internal path of a report. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-warnings";
 /// A follower repeats its warnings while they apply, and sends nothing otherwise.
@@ -56,7 +54,8 @@ impl NodeReports {
 pub fn certificate_deadline(api: &Api) -> Option<Deadline> {
     let node = punctual_raft::configured_id(api.consensus.status().id);
     let now = api.runtime.clock().wall();
-    Deadline::of_certificate(node, (api.certificate_expiry)()?, now)
+    let end = crate::certificates::near_expiry(&(api.certificate_expiry)(), now)?;
+    Deadline::of_certificate(node, end, now)
 }
 
 #[must_use]

@@ -50,7 +50,7 @@ impl TwoNodeFixture {
                 forward: Arc::clone(wire) as Arc<dyn RequestForwarder>,
                 runtime,
                 free_bytes: Box::new(|| None),
-                certificate_expiry: Box::new(|| None),
+                certificate_expiry: Box::new(Vec::new),
                 routes: crate::all(),
                 config: ApiConfig {
                     node: node as u64,

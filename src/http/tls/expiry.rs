@@ -1,12 +1,21 @@
 //! Reads the expiry time of a certificate. It validates nothing: rustls does that.
 
+use punctual_api::certificates::Validity;
 use punctual_base::time::Timestamp;
+
+/// When a DER-encoded certificate is valid.
+pub(super) fn validity(certificate: &[u8]) -> Option<Validity> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let at = |seconds: i64| seconds.checked_mul(1_000).map(Timestamp::from_millis);
+    Some(Validity {
+        starts_at: at(parsed.validity().not_before.timestamp())?,
+        ends_at: at(parsed.validity().not_after.timestamp())?,
+    })
+}
 
 /// The last moment at which a DER-encoded certificate is valid.
 pub(super) fn ends_at(certificate: &[u8]) -> Option<Timestamp> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let seconds = parsed.validity().not_after.timestamp();
-    Some(Timestamp::from_millis(seconds.checked_mul(1_000)?))
+    validity(certificate).map(|it| it.ends_at)
 }
 
 #[cfg(test)]
