@@ -391,7 +391,8 @@ pub(super) fn page_request(request: Request, head: &Parts) -> PageRequest {
     let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
     // Over HTTP/2, browsers send each cookie in a header of its own.
     let cookies = head.headers.get_all("cookie").iter();
-    let cookies: Vec<&str> = cookies.filter_map(|value| value.to_str().ok()).collect();
+    // Another site of the same domain may have set a cookie with any bytes. Over HTTP/1.1, it shares a header with ours.
+    let cookies = Vec::from_iter(cookies.map(|value| String::from_utf8_lossy(value.as_bytes())));
     PageRequest {
         cookies: cookies.join("; "),
         has_origin: text("origin").is_some(),
@@ -475,6 +476,16 @@ mod tests {
         let mut space = [0; 32];
         let id = hexadecimal([0x0123_4567_89ab_cdef, 0xf0], &mut space);
         assert_eq!(id, "0123456789abcdef00000000000000f0");
+    }
+
+    #[test]
+    fn a_cookie_outside_ascii_does_not_hide_the_others() {
+        for header in ["city=Zürich; a=1".as_bytes(), b"city=Z\xfcrich; a=1"] {
+            let request = axum::http::Request::builder().header("cookie", header);
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            let cookies = page_request(Request::default(), &head).cookies;
+            assert!(cookies.ends_with("rich; a=1"), "{cookies}");
+        }
     }
 
     #[test]
