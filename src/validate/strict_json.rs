@@ -34,6 +34,29 @@ const UNKNOWN_MAX: usize = 20;
 /// Above this size, a body can hold a string that takes too much memory to escape.
 const LARGE_BODY_BYTES: usize = 512 << 10;
 
+/// Nested objects, each with those of its fields that people tend to write beside it.
+pub(crate) const OFTEN_MISPLACED: &[(&str, &[&str])] = &[
+    (
+        "rule",
+        &[
+            "cron",
+            "every",
+            "at",
+            "after_end",
+            "rrule",
+            "iso8601",
+            "time_zone",
+            "start_at",
+            "end_at",
+            "jitter",
+            "calendars",
+        ],
+    ),
+    ("retry", &["max_attempts", "initial_backoff", "max_backoff"]),
+    ("http", &["url", "method", "headers", "body"]),
+    ("command", &["shell", "argv", "env", "host", "user"]),
+];
+
 /// The errors that were found during deserialization.
 #[derive(Debug, Default)]
 pub(crate) struct ParseErrors {
@@ -97,10 +120,14 @@ impl ParseErrors {
             JsonPath::Member { name, known, .. } => (*name, *known),
             _ => ("", &[][..]),
         };
+        let home = OFTEN_MISPLACED
+            .iter()
+            .find(|(object, fields)| known.contains(object) && fields.contains(&name));
         let name = excerpt(name);
-        let detail = match known.is_empty() {
-            true => format!("unknown field {name:?}"),
-            false => format!(
+        let detail = match home {
+            Some((object, _)) => format!("unknown field {name:?}; put it inside `{object}`"),
+            None if known.is_empty() => format!("unknown field {name:?}"),
+            None => format!(
                 "unknown field {name:?}; the valid fields are {}",
                 known.join(", ")
             ),

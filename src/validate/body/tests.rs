@@ -58,6 +58,21 @@ fn wrong_types_unknown_fields_and_bad_durations_have_pointers() {
 }
 
 #[test]
+fn a_misplaced_field_is_told_the_object_that_accepts_it() {
+    for (object, fields) in crate::strict_json::OFTEN_MISPLACED {
+        for field in *fields {
+            let error = parse_error(&format!(r#"{{"{field}":null}}"#));
+            let fix = format!("put it inside `{object}`");
+            assert!(error.errors[0].detail.ends_with(&fix), "{error:?}");
+            let moved = format!(r#"{{"{object}":{{"{field}":null}}}}"#);
+            read::<v1::Schedule>(moved.as_bytes()).expect(&moved);
+        }
+    }
+    let error = parse_error(r#"{"retry":{"cron":null}}"#);
+    assert!(error.errors[0].detail.contains("the valid fields are"));
+}
+
+#[test]
 fn input_is_quoted_whole_up_to_the_limit_and_shortened_beyond_it() {
     let longest = "x".repeat(256);
     let shortened = format!("{longest}…");
