@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod pasting;
 mod recovery;
 
 use std::fs;
@@ -128,6 +129,10 @@ fn a_link_sets_up_one_laptop_until_its_person_is_revoked() {
     let _node = server.start(INIT);
     let link = |words: &str| format!("join {}", server.run(&format!("invite person {words}")));
     server.fails("invite person ada", "--role: is required");
+    server.fails(
+        "invite person Ada --role viewer",
+        "NAME: must begin with a-z or 0-9; try ada",
+    );
     let first = link("ada --role operator --for-tenant default");
     server.fails(&first, "a node or a host");
     laptop.interrupt(&first, &["ca.pem"]);

@@ -1,5 +1,7 @@
 //! Defines the text of an invitation, and the settings that a node gives to invited machines.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
@@ -77,18 +79,32 @@ impl InvitationText {
         format!("{}{}", crate::access::PREFIX, digits.concat())
     }
 
-    /// Parses an invitation or its link. Ignores white space, which terminals and mail programs add to long lines, and the
-    /// punctuation that follows a link in a sentence.
+    /// Parses a short text that has exactly one invitation or link. See [`Self::find_all`].
     #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
         }
-        let word: String = text.split_whitespace().collect();
-        let word = word.trim_end_matches(['.', ',', ')']);
-        let encoded = word.rsplit('/').next()?.strip_prefix(PREFIX)?;
-        let json = URL_SAFE_NO_PAD.decode(encoded).ok()?;
-        let mut fields: Vec<serde_json::Value> = serde_json::from_slice(&json).ok()?;
+        let [only] = Self::find_all(text).try_into().ok()?;
+        Some(only)
+    }
+
+    /// Finds the distinct, complete invitations in any text, such as a quoted mail with wrapped lines.
+    #[must_use]
+    pub fn find_all(text: &str) -> Vec<Self> {
+        let is_base64 = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        let word: String = text.chars().filter(is_base64).collect();
+        let found = word.split(PREFIX).skip(1).filter_map(Self::at_start_of);
+        let distinct: BTreeMap<_, _> = found.map(|it| (it.secret.clone(), it)).collect();
+        distinct.into_values().collect()
+    }
+
+    /// The words after an invitation look like base64 too, so only the end of its JSON array shows where it ends.
+    fn at_start_of(encoded: &str) -> Option<Self> {
+        let padded = encoded.to_owned() + &"A".repeat(4 - encoded.len() % 4);
+        let json = URL_SAFE_NO_PAD.decode(padded).ok()?;
+        let mut values = serde_json::Deserializer::from_slice(&json).into_iter();
+        let mut fields: Vec<serde_json::Value> = values.next()?.ok()?;
         if fields.len() == 5 {
             fields.push(serde_json::Value::Null);
         }
@@ -131,4 +147,64 @@ pub fn greeting(token: &str) -> String {
 pub fn queue_of_host(host: &str) -> Result<QueueId, String> {
     let queue = QueueId::new(host).and_then(|_| QueueId::new(&host_queue(host)));
     queue.map_err(|why| format!("is not a valid host name: it {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(person: &str) -> String {
+        let text = InvitationText {
+            servers: vec!["https://jobs-1.example:7070".into()],
+            fingerprint: fingerprint(b"authority"),
+            secret: fingerprint(person.as_bytes()),
+            host: None,
+            tenant: None,
+            person: Some(person.into()),
+        };
+        text.link("https://jobs.example")
+    }
+
+    fn read(text: &str) -> Option<String> {
+        InvitationText::decode(text).map(|it| it.link("https://jobs.example"))
+    }
+
+    #[test]
+    fn an_invitation_is_found_in_quotes_mail_and_wrapped_lines() {
+        // The names' lengths give each of base64's three endings.
+        for link in ["a", "ab", "abc"].map(link) {
+            let lines = link.as_bytes().chunks(38).map(String::from_utf8_lossy);
+            let lines = Vec::from_iter(lines);
+            let forms = [
+                "LINK",
+                "\"LINK\"",
+                "`LINK`",
+                "<LINK>",
+                "“LINK”!",
+                "(LINK).",
+                "LINK/",
+                "LINK?source=chat",
+                "Hello,\n\nopen LINK today.\n-- \nOps",
+                "[LINK](LINK)",
+                "It begins with punctual_invitation_: LINK",
+            ];
+            let wrapped = ["\n", "\r\n> > ", "=\n", "\u{200b}"].map(|gap| lines.join(gap));
+            for form in forms {
+                for text in wrapped.iter().chain([&link]) {
+                    let text = form.replace("LINK", text);
+                    assert_eq!(read(&text).as_ref(), Some(&link), "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_truncated_invitation_and_a_choice_of_two_are_rejected() {
+        for link in ["a", "ab", "abc"].map(link) {
+            for end in 0..link.len() {
+                assert_eq!(read(link.split_at(end).0), None, "{end}");
+            }
+        }
+        assert_eq!(read(&format!("{} or {}", link("a"), link("b"))), None);
+    }
 }

@@ -9,6 +9,7 @@ pub(crate) mod sso;
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::access::{Credential, PREFIX};
+use punctual_api::invitations::InvitationText;
 use punctual_api::reply::Reply;
 use punctual_oidc::UserSignIn;
 use punctual_wire::v1::{NewToken, Token};
@@ -135,6 +136,9 @@ fn signed_in(visitor: &RequestContext, to: &str, secret: &str, seconds: u64) -> 
 pub(crate) async fn sign_in(visitor: &RequestContext) -> Result<Reply, PageError> {
     let fields = FormValues::of(visitor.body());
     let token = fields.get("token").unwrap_or_default().trim().to_owned();
+    if !InvitationText::find_all(&token).is_empty() {
+        return link::page(visitor, &token).await;
+    }
     let credential = match Credential::of_header(&format!("Bearer {token}")) {
         Ok(credential) => credential,
         Err(_) => {

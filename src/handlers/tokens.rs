@@ -232,7 +232,12 @@ pub(super) fn name_of(
             None
         }
         Err(why) => {
-            issues.add(&root.key("token"), "invalid_name", why.to_string());
+            let words: Vec<&str> = text.split_whitespace().take(8).collect();
+            let detail = match TokenId::new(&words.join("-").to_ascii_lowercase()) {
+                Ok(similar) => format!("{why}; try {similar}"),
+                Err(_) => why.to_string(),
+            };
+            issues.add(&root.key("token"), "invalid_name", detail);
             None
         }
     }

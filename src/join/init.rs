@@ -58,7 +58,11 @@ pub struct InitArgs {
 /// # Errors
 /// A message with the cause and the fix.
 pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
-    let read = |path: &PathBuf| RecoveryKey::read(path, |prompt| output.note(prompt));
+    let read = |path: &PathBuf| {
+        RecoveryKey::read(path, |prompt| {
+            punctual_terminal::paste::read(prompt, output)
+        })
+    };
     let key = args.recovery_key_file.as_ref().map(read).transpose();
     let key = key.map_err(Failure::usage)?;
     let mut machine = Machine::open()?;

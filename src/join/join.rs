@@ -17,6 +17,7 @@ use punctual_client::{Call, Method};
 use punctual_http::tls::authority::Authority;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
+use punctual_terminal::paste;
 use punctual_wire::v1::Cluster;
 
 const CLOCK_SKEW_MAX: Millis = Millis::secs(1);
@@ -45,8 +46,11 @@ pub async fn join(args: &JoinArgs, output: &Output) -> Result<(), Failure> {
         None => read_input(output)
             .map_err(|error| Failure::usage(format!("cannot read the invitation: {error}")))?,
     };
-    let text = InvitationText::decode(text::trim(&given)).ok_or_else(|| {
-        Failure::usage("this is not a complete invitation; copy the whole word that `punctual invite` prints, which is a link or begins with punctual_invitation_")
+    let [text] = InvitationText::find_all(&given).try_into().map_err(|found: Vec<_>| {
+        Failure::usage(match found.len() {
+            0 => "this is not a complete invitation; copy the whole word that `punctual invite` prints, which is a link or begins with punctual_invitation_",
+            _ => "this text has several invitations; give only the one for this machine",
+        })
     })?;
     server_list(&text.servers)?;
     if let Some(person) = &text.person {
@@ -75,8 +79,15 @@ fn read_input(output: &Output) -> std::io::Result<String> {
     if !input.is_terminal() {
         return text::decode(&text::read_bytes(input)?);
     }
-    output.note("paste the invitation, and press Enter:");
-    input.lines().next().unwrap_or_else(|| Ok(String::new()))
+    let (mut given, mut prompt) = (String::new(), "paste the invitation, and press Enter:");
+    loop {
+        let pasted = paste::read(prompt, output)?;
+        given += &String::from_utf8_lossy(&pasted);
+        if pasted.is_empty() || !InvitationText::find_all(&given).is_empty() {
+            return Ok(given);
+        }
+        prompt = "this is not a complete invitation yet; paste the rest, or press Ctrl-C to stop:";
+    }
 }
 
 /// A repeated `join` must not report success on a node that has left the cluster.

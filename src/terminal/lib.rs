@@ -5,3 +5,4 @@ pub mod exit;
 pub mod failure;
 pub mod input;
 pub mod output;
+pub mod paste;

@@ -145,6 +145,13 @@ key_file = "${home('browser')}/key.pem"
     for (const path of ['/people', '/people/invite', '/people/revoke?token=bob']) assert.equal((await ada.goto(origin + path)).status(), 403);
     const forNode = await open(`${origin}/sign-in/${run('server', 'punctual invite node')}`);
     await says(forNode, "not a person's");
+    await says(await open(`${invite('eve --role viewer')}">!`), 'eve');
+    const pasting = await open(`${origin}/sign-in`);
+    await pasting.getByLabel('Token').fill(`Your link: <${invite('eve')}>.`);
+    await press(pasting, 'Sign in');
+    await says(pasting, 'eve');
+    await press(pasting, 'Sign in');
+    await pasting.getByRole('button', { name: 'Sign out' }).waitFor();
     // A browser that has lost its cookies does not use the link up.
     const forgetful = await open(invite('dee --role viewer'));
     await forgetful.context().clearCookies();

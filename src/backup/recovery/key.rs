@@ -56,11 +56,14 @@ impl RecoveryKey {
         format!("{}.{}", self.identity.to_string().expose_secret(), self.pin)
     }
 
-    /// Reads the key from a file, or for `-` from standard input. Calls `prompt` before it waits for a terminal.
+    /// Reads the key from a file, or for `-` from standard input. At a terminal, `ask` shows a prompt and reads the reply.
     ///
     /// # Errors
     /// A message with the cause and the fix.
-    pub fn read(path: &Path, prompt: impl FnOnce(&str)) -> Result<Self, String> {
+    pub fn read(
+        path: &Path,
+        ask: impl FnOnce(&str) -> io::Result<Vec<u8>>,
+    ) -> Result<Self, String> {
         let (name, input) = (path.to_string_lossy(), io::stdin());
         if name.to_ascii_uppercase().contains(PREFIX) {
             return Err("--recovery-key-file needs a file name, because other users can see a command's arguments; write - \
@@ -72,11 +75,9 @@ impl RecoveryKey {
         } else if input.is_terminal() {
             // The key must not stay in the scrollback of a node's terminal.
             set_terminal("-echo");
-            prompt("paste the recovery key, and press Enter; the key is not shown:");
-            let mut line = String::new();
-            let read = input.read_line(&mut line);
+            let pasted = ask("paste the recovery key, and press Enter; the key is not shown:");
             set_terminal("echo");
-            read.map(|_| line.into_bytes())
+            pasted
         } else {
             text::read_bytes(input)
         };

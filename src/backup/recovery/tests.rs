@@ -233,6 +233,8 @@ fn a_key_is_found_however_it_was_saved_and_is_never_quoted() {
     ] {
         fails(RecoveryKey::parse(&saved), cause);
     }
-    let error = RecoveryKey::read(Path::new(&word), |_| {}).err().unwrap();
+    let error = RecoveryKey::read(Path::new(&word), |_| Ok(Vec::new()))
+        .err()
+        .unwrap();
     assert!(error.contains("needs a file name") && !error.contains(end));
 }

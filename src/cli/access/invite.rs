@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let mut body = CreateInvitation::default();
     (body.purpose, body.person) = ("person".into(), Some(person));
     let call = Call::new(Method::Post, "/v1/invitations").json(&body)?;
-    let created: Answer<NewInvitation> = client.call(call).await.map_err(with_role_flag)?;
+    let created: Answer<NewInvitation> = client.call(call).await.map_err(with_argument_names)?;
     output.response(&created, |it| {
         if lacks_payloads {
             output.note(&format!(
@@ -60,13 +60,15 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Names `--role` in an error about the roles. Only the server knows whether the person is new, and so needs one.
-fn with_role_flag(mut error: Error) -> Error {
-    const ROLES: &str = "/person/roles";
+/// Names the arguments in an error, instead of the request's fields. Only the server knows whether the person is new, and
+/// so needs a role.
+fn with_argument_names(mut error: Error) -> Error {
     if let Error::Problem(problem) = &mut error {
-        problem.detail = problem.detail.replace(ROLES, "--role");
-        for place in problem.errors.iter_mut().filter(|it| it.pointer == ROLES) {
-            place.pointer = "--role".to_owned();
+        for (field, name) in [("/person/roles", "--role"), ("/person/token", "NAME")] {
+            problem.detail = problem.detail.replace(field, name);
+            for place in problem.errors.iter_mut().filter(|it| it.pointer == field) {
+                place.pointer = name.to_owned();
+            }
         }
     }
     error

@@ -252,7 +252,11 @@ fn verify(
     key_file: Option<&Path>,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let key = key_file.map(|path| RecoveryKey::read(path, |prompt| output.note(prompt)));
+    let key = key_file.map(|path| {
+        RecoveryKey::read(path, |prompt| {
+            punctual_terminal::paste::read(prompt, output)
+        })
+    });
     let key = key.transpose().map_err(Failure::usage)?;
     let source = if let Some(key) = key {
         let (source, bundle) = recovery::open(backup, &key).map_err(failed)?;
