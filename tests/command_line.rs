@@ -46,6 +46,35 @@ fn help_and_version_are_success_on_standard_output() {
 }
 
 #[test]
+fn the_short_help_fits_a_screen_whatever_the_environment_holds() {
+    let (code, short, err) = run(&["-h"]);
+    assert_eq!((code, err.as_str()), (Some(0), ""));
+    assert!(short.lines().count() <= 40, "{short}");
+    assert!(short.lines().all(|line| line.len() <= 80), "{short}");
+    for name in ["status", "schedule", "logs", "cron", "serve", "init"] {
+        assert!(short.contains(&format!("\n  {name} ")), "{short}");
+    }
+    assert_eq!(run(&["--tenant", "a", "-h"]).1, short);
+    assert!(!short.contains("tzdata") && run(&["--help"]).1.contains("tzdata"));
+
+    let of_group = run(&["schedule", "-h"]).1;
+    for variable in [
+        ("NO_COLOR", "1"),
+        ("PUNCTUAL_SERVER", "http://127.0.0.1:1"),
+        ("PUNCTUAL_REQUEST_TIMEOUT", "soon"),
+        ("PUNCTUAL_CA_FILE", ""),
+    ] {
+        for (words, help) in [(&[][..], &short), (&["schedule"], &of_group)] {
+            let done = punctual(words).envs([variable]).output().expect("it runs");
+            assert_eq!((done.status.code(), done.stdout.len()), (Some(2), 0));
+            assert_eq!(&String::from_utf8_lossy(&done.stderr), help, "{variable:?}");
+        }
+    }
+    let narrow = punctual(&["-h"]).env("COLUMNS", "20").output();
+    assert_eq!(narrow.expect("it runs").stdout, short.as_bytes());
+}
+
+#[test]
 fn a_wrong_command_line_is_exit_code_two_on_standard_error() {
     for words in [
         &["fly"][..],

@@ -83,6 +83,7 @@ pub fn main() -> ExitCode {
 fn run(words: &[OsString]) -> ExitCode {
     let parsed = help::command(words.len() <= 2).try_get_matches_from(words);
     let parsed = parsed.or_else(|error| command_job::parse_name_after_dashes(error, words));
+    let parsed = parsed.map_err(|error| help::short::instead_of(error, words));
     let matches = match parsed.map_err(|error| guesses::with_tips(error, words)) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() && is_about_plan(words) => {

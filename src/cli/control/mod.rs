@@ -102,7 +102,8 @@ pub(super) enum ControlCommand {
     /// List and release quarantined resources. No changes are sent for them until an operator decides.
     #[command(subcommand)]
     Quarantine(health::QuarantineCommand),
-    /// List and test the policies that plans must satisfy.
+    /// List and test the policies that plans must satisfy. To create or change one, write a manifest of kind Policy, and
+    /// run `punctual apply PATH -c COLLECTION`.
     #[command(subcommand)]
     Policy(lists::PolicyCommand),
 }

@@ -32,9 +32,7 @@ fn install(level: &str, format: LogFormat, writer: BoxMakeWriter) -> Result<(), 
     })?;
     let layer = fmt::layer().with_writer(writer);
     let layer = match format {
-        LogFormat::Text => layer
-            .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-            .boxed(),
+        LogFormat::Text => layer.with_ansi(false).boxed(),
         LogFormat::Json => layer.json().boxed(),
     };
     tracing_subscriber::registry()

@@ -16,7 +16,7 @@ use punctual_client::Client;
 pub(crate) enum Shortcut {
     /// Run a schedule now. Short for `schedule trigger`.
     Run(Box<TriggerArgs>),
-    /// Print the log of a schedule's current or last run, or of an execution.
+    /// Print the log of a schedule's latest run, or of an execution.
     Logs {
         /// Schedule name or execution id.
         #[arg(value_name = "NAME")]

@@ -127,16 +127,16 @@ fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 }
 
 /// A command line, split after the last subcommand that exists.
-struct Typed<'a> {
+pub(super) struct Typed<'a> {
     top: &'a Command,
-    command: &'a Command,
-    path: Vec<&'a str>,
+    pub(super) command: &'a Command,
+    pub(super) path: Vec<&'a str>,
     /// The remaining words, without global options.
-    rest: Vec<&'a str>,
+    pub(super) rest: Vec<&'a str>,
 }
 
 impl<'a> Typed<'a> {
-    fn new(top: &'a Command, words: &'a [OsString]) -> Self {
+    pub(super) fn new(top: &'a Command, words: &'a [OsString]) -> Self {
         let (mut command, mut path, mut rest) = (top, Vec::new(), Vec::new());
         let mut words = words
             .iter()

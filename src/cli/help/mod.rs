@@ -5,6 +5,7 @@
 pub(crate) mod completions;
 pub(crate) mod guesses;
 mod job_flags;
+pub(crate) mod short;
 
 use clap::builder::StyledStr;
 use clap::{Command, CommandFactory};
@@ -31,12 +32,14 @@ const FIRST_STEPS: [(&str, &str); 3] = [
     ),
 ];
 
+const EVERYDAY: (&str, &str) = (
+    "Everyday",
+    "status problem schedule run logs kill execution batch worker queue channel preview",
+);
+
 /// Headings of the top-level help, with the everyday commands first.
 const GROUPS: &[(&str, &str)] = &[
-    (
-        "Everyday",
-        "status problem schedule run logs kill execution batch worker queue channel preview",
-    ),
+    EVERYDAY,
     ("Schedules", "cron import calendar host forecast tzdata"),
     (
         "Limits and bulk changes",
@@ -91,21 +94,30 @@ pub(super) fn grouped(top: &Command) -> Vec<(&'static str, Vec<&Command>)> {
 /// Builds the template of the top-level `--help`. It contains the grouped list of commands, because clap would put them
 /// all under one heading.
 fn top_template(top: &Command) -> StyledStr {
+    let header = top.get_styles().get_header();
+    let start = overview(top, grouped(top), &[". "]);
+    format!("{{about-with-newline}}\n{start}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
+}
+
+/// Lists the first steps, the usage and the `groups`. A command's description is cut at the first of `ends`.
+fn overview(top: &Command, groups: Vec<(&str, Vec<&Command>)>, ends: &[&str]) -> String {
     let styles = top.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());
-    let mut text = format!("{{about-with-newline}}\n{header}Examples:{header:#}\n");
+    let mut text = format!("{header}Examples:{header:#}\n");
     for (purpose, line) in FIRST_STEPS {
         text += &format!("  # {purpose}\n  {literal}{line}{literal:#}\n");
     }
     text += "\n{usage-heading} {usage}\n";
-    for (heading, commands) in grouped(top) {
+    for (heading, commands) in groups {
         text += &format!("\n{header}{heading}:{header:#}\n");
         for command in commands {
             let about = command
                 .get_about()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            let summary = about.split(". ").next().unwrap_or_default();
+            let summary = ends.iter().fold(about.as_str(), |text, end| {
+                text.split(end).next().unwrap_or(text)
+            });
             let name = command.get_name();
             text += &format!("  {literal}{name:12}{literal:#} {summary}");
             text.extend(
@@ -116,7 +128,7 @@ fn top_template(top: &Command) -> StyledStr {
             text.push('\n');
         }
     }
-    format!("{text}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
+    text
 }
 
 /// Continues a long example with backslashes. Clap would wrap it without them, so that a copy runs half a command.

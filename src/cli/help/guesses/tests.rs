@@ -59,6 +59,13 @@ fn other_guesses_name_the_right_command() {
         ("worker pause", "punctual queue pause"),
         ("forecast 02:00", "--start 02:00"),
         ("schedule list --json", "use --output"),
+        ("dlq list", "punctual execution dead-letters"),
+        ("quota", "punctual tenant set TENANT"),
+        ("tenant quota a", "punctual tenant set TENANT"),
+        ("sequence list", "--sequence KEY"),
+        ("whoami", "punctual token show"),
+        ("people", "punctual invite person"),
+        ("policy create a", "manifest of kind Policy"),
         ("schedule put a --crom b", "'--cron'"),
     ] {
         let text = with_tips(parse(guess).unwrap_err(), &words(guess)).to_string();

@@ -1,0 +1,49 @@
+//! Builds the help for `punctual -h`, which fits one screen, and shows it for a command line without a command.
+
+use std::ffi::OsString;
+
+use clap::Command;
+use clap::builder::{Resettable, StyledStr};
+use clap::error::ErrorKind;
+
+use super::guesses::Typed;
+use super::{EVERYDAY, overview};
+
+const GROUPS: [(&str, &str); 2] = [("Start Punctual", "cron serve init"), EVERYDAY];
+
+/// The text is part of the template, because clap would wrap it to more lines on a narrow terminal.
+fn template(top: &Command) -> StyledStr {
+    let groups = GROUPS.map(|(heading, names)| {
+        let commands = names.split(' ').filter_map(|it| top.find_subcommand(it));
+        (heading, commands.collect())
+    });
+    format!(
+        "Punctual schedules cron jobs, delayed jobs and background tasks.\n\n{}\n\
+         For all commands, global options and exit codes: punctual --help\n\
+         For one command: punctual COMMAND -h\n",
+        overview(top, groups.into(), &[". ", ": ", ", and "])
+    )
+    .into()
+}
+
+/// Returns the short help if `words` ask for it or lack a subcommand, and otherwise `error`.
+pub(crate) fn instead_of(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let top = super::command(false);
+    let typed = Typed::new(&top, words);
+    let is_bare = typed.rest.is_empty() && typed.command.is_subcommand_required_set();
+    let flag: &[&str] = match error.kind() {
+        ErrorKind::DisplayHelp if typed.path.is_empty() && typed.rest.first() == Some(&"-h") => {
+            &["-h"]
+        }
+        ErrorKind::MissingSubcommand => &[],
+        _ if is_bare && error.use_stderr() => &[],
+        _ => return error,
+    };
+    // Clap shows help only for an empty command line, and counts a variable such as PUNCTUAL_SERVER as an argument.
+    let bare = top.clone().mut_args(|arg| arg.env(Resettable::Reset));
+    let words = [&["punctual"][..], &typed.path, flag].concat();
+    let parsed = bare
+        .help_template(template(&top))
+        .try_get_matches_from(words);
+    parsed.err().unwrap_or(error)
+}
