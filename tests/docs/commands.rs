@@ -4,6 +4,7 @@
 //! - A command marked `# stop it with Ctrl-C` gets that signal when it has printed its greeting.
 //! - A `python` block that starts with `# NAME.py` is saved under that name.
 //! - The lines of a `text` block must appear in the output, up to a `…`.
+//! - The README runs on a pseudo-terminal, and may print only those lines and the ones in `README_LOG`.
 //!
 //! `jepsen/tests/cluster_tutorial.rs` runs the three-node tutorial.
 
@@ -15,6 +16,22 @@ use std::process::{Command, Stdio};
 
 use super::{read, root};
 use crate::port::Port;
+
+/// The lines that the README's commands print besides those that it shows.
+const README_LOG: &[&str] = &[
+    "…this is an unoptimised build, …",
+    "console and API at http://…; the admin token is in …",
+    // Only on a very busy machine.
+    "warning: waiting for the server: …",
+    "started  …",
+    "ended    …  exit status 0  …",
+    // The crontab's other jobs print these, if the test happens to run at their times.
+    "Filesystem …",
+    "…% /…",
+    "Nightly report",
+    "draining: finishing the current jobs; a second signal stops them",
+    "… INFO punctual: worker … started; its queues are email",
+];
 
 /// The language and content of each code block.
 fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -65,7 +82,8 @@ fn checkout(dir: &Path, port: &Port) {
     executable(
         &dir.join("target/quick/punctual"),
         &format!(
-            "[[ $1 != serve && $1 != cron ]] || exec '{binary}' \"$@\" --listen {address}\n\
+            "[[ $1 != cron ]] || unset PUNCTUAL_SERVER\n\
+             [[ $1 != serve && $1 != cron ]] || exec '{binary}' \"$@\" --listen {address}\n\
              exec '{binary}' --timeout 60s \"$@\""
         ),
     );
@@ -97,11 +115,19 @@ pub(super) fn run_page(path: &str, page: &str) -> String {
         .expect("a file");
     let script = format!("PATH=$PWD/target/quick:$PATH\n{}", script(page));
     let script = script.replace("127.0.0.1:7070", &port.address.to_string());
-    let mut shell = Command::new("timeout")
-        .args(["300", "bash", "-eu", "-c", &script])
+    let mut shell = Command::new("timeout");
+    shell.arg("300");
+    if path == "README.md" {
+        shell
+            .arg("python3")
+            .arg(root().join("tests/terminal/run.py"));
+    }
+    let mut shell = shell
+        .args(["bash", "-eu", "-c", &script])
         .current_dir(&dir)
         .env("TMPDIR", dir.path())
         .env("PUNCTUAL_SERVER", format!("http://{}", port.address))
+        .env("LC_ALL", "C")
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env_remove("PUNCTUAL_TOKEN")
         .env_remove("PUNCTUAL_TOKEN_FILE")
@@ -122,8 +148,7 @@ pub(super) fn run_page(path: &str, page: &str) -> String {
         status.success(),
         "{path}: {status} after this output:\n{output}"
     );
-    let shown = blocks(page).filter(|(language, _)| *language == "text");
-    for line in shown.flat_map(|(_, text)| text.lines()) {
+    for line in shown_lines(page) {
         let line = line.split('…').next().unwrap_or(line);
         assert!(
             output.contains(line),
@@ -133,10 +158,31 @@ pub(super) fn run_page(path: &str, page: &str) -> String {
     output
 }
 
+fn shown_lines(page: &str) -> impl Iterator<Item = &str> {
+    let shown = blocks(page).filter(|(language, _)| *language == "text");
+    shown.flat_map(|(_, text)| text.lines())
+}
+
+/// Whether `line` equals `pattern`, in which `…` stands for any text.
+fn fits(line: &str, pattern: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('…') else {
+        return line == pattern;
+    };
+    line.strip_prefix(start).is_some_and(|line| {
+        (0..=line.len()).any(|at| line.get(at..).is_some_and(|end| fits(end, rest)))
+    })
+}
+
 #[test]
-fn the_readme_works_in_order() {
-    let output = run("README.md");
-    assert!(output.contains("Hello from cron"), "{output}");
+fn the_readme_works_on_a_terminal_without_a_stray_line() {
+    let (page, output) = (read("README.md"), run("README.md"));
+    let known = Vec::from_iter(shown_lines(&page).chain(README_LOG.iter().copied()));
+    let is_stray = |line: &&str| !known.iter().any(|pattern| fits(line, pattern));
+    assert_eq!(Vec::from_iter(output.lines().filter(is_stray)), [""; 0]);
+    for pattern in shown_lines(&page) {
+        let is_printed = output.lines().any(|line| fits(line, pattern));
+        assert!(is_printed, "{pattern} is missing from:\n{output}");
+    }
 }
 
 #[test]

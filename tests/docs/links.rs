@@ -136,7 +136,7 @@ fn pages_named_in_errors_alerts_and_comments_exist() {
 #[test]
 fn a_missing_file_or_heading_is_detected() {
     let page =
-        "[a](README.md#the-console) `[b](code)` [c](gone.md) [d](#gone) [e](https://example.com)";
+        "[a](README.md#guarantees) `[b](code)` [c](gone.md) [d](#gone) [e](https://example.com)";
     let results: Vec<_> = links(page)
         .iter()
         .map(|link| resolves("README.md", link))

@@ -249,18 +249,15 @@ def describe_setup(builds: dict[str, Result]) -> str:
 
 def headline(page: str, whole_matrix: str, machine: str) -> str:
     """The README's figures. They come from the page, whose tables may be from different runs."""
-    jittered, at_once = cells(page, TABLES["hour"].heading)[0], cells(page, TABLES["bursts"].heading)[-2]
+    jittered = cells(page, TABLES["hour"].heading)[0]
     cores = machine.split()[0]
     dead = [row for row in cells(whole_matrix, MATRIX_HEADING) if row[0] in ("`silent`", "`frozen`")]
-    waits, haproxy, nginx = ([float(wait) for row in dead for wait in row[column].split(" / ")] for column in (2, 4, 5))
+    waits = [float(wait) for row in dead for wait in row[2].split(" / ")]
     return (
         f"On {cores} cores, with {jittered[0]} schedules due on the hour and 60 seconds of jitter, 95% of the runs start"
-        f" within {jittered[2]} of their jittered times. The node reads them from a cold disk, and peaks at"
-        f" {jittered[5]} of memory, excluding the file cache."
-        f" With {at_once[0]} due at one instant, 95% start within {at_once[2]} of that"
-        " instant. When a machine of a cluster dies, clients with a list of servers wait"
-        f" {min(waits)} to {max(waits)} s. They wait up to {max(haproxy)} s behind HAProxy, and {max(nginx)} s behind nginx."
-        f" [Performance]({PAGE}) has the method, and comparisons with other queues."
+        f" within {jittered[2]} of their jittered times. When a machine of a cluster dies,"
+        f" clients with a list of servers wait {min(waits)} to {max(waits)} s."
+        f" [Performance]({PAGE}) has the method, bursts, load balancers and comparisons."
     )
 
 
