@@ -145,11 +145,14 @@ key_file = "${home('browser')}/key.pem"
     for (const path of ['/people', '/people/invite', '/people/revoke?token=bob']) assert.equal((await ada.goto(origin + path)).status(), 403);
     const forNode = await open(`${origin}/sign-in/${run('server', 'punctual invite node')}`);
     await says(forNode, "not a person's");
-    await says(await open(`${invite('eve --role viewer')}">!`), 'eve');
-    const pasting = await open(`${origin}/sign-in`);
-    await pasting.getByLabel('Token').fill(`Your link: <${invite('eve')}>.`);
+    // A link works with the punctuation around it, in the address bar and in the sign-in form.
+    const forEve = invite('eve --role viewer');
+    const pasting = await open(`${forEve}">!`);
+    await says(pasting, 'Sign in as eve');
+    await pasting.goto(`${origin}/sign-in`);
+    await field(pasting, 'Token').fill(`Your link: <${forEve}>.`);
     await press(pasting, 'Sign in');
-    await says(pasting, 'eve');
+    await says(pasting, 'Sign in as eve');
     await press(pasting, 'Sign in');
     await pasting.getByRole('button', { name: 'Sign out' }).waitFor();
     // A browser that has lost its cookies does not use the link up.
