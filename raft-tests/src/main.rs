@@ -249,7 +249,6 @@ fn main() -> ExitCode {
         tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_writer(std::io::stderr)
-            .with_ansi(false)
             .without_time()
             .init();
     }
