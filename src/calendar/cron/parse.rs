@@ -165,7 +165,7 @@ fn unwrap_call<'t>(
     }
     if dialect != Dialect::EventBridge {
         let detail = "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: set dialect to eventbridge, or write \
-         five plain fields";
+         five plain fields, with names for weekdays";
         return Err(RuleError::new(POINTER, Code::AmbiguousDialect, detail));
     }
     let end = offset + trimmed.len();
@@ -340,7 +340,8 @@ fn check_question_marks(
     if dom && numbered {
         let detail = format!(
             "day of week: \"{text}\" at character {at} is ambiguous in an expression with ?, because 1 is Sunday in \
-             Quartz and Monday in Unix cron: set the dialect, or write a name such as MON"
+             Quartz and Monday in Unix cron and Spring: write a name such as MON, replace ? with * if 1 is Monday, or set \
+             the dialect to quartz if 1 is Sunday"
         );
         return Err(RuleError::new(POINTER, Code::AmbiguousDialect, detail));
     }

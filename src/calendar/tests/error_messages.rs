@@ -2,6 +2,7 @@
 
 use super::rules::first_error;
 use super::*;
+use punctual_base::rule::Dialect;
 use punctual_base::time::Millis;
 
 /// Invalid expressions, each with its expected error code and message.
@@ -68,13 +69,14 @@ const INVALID_EXPRESSIONS: [(&str, &str, &str); 15] = [
         "0 0 12 ? * 2-6",
         "dialect_ambiguous",
         "day of week: \"2-6\" at character 12 is ambiguous in an expression with ?, because 1 is Sunday in Quartz and \
-         Monday in Unix cron: set the dialect, or write a name such as MON",
+         Monday in Unix cron and Spring: write a name such as MON, replace ? with * if 1 is Monday, or set \
+         the dialect to quartz if 1 is Sunday",
     ),
     (
         "cron(0 10 * * ? *)",
         "dialect_ambiguous",
         "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: set dialect to eventbridge, or write \
-         five plain fields",
+         five plain fields, with names for weekdays",
     ),
     (
         "@fortnightly",
@@ -98,6 +100,21 @@ fn an_error_names_the_field_the_character_and_the_fix() {
             ("/cron", code, detail),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn each_fix_for_an_ambiguous_weekday_fires_on_the_day_that_the_error_names() {
+    let wednesday = at("2027-01-06T12:00:00Z");
+    for (text, dialect, day) in [
+        ("0 0 0 ? * MON", Dialect::Unix, "2027-01-11"),
+        ("0 0 0 * * 1", Dialect::Unix, "2027-01-11"),
+        ("0 0 0 ? * 1", Dialect::Quartz, "2027-01-10"),
+    ] {
+        let mut spec = cron(text, "UTC");
+        spec.dialect = dialect;
+        let first = times(&compile(&spec).unwrap(), wednesday, 1);
+        assert_eq!(first, [format!("{day}T00:00:00Z")], "{text}");
     }
 }
 
