@@ -53,6 +53,7 @@ pub enum NextStep {
     CreateChannel(String),
     TestChannel(String),
     CorrectCalendars,
+    CheckProvider(String),
     CheckParent(ScheduleId),
     FixParent(ScheduleId, ParentFault),
     Resume(Scope),

@@ -6,6 +6,7 @@ mod health;
 mod health_under_faults;
 mod job_migration;
 mod made_good;
+mod outage;
 mod policy_checks;
 mod tenant_tokens;
 

@@ -507,6 +507,7 @@ impl Finder<'_> {
             problem.description.failed_host = None;
         }
         problem.next_step = found.next_step.clone();
+        self.blame_provider(reader, queue, &mut problem);
         let shown = &mut problem.shown;
         shown.execution_id = found.execution.as_ref().map(ToString::to_string);
         problem.incident = format!(

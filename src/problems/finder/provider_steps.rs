@@ -1,13 +1,38 @@
-//! Ends the problems of failed provider steps that later operations have made good.
+//! Handles the problems of Punctual's own jobs, which scan and change providers.
 
-use super::Finder;
+use super::{Finder, FoundProblem};
+use crate::NextStep;
 use punctual_base::fault::Fault;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::{feature, system};
-use punctual_model::problem::{EvidenceChange, FailedJobs};
+use punctual_model::execution::AttemptOutcome;
+use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
+use punctual_state::reader::StateReader;
 use punctual_state::reader::lists::ListReader;
 
 impl Finder<'_> {
+    /// Users cannot edit these jobs, so the next step for one that fails or waits is to check its provider.
+    pub(super) fn blame_provider(
+        &self,
+        reader: &StateReader<'_>,
+        queue: QueueNo,
+        problem: &mut FoundProblem,
+    ) {
+        let queue = reader.queue_name(queue);
+        let provider = queue.and_then(|it| it.as_str().strip_prefix(system::QUEUE_PREFIX));
+        let is_own = self.tenant_name(problem.tenant) == Some(system::TENANT);
+        let Some(provider) =
+            provider.filter(|_| is_own && problem.cause() != Some(ProblemCause::Paused))
+        else {
+            return;
+        };
+        problem.next_step = NextStep::CheckProvider(provider.to_owned());
+        // A step gives its lease back while it waits for the provider, which leaves only this word as its error.
+        if problem.description.error == AttemptOutcome::Released.as_str() {
+            problem.description.error.clear();
+        }
+    }
+
     /// Whether the row `name` counts only provider steps that no longer matter. The leader then deletes the row.
     pub(super) fn are_steps_made_good(
         &mut self,

@@ -241,6 +241,10 @@ impl Advice<'_> {
                 "create the channel {name}, or correct the notification settings"
             )),
             N::TestChannel(name) => self.act("testChannel", ["channel", "test", name], None),
+            N::CheckProvider(name) => self
+                .say(&format!("check provider {name} and its worker; "))
+                .command("see ", "provider list")
+                .edit(|part| part.shows_details = true),
             N::CorrectCalendars => self.say("correct its calendars"),
             N::CheckParent(id) => self.say(&format!("check {id}")),
             N::FixParent(id, fault) => {
