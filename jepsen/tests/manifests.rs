@@ -213,6 +213,7 @@ const LIFE_OF_A_JOB: &str = r#"
     set -o pipefail
     edit() { curl -fsS $A/jobs/Old | sed "$1" | curl -fsS -X PUT -H "idempotency-key: $1" -H content-type:application/json -d @- $A/jobs/Old; }
     becomes() { for _ in $(seq 600); do punctual drift show $R | grep "^sync  *$1" && return; sleep 0.2; done; false; }
+    advised() { eval "$(punctual drift show $R | grep -o "punctual $1[^\`]*")"; }
     R=Schedule/default/a.old F=jobs/schedule/default/a.old.yaml
     curl -fsS -X PUT $A/jobs/Old -H idempotency-key:0 -H content-type:application/json -d '{"spec": {"task": "one"}, "enabled": true, "fence": 1, "version": 1}'
     printf -- '- {kind: Provider, name: %s, spec: {type: http, settle: 0s}}\n' a b > platform
@@ -233,10 +234,10 @@ const LIFE_OF_A_JOB: &str = r#"
     edit s/one/two/; punctual provider scan a; becomes quarantined
     punctual drift show $R | grep 'spec.task: "one" -> "two"'
     punctual quarantine list | grep $R
-    punctual quarantine resolve $R; becomes in_sync
+    advised 'quarantine resolve'; becomes in_sync
     sed -i s/quarantine/approval/ $F; punctual apply jobs -c c
     edit s/one/six/; punctual resource reconcile $R; becomes drifted
-    punctual drift accept $R | grep 'spec.task: "one" -> "six"'
+    advised 'drift accept' | grep 'spec.task: "one" -> "six"'
     punctual diff jobs -c c # exit code 2
     sed -i s/one/six/ $F
     punctual move $F --to native # exit code 1

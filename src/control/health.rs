@@ -323,27 +323,28 @@ fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: boo
     }
 }
 
-fn quarantine_advice(cause: QuarantineCause, provider: &str) -> String {
+fn quarantine_advice(cause: QuarantineCause, name: &ResourceName, provider: &str) -> String {
     match cause {
         QuarantineCause::Conflict => format!(
-            "the job at {provider} has another owner: take it over with `punctual quarantine resolve`, or prune it"
+            "the job at {provider} has another owner: take it over with `punctual quarantine resolve {name}`, or prune it"
         ),
         QuarantineCause::Flapping => format!(
-            "the job at {provider} keeps changing after each repair: stop whatever changes it and run `punctual quarantine resolve`, or keep the change with `punctual drift accept`"
+            "the job at {provider} keeps changing after each repair: stop whatever changes it and run `punctual quarantine resolve {name}`, or keep the change with `punctual drift accept {name}`"
         ),
         QuarantineCause::Unresolved => format!(
-            "a request to {provider} may have taken effect: check the provider, then run `punctual quarantine resolve` or `punctual resource abandon`"
+            "a request to {provider} may have taken effect: check the provider, then run `punctual quarantine resolve {name}` or `punctual resource abandon {name}`"
         ),
         QuarantineCause::Drift => format!(
-            "the job was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
+            "the job was changed at {provider}: find out why, then run `punctual quarantine resolve {name}` or `punctual drift accept {name}`"
         ),
     }
 }
 
 fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<String> {
     let (provider, _) = row.watched()?;
+    let name = &row.name;
     if let Some(cause) = row.quarantine {
-        return Some(quarantine_advice(cause, provider));
+        return Some(quarantine_advice(cause, name, provider));
     }
     let finding = row
         .operation
@@ -359,10 +360,10 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             row.drift,
         ) {
             (StepStatus::Failed, ..) => format!(
-                "updating the job at {provider} failed: fix the cause of the last error, then run `punctual apply` or `punctual drift fix`"
+                "updating the job at {provider} failed: fix the cause of the last error, then apply the corrected manifest, or run `punctual drift fix {name}`"
             ),
             (StepStatus::Cancelled, ..) => format!(
-                "the job's update was abandoned: check the job at {provider}, then run `punctual drift fix` or prune it"
+                "the job's update was abandoned: check the job at {provider}, then run `punctual drift fix {name}` or prune it"
             ),
             (_, Some(BlockedBy::Connection), _) => {
                 format!("provider {provider} cannot be read: check the connection of its worker")
@@ -377,20 +378,24 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                 )
             }
             (_, Some(BlockedBy::DueTime), _) if run_health::is_soaking(row) => {
-                "the move cannot finish until a run of the new job succeeds: check the new job and its worker, or go back to the old job with `punctual resource undo`".to_owned()
+                format!(
+                    "the move cannot finish until a run of the new job succeeds: check the new job and its worker, or go back to the old job with `punctual resource undo {name}`"
+                )
             }
             _ if row.operation.blocked == Some(BlockedBy::Paused) => {
-                "the resource is paused: run `punctual resource resume`".to_owned()
+                format!("the resource is paused: run `punctual resource resume {name}`")
             }
             (StepStatus::Succeeded, _, Some((kind, DriftClass::Approval, _))) => match kind {
                 DriftKind::Missing => format!(
-                    "the job at {provider} is gone: create it again with `punctual drift fix`, or prune it"
+                    "the job at {provider} is gone: create it again with `punctual drift fix {name}`, or prune it"
                 ),
                 DriftKind::Duplicate => {
-                    format!("another job at {provider} has the same name: delete the duplicate at the provider")
+                    format!(
+                        "another job at {provider} has the same name: delete the duplicate at the provider"
+                    )
                 }
                 _ => format!(
-                    "the job was changed at {provider}: run `punctual drift fix` or `punctual drift accept`"
+                    "the job was changed at {provider}: run `punctual drift fix {name}` or `punctual drift accept {name}`"
                 ),
             },
             _ if operation.missed > 0 => format!(

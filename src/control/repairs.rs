@@ -194,18 +194,18 @@ pub(super) fn inherit_approvers(
 
 /// Returns instructions for the user about an operation that waits for approval.
 pub(super) fn advice(row: &Reconciliation) -> String {
-    let operation = &row.operation;
+    let (operation, name) = (&row.operation, &row.name);
     let names = Vec::from_iter(operation.evaluation.required.keys().cloned()).join(", ");
     match operation.repair_at {
         None => format!(
-            "a newer policy ({names}) requires approval: run `punctual resource approve`, or roll back"
+            "a newer policy ({names}) requires approval: run `punctual resource approve {name}`, or roll back"
         ),
         Some(_) if operation.author == AUTOMATIC => format!(
             "policy {names} requires approval of the automatic repair: approve and apply its plan (`punctual plans list -c {}`)",
             row.collection
         ),
         Some(_) => format!(
-            "policy {names} requires approval of the repair: ask its approvers to run `punctual resource approve`"
+            "policy {names} requires approval of the repair: ask its approvers to run `punctual resource approve {name}`"
         ),
     }
 }
