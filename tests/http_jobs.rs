@@ -94,7 +94,13 @@ fn an_http_job_runs_on_a_node_or_a_separate_worker() {
         &listen,
     ];
     let _node = Process(punctual(&words).spawn().expect("the binary starts"));
-    let worker = ["worker", "--queue", "*", "--http", "--server", &server];
+    let put = ["schedule", "put", "s", "--every", "1d", "--get", &url];
+    let put = [&put[..], &["--timeout", "60s", "--server", &server]].concat();
+    let warned = punctual(&put).stderr(std::process::Stdio::piped()).output();
+    let warning = String::from_utf8(warned.expect("the binary starts").stderr).expect("text");
+    let suggested = warning.split('`').nth(1).expect(&warning);
+    let words = suggested.split(' ').skip(1).map(|it| it.trim_matches('\''));
+    let worker = Vec::from_iter(words.chain(["--server", &server]));
     let _worker = Process(punctual(&worker).spawn().expect("the binary starts"));
     submit(&server, &["--get", &url, "--queue", "hooks"]);
 

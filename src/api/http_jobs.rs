@@ -407,7 +407,7 @@ fn worker_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Vec
             code: "no_http_worker".to_owned(),
             detail: format!(
                 "{field}: no HTTP worker is connected, so nothing sends this request; set http_calls.enabled = true, \
-                 or run `punctual worker --http`"
+                 or run `punctual worker --http --queue '*'`"
             ),
         }],
         _ => Vec::new(),

@@ -135,7 +135,7 @@ impl BlockReason {
                 "{host} is blocked: HTTP jobs may never contact link-local, multicast, broadcast or cloud metadata addresses"
             ),
             Self::PrivateNetwork => format!(
-                "{host} is in a private network, but HTTP jobs are limited to public addresses; enable http_calls.private_networks on the nodes, or run `punctual worker --http` in that network"
+                "{host} is in a private network, but HTTP jobs are limited to public addresses; enable http_calls.private_networks on the nodes, or set http_calls.enabled = false and run `punctual worker --http --queue '*'` in that network"
             ),
         }
     }
