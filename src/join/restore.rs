@@ -170,12 +170,8 @@ impl Backup {
             output.note("for each host, run its command here. Then run `punctual join --replace INVITATION` on the host. Without the package, also restart its worker:");
         }
         for (host, tenant) in hosts.iter().take(NAMES_SHOWN) {
-            let tenant = match tenant.as_str() {
-                "default" => String::new(),
-                name => format!(" --tenant {name}"),
-            };
             output.note(&format!(
-                "  punctual invite host {host}{tenant} --accept-existing-jobs"
+                "  punctual invite host {host} --tenant {tenant} --accept-existing-jobs"
             ));
         }
         if !tokens.is_empty() {

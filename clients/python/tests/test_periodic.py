@@ -1,6 +1,9 @@
 """Periodic tasks: replicas, rolling deploys, pauses and pruning."""
 
+import os
+import re
 import socket
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date
@@ -148,6 +151,34 @@ def test_a_removed_task_is_warned_about_and_pruning_can_cancel_its_jobs(version,
     assert app.sync_schedules(prune=True, cancel=cancel) == {f"{queue}.report": "deleted"}
     [job] = client.list_executions("default", queue=queue)["items"]
     assert (job["state"] == "cancelled", "1 of its jobs are open" not in caplog.text) == (cancel, cancel)
+
+
+def test_the_commands_in_warnings_act_in_the_apps_tenant(client, node, queue, caplog):
+    name, tenant = f"{queue}.report", queue
+    client.put_tenant(tenant, {})
+    for where in ("default", tenant):
+        app = punctual.App(queue, client=client, queue=queue, tenant=where)
+        app.periodic("@yearly")(app.task(name="report")(lambda: None))
+        app.sync_schedules()
+        client.trigger_schedule(where, name)
+
+    def follow(words):
+        [command] = re.findall(f"`punctual ({words}[^`]*)`", caplog.text)
+        subprocess.run([os.environ["PUNCTUAL_BIN"], *command.split(), "--server", node], check=True)
+
+    def states(where):
+        return [job["state"] for job in client.list_executions(where, queue=queue)["items"]]
+
+    emptied = punctual.App(queue, client=client, queue=queue, tenant=tenant)
+    emptied._declared_schedules().warn_about_leftovers()
+    follow("schedule delete")
+    assert client.list_schedules(tenant)["items"] == []
+    app.sync_schedules()
+    client.trigger_schedule(tenant, name)
+    emptied.sync_schedules(prune=True)
+    follow("operation start cancel")
+    until(lambda: set(states(tenant)) == {"cancelled"})
+    assert states("default") == ["ready"] and client.get_schedule("default", name)
 
 
 def test_a_strict_sync_fails_after_a_rollback(version):

@@ -108,10 +108,10 @@ class Schedules:
         message = (
             "schedule %s is not in this version of the code, but still creates jobs of the task %s. If it was renamed or "
             "removed, delete it after the deploy with `python -m punctual sync MODULE:APP --prune --cancel` or "
-            "`punctual schedule delete`"
+            "`punctual schedule delete %s --tenant %s`"
         )
         for name, schedule in leftovers.items():
-            log.warning(message, name, schedule.get("kind"))
+            log.warning(message, name, schedule.get("kind"), name, self._tenant)
 
     def prune(self, cancel: bool = False, kept: Container[str] = ()) -> dict[str, str]:
         """Deletes the leftovers. `cancel` also cancels their open jobs."""
@@ -224,10 +224,10 @@ class Schedules:
     def _warn_about_open_jobs(self, name: str, schedule: Schedule, what_happened: str) -> None:
         message = (
             "schedule %s %s, but %d of its jobs are open and need a worker for the task %s in the queue %s; "
-            "if there is none, run `punctual operation start cancel --schedule %s --kind %s`"
+            "if there is none, run `punctual operation start cancel --schedule %s --kind %s --tenant %s`"
         )
-        kind = schedule.get("kind")
-        log.warning(message, name, what_happened, _open_count(schedule), kind, schedule.get("queue"), name, kind)
+        kind, queue = schedule.get("kind"), schedule.get("queue")
+        log.warning(message, name, what_happened, _open_count(schedule), kind, queue, name, kind, self._tenant)
 
     def _read(self, name: str) -> Schedule | None:
         try:
