@@ -6,6 +6,8 @@
     reason = "a test fails by panicking, and waits for real processes"
 )]
 
+mod suggested_commands;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -350,6 +350,29 @@ fn a_quiet_runner_reports_skips_failures_a_rejected_file_and_its_shutdown() {
 }
 
 #[test]
+fn a_suggested_command_reaches_the_embedded_node() {
+    let machine = Machine::new();
+    machine.write("tab", "# punctual: name=a\n* * * * * * * true\n");
+    let _cron = machine.embedded("");
+    machine.ask("key put db --max-leased 0");
+    machine.ask("schedule set a --concurrency-key db --start-timeout 1s");
+    let suggested = || {
+        let log = machine.read("log");
+        let (_, rest) = log.split_once("wait longer, run `punctual ")?;
+        Some(rest.split_once('`')?.0.replace("DURATION", "7h"))
+    };
+    machine.until("suggestion", || suggested().is_some());
+    let line = suggested().expect("a command");
+    let mut command = punctual(&Vec::from_iter(line.split(' ')));
+    command.envs([
+        ("PUNCTUAL_SERVER", "unset://"),
+        ("PUNCTUAL_TENANT", "other"),
+    ]);
+    assert!(command.status().expect("it starts").success(), "{line}");
+    assert_eq!(machine.ask("schedule get a")["timeouts"]["start"], "7h");
+}
+
+#[test]
 fn the_test_flag_warns_about_rules_and_user_columns() {
     let machine = Machine::new();
     machine.write("tab", "* 2 * * * root backup\n");

@@ -51,7 +51,7 @@ use limits::{circuit_breaker, concurrency_key, job_kind, operation, throttle};
 use output::Output;
 use punctual_client::worker::process::exec_as;
 pub use punctual_terminal::exit;
-use punctual_terminal::{background_output, failure, output};
+use punctual_terminal::{background_output, failure, output, suggestion};
 use scheduling::{calendar, forecast, host, import, run_crontab, tzdata};
 use servers::{backup, bench, cluster, config, serve, store};
 
@@ -103,6 +103,7 @@ fn run(words: &[OsString]) -> ExitCode {
             arguments.connection.use_saved_settings(&matches);
         }
         let uses_saved = arguments.connection.saved().is_some();
+        let tenant = arguments.connection.tenant.clone();
         if server_time::adopt(&arguments.connection) {
             return run(words);
         }
@@ -133,7 +134,7 @@ fn run(words: &[OsString]) -> ExitCode {
             }
             _ => None,
         };
-        let code = done.unwrap_or_else(|failure| report(failure, words, &output));
+        let code = done.unwrap_or_else(|failure| report(failure, words, &tenant, &output));
         if let Some(tip) = tip {
             output.note(&format!("  tip: {tip}"));
         }
@@ -153,7 +154,7 @@ fn run(words: &[OsString]) -> ExitCode {
 }
 
 /// Prints a failure with its tips, and returns its exit code.
-fn report(failure: Failure, words: &[OsString], output: &Output) -> exit::Code {
+fn report(failure: Failure, words: &[OsString], tenant: &str, output: &Output) -> exit::Code {
     let failure = if output.is_json() {
         failure
     } else {
@@ -165,8 +166,9 @@ fn report(failure: Failure, words: &[OsString], output: &Output) -> exit::Code {
     };
     output.failure(&failure);
     if !output.is_json() {
+        let options = suggestion::tenant_options(tenant);
         for tip in guesses::tips_after(&failure, words) {
-            output.note(&format!("  tip: {tip}"));
+            output.note(&format!("  tip: {tip}{options}"));
         }
     }
     failure.code()

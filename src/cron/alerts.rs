@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::clock_steps::is_small_forward_step;
+use super::embedded_node::EmbeddedNode;
 use super::status::{NodeState, Status};
 use super::{CronArgs, node_process, notify, supervisor};
 use outbox::Outbox;
@@ -18,8 +19,8 @@ use punctual_base::rt::SystemClock;
 use punctual_base::time::duration::rough;
 use punctual_base::time::{Clock, Millis};
 use punctual_channels::DirectAlert;
+use punctual_client::random_id;
 use punctual_client::worker::Outcome;
-use punctual_client::{Client, random_id};
 use punctual_node::BOOT_SYNC_TIME;
 use punctual_terminal::output::Output;
 
@@ -140,7 +141,12 @@ impl<'a> Alerts<'a> {
         }
     }
 
-    pub(super) async fn watch_clock(&self, client: &Client) {
+    pub(super) async fn watch_clock(&self, node: &EmbeddedNode) {
+        let client = &node.client;
+        let next_step = &format!(
+            "correct the clock; if it is right, restart with --follow-clock, or run `punctual cluster accept-clock{}`",
+            node.connection_options()
+        );
         let (mut polls_off, mut corrected) = (0, None);
         // With --notify-problems, the node reports a clock that it does not follow.
         let notifies = !self.args.notify_problems;
@@ -163,7 +169,6 @@ impl<'a> Alerts<'a> {
                             "{}, but jobs still run by the old time",
                             describe_step(clock.ahead_ms)
                         );
-                        let next_step = "correct the clock; if it is right, restart with --follow-clock, or run `punctual cluster accept-clock`";
                         self.warn(&detail, next_step);
                         if notifies {
                             self.send("clock", Some((&detail, next_step)));

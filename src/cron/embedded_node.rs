@@ -21,6 +21,7 @@ use punctual_config::ServeConfig;
 use punctual_node::{self as node, DataDir, DataDirError};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
+use punctual_terminal::suggestion::option;
 use punctual_wire::v1::CreateToken;
 
 /// How long the node may take to stop. It may be waiting for the clock, and killing it loses nothing.
@@ -61,6 +62,14 @@ impl EmbeddedNode {
             token_file,
             _temporary: temporary,
         })
+    }
+
+    /// The options with which a suggested command reaches this node.
+    pub(super) fn connection_options(&self) -> String {
+        let token_file = std::path::absolute(&self.token_file);
+        let token_file = token_file.as_ref().unwrap_or(&self.token_file);
+        option("--server", &local_url(&self.config))
+            + &option("--token-file", &token_file.to_string_lossy())
     }
 
     /// Starts the node, prints how to reach its console, runs `work`, and stops the node.

@@ -234,8 +234,8 @@ async fn run_file(
         .await;
     }
     let node = EmbeddedNode::prepare(args, program, output).await?;
-    let work = Box::pin(runner.run(file, reload, &node.client, Some(&node.config.data_dir)));
-    let work = beside(work, alerts.watch_clock(&node.client));
+    let work = Box::pin(runner.run(file, reload, &node.client, Some(&node)));
+    let work = beside(work, alerts.watch_clock(&node));
     beside(Box::pin(node.serve(&runner, work)), alerts.watch_disk()).await
 }
 

@@ -27,6 +27,8 @@ pub(super) struct MissedRuns<'a> {
     pub(super) client: &'a Client,
     pub(super) output: &'a Output,
     pub(super) group: String,
+    /// The options with which a suggested command reaches these schedules.
+    pub(super) options: String,
     pub(super) loaded: Arc<Mutex<Loaded>>,
     pub(super) started_at: Timestamp,
     /// Each schedule's totals at the last poll.
@@ -82,7 +84,7 @@ impl MissedRuns<'_> {
                     ));
                     *before.skipped.entry(MISFIRE.into()).or_default() += 1;
                 }
-                self.report(&job, &before, &status).await;
+                self.report(&id, &job, &before, &status).await;
                 self.reported.insert(id, status.totals);
             }
             filter.cursor = page.next_cursor;
@@ -143,7 +145,7 @@ impl MissedRuns<'_> {
         Ok(totals)
     }
 
-    async fn report(&self, job: &str, before: &Totals, status: &ScheduleStatus) {
+    async fn report(&self, id: &str, job: &str, before: &Totals, status: &ScheduleStatus) {
         let now = &status.totals;
         for (reason, total) in &now.skipped {
             let why = match reason.as_str() {
@@ -163,7 +165,8 @@ impl MissedRuns<'_> {
         if let count @ 1.. = now.expired.saturating_sub(before.expired) {
             self.output.note(&format!(
                 "warning: {job} skipped {count} run(s) that expired while waiting, as for a restart or a concurrency key; \
-                 to let runs wait longer, use `punctual schedule set --start-timeout`"
+                 to let runs wait longer, run `punctual schedule set {id} --start-timeout DURATION{}`",
+                self.options
             ));
         }
         let failed = status

@@ -1,7 +1,6 @@
 //! Runs the worker, and the tasks beside it, until it has drained.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +9,7 @@ use tokio::signal::unix::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::clock_steps::ClockSteps;
+use super::embedded_node::EmbeddedNode;
 use super::file::CrontabFile;
 use super::jobs::{Loaded, LocalJobs, title};
 use super::missed_runs::MissedRuns;
@@ -22,6 +22,7 @@ use punctual_client::worker::{Drain, Settings, Worker};
 use punctual_client::{Call, Client, Method};
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
+use punctual_terminal::suggestion::{option, tenant_options};
 
 /// Maximum number of commands that run at once.
 const SLOTS: u32 = 1_000;
@@ -41,14 +42,15 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Loads the file, then runs its jobs and follows it. `data_dir` belongs to the embedded node, if there is one.
+    /// Loads the file, then runs its jobs and follows it. `node` is `None` with `--name`.
     pub(super) async fn run(
         &self,
         file: CrontabFile<'_>,
         reload: Signal,
         client: &Client,
-        data_dir: Option<&Path>,
+        node: Option<&EmbeddedNode>,
     ) -> Result<(), Failure> {
+        let data_dir = node.map(|it| &it.config.data_dir);
         let Self {
             args,
             output,
@@ -90,6 +92,10 @@ impl Runner<'_> {
             client,
             output,
             group: args.group(),
+            options: match node {
+                Some(node) => option("--tenant", client.tenant()) + &node.connection_options(),
+                None => tenant_options(client.tenant()),
+            },
             loaded: schedules.loaded(),
             started_at: self.started_at,
             reported: BTreeMap::new(),

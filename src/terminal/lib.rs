@@ -6,3 +6,4 @@ pub mod failure;
 pub mod input;
 pub mod output;
 pub mod paste;
+pub mod suggestion;

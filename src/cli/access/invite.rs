@@ -6,6 +6,7 @@ use super::token::{ScopeArgs, role};
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::{Answer, Call, Client, Error, Method};
 use punctual_wire::{CreateInvitation, NewInvitation, Role};
 
@@ -47,8 +48,9 @@ pub(crate) async fn run(
     let created: Answer<NewInvitation> = client.call(call).await.map_err(with_argument_names)?;
     output.response(&created, |it| {
         if lacks_payloads {
+            let revoke = suggestion::in_cluster(&format!("token revoke {name}"));
             output.note(&format!(
-                "warning: without --payloads, {name} cannot read commands and logs, or add channels; to allow that, run `punctual token revoke {name}` and invite again"
+                "warning: without --payloads, {name} cannot read commands and logs, or add channels; to allow that, run `{revoke}` and invite again"
             ));
         }
         output.note(&format!(

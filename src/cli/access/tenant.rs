@@ -13,6 +13,7 @@ use crate::flags::request_body::Body;
 use crate::flags::settings::{self, SettingsUpdate};
 use crate::limits::concurrency_key::RateArgs;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::Client;
 use punctual_wire::{IndexedLabels, Span, Tenant};
 
@@ -221,9 +222,8 @@ async fn delete(
         output.line(&format!(
             "{name} is disabled; deletion starts at {from}: {what}"
         ));
-        output.note(&format!(
-            "to cancel the deletion: punctual operation abort {id}"
-        ));
+        let abort = suggestion::in_cluster(&format!("operation abort {id}"));
+        output.note(&format!("to cancel the deletion: {abort}"));
     });
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_base::command_job::{ALL_HOSTS_QUEUE, DIRECTORY_LABEL, host_of, host_queue};
 use punctual_client::{Answer, Call, Client, Error, Method};
 use punctual_wire::v1::Worker;
@@ -255,8 +256,9 @@ fn print_secret(answer: &Answer<NewToken>, output: &Output) {
     output.response(answer, |new| {
         if new.token.person == Some(true) {
             let name = &new.token.token;
+            let invite = suggestion::in_cluster(&format!("invite person {name}"));
             output.note(&format!(
-                "{name} is signed out everywhere; send a new link with `punctual invite person {name}`"
+                "{name} is signed out everywhere; send a new link with `{invite}`"
             ));
             return;
         }

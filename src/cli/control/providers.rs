@@ -85,7 +85,8 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
     let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
     if named(client, name).await?.paused {
         return failed(&format!(
-            "the provider is paused; resume it with `punctual provider resume {name}`"
+            "the provider is paused; resume it with `{}`",
+            crate::suggestion::in_cluster(&format!("provider resume {name}"))
         ));
     }
     let scan = client.v1().scan_provider(name, SCAN_WAIT).await?.value;

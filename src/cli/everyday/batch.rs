@@ -11,6 +11,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::request_body::Body;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::Client;
 use punctual_wire::{Cancel, CancelMode, Json};
 
@@ -157,7 +158,7 @@ pub(crate) async fn run(
             if watch {
                 return show::watch(answer, client, output).await;
             }
-            output.response(&answer, |it| show::one(it, output));
+            output.response(&answer, |it| show::one(it, client.tenant(), output));
         }
         BatchCommand::List(list) => show::list(&list, client, output).await?,
         BatchCommand::Members { batch, state, page } => {
@@ -169,35 +170,38 @@ pub(crate) async fn run(
             let answer = client.cancel_batch(&batch, &body).await?;
             output.response(&answer, |it| match it.ended_at {
                 Some(_) => output.line(&format!("batch {batch} is cancelled")),
-                None => started("cancelling the unfinished jobs of", &batch, output),
+                None => started("cancelling the unfinished jobs of", &batch, client, output),
             });
         }
         BatchCommand::Retry { batch, reason } => {
             let answer = client.retry_batch(&batch, reason.as_deref()).await?;
             output.response(&answer, |it| match answer.outcome.as_deref() {
                 Some("unchanged") => output.line(&format!("batch {batch} has no failed jobs")),
-                Some("existing") => {
-                    started("this run was already retried as", &it.batch_id, output)
-                }
+                Some("existing") => started(
+                    "this run was already retried as",
+                    &it.batch_id,
+                    client,
+                    output,
+                ),
                 _ if it.batch_id != batch => {
                     started(
                         "retrying the hosts that did not succeed as",
                         &it.batch_id,
+                        client,
                         output,
                     );
                 }
-                _ => started("retrying the failed jobs of", &batch, output),
+                _ => started("retrying the failed jobs of", &batch, client, output),
             });
         }
     }
     Ok(Code::Ok)
 }
 
-fn started(what: &str, batch: &str, output: &Output) {
+fn started(what: &str, batch: &str, client: &Client, output: &Output) {
     output.line(&format!("{what} batch {batch}"));
-    output.note(&format!(
-        "to see its progress: punctual batch get {batch} --watch"
-    ));
+    let watch = suggestion::in_tenant(&format!("batch get {batch} --watch"), client.tenant());
+    output.note(&format!("to see its progress: {watch}"));
 }
 
 async fn create(create: CreateBatchArgs, client: &Client, output: &Output) -> Result<(), Failure> {

@@ -19,6 +19,7 @@ use crate::everyday::retry;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::{Answer, Client, ExecutionFilter};
 use punctual_wire::v1::Execution;
 use punctual_wire::{
@@ -218,9 +219,11 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
     }
     output.response(&answer, |e| show(e, output));
     if !output.is_json() && holds_its_sequence(&answer.value, client).await {
+        let [replay, discard] = ["replay", "discard"].map(|verb| {
+            suggestion::in_tenant(&format!("execution {verb} {execution}"), client.tenant())
+        });
         output.note(&format!(
-            "this dead letter holds its sequence; to continue, run `punctual execution replay {execution}` or \
-             `punctual execution discard {execution}`"
+            "this dead letter holds its sequence; to continue, run `{replay}` or `{discard}`"
         ));
     }
     Ok(Code::Ok)

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_base::terminal::{self, Colours};
 use punctual_client::{Client, ExecutionFilter, ListFilter, LogQuery};
 use punctual_wire::{ExecutionState, LogEntry};
@@ -106,9 +107,11 @@ pub(crate) async fn of_schedule(
         }
     }
     let Some(id) = id else {
-        let text = format!(
-            "schedule {name} has not run yet; start it with: punctual schedule trigger {name} --follow"
+        let trigger = suggestion::in_tenant(
+            &format!("schedule trigger {name} --follow"),
+            client.tenant(),
         );
+        let text = format!("schedule {name} has not run yet; start it with: {trigger}");
         return Err(Failure::Coded(
             Code::NotFound,
             Box::new(Failure::other(text)),

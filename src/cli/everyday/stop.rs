@@ -7,6 +7,7 @@ use clap::Args;
 
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::{Client, ExecutionFilter};
 use punctual_wire::{Cancel, CancelMode, CancelResult, Cancelled, Page};
 
@@ -128,9 +129,8 @@ pub(crate) async fn schedule(
             waiting.len()
         ));
     }
-    output.note(&format!(
-        "to prevent future runs: punctual schedule pause {name}"
-    ));
+    let pause = suggestion::in_tenant(&format!("schedule pause {name}"), client.tenant());
+    output.note(&format!("to prevent future runs: {pause}"));
     Ok(())
 }
 

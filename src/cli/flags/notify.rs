@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::flags::request_body::Body;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion::{self, option};
 use punctual_base::time::{Millis, duration};
 use punctual_client::{Answer, Call, Client, Method};
 use punctual_wire::{Mute, MuteStatus, Notify, Span, Unmute};
@@ -78,12 +79,42 @@ pub(crate) async fn hint_at_problems(
     );
     let of_tenant = client
         .call_once::<Notify>(Call::new(Method::Get, path))
-        .await;
-    if !of_tenant.is_ok_and(|it| reports_waits(&it.value)) {
-        output.note(&format!(
-            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems --recommended --digest"
-        ));
+        .await
+        .map(|it| it.value)
+        .unwrap_or_default();
+    if reports_waits(&of_tenant) {
+        return;
     }
+    let flags = match of_tenant.channels().next() {
+        Some(_) => kept_flags(&of_tenant),
+        None => option("--channel", channel),
+    };
+    let command = suggestion::in_cluster(&format!(
+        "tenant notify {tenant}{flags} --problems --recommended --digest"
+    ));
+    output.note(&format!(
+        "hint: these events do not report a dead worker; to hear of every problem: {command}"
+    ));
+}
+
+/// The flags that keep a tenant's settings, all of which `tenant notify` replaces.
+fn kept_flags(settings: &Notify) -> String {
+    let mut events = settings.events().unwrap_or_default();
+    let after_failures = settings.after_failures().filter(|count| *count > 1);
+    // Problems cover the default events, so keeping those would report each failure twice.
+    if after_failures.is_none() && events == ["failed", "recovered"] {
+        events.clear();
+    }
+    let channels = settings.channels().map(|it| option("--channel", it));
+    channels
+        .chain(events.iter().map(|it| option("--on", it)))
+        .chain(after_failures.map(|it| option("--after-failures", &it.to_string())))
+        .chain(
+            settings
+                .at_most_every
+                .map(|it| option("--at-most-every", &it.to_string())),
+        )
+        .collect()
 }
 
 #[derive(Debug, Args)]

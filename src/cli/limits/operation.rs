@@ -11,6 +11,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::{Answer, Client, Steer};
 use punctual_wire::v1::{Backfill, CreateOperation, Operation};
 use punctual_wire::{
@@ -354,8 +355,9 @@ async fn follow(
         report_early_refusals(answer.value, client, output).await;
         return Ok(());
     };
+    let abort = suggestion::in_cluster(&format!("operation abort {id}"));
     output.note(&format!(
-        "{id} has started; Ctrl-C leaves it running, and `punctual operation abort {id}` stops it"
+        "{id} has started; Ctrl-C leaves it running, and `{abort}` stops it"
     ));
     let mut progress = Progress::new(output);
     while answer.value.state == OperationState::Running {

@@ -6,6 +6,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_wire::Instant;
@@ -13,8 +14,6 @@ use punctual_wire::v1::Forecast;
 
 /// Number of busiest schedules to show in the table.
 const SHOWN: usize = 10;
-/// The options that a suggested command needs to reach the same cluster.
-const CONNECTION_OPTIONS: [&str; 4] = ["--server", "--ca-file", "--token-file", "--jwt-file"];
 
 /// The arguments of `punctual forecast`.
 #[derive(Debug, Args)]
@@ -111,34 +110,9 @@ fn show_burst(forecast: &Forecast, output: &Output) {
         ));
     }
     output.line(&format!("This command spreads the runs over up to {}, though the last one then starts later. Add --dry-run to preview it.", burst.jitter));
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    output.line(&format!("  {}{}", burst.command, connection_options(words)));
-}
-
-/// The connection options in a command line, quoted for a shell. Each has a space before it.
-fn connection_options(mut words: impl Iterator<Item = String>) -> String {
-    let mut options = String::new();
-    while let Some(word) = words.next() {
-        let mut parts = word.splitn(2, '=');
-        if let Some(name) = parts
-            .next()
-            .filter(|name| CONNECTION_OPTIONS.contains(name))
-            && let Some(value) = parts.next().map(str::to_owned).or_else(|| words.next())
-        {
-            options.extend([" ", name, " '", &value.replace('\'', r"'\''"), "'"]);
-        }
-    }
-    options
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_suggested_command_keeps_only_the_connection_options() {
-        let words = "punctual --server http://a,http://b forecast --minutes 2 --token-file=it's";
-        assert_eq!(
-            super::connection_options(words.split(' ').map(str::to_owned)),
-            r" --server 'http://a,http://b' --token-file 'it'\''s'"
-        );
-    }
+    output.line(&format!(
+        "  {}{}",
+        burst.command,
+        suggestion::connection_options()
+    ));
 }

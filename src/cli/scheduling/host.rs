@@ -7,6 +7,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use crate::suggestion;
 use punctual_base::command_job::host_queue;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
@@ -62,8 +63,8 @@ pub(crate) async fn run(
             if is_listed(&host, client).await {
                 output.note(&format!(
                     "warning: {host} stays listed while its worker runs or its token is valid; stop the worker, and for an \
-                     invited host run `punctual token revoke {}`",
-                    host_queue(&host)
+                     invited host run `{}`",
+                    suggestion::in_cluster(&format!("token revoke {}", host_queue(&host)))
                 ));
             }
             note_schedules(&host, client, output).await;

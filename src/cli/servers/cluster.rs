@@ -348,9 +348,9 @@ fn clock_shown(cluster: &Cluster) -> String {
             None => "confirmed".to_owned(),
         },
         false => format!(
-            "NOT CONFIRMED: the leader's wall clock is {:+} ms from the cluster's time. Correct the clock, or accept it with: \
-             punctual cluster accept-clock",
-            clock.ahead_ms
+            "NOT CONFIRMED: the leader's wall clock is {:+} ms from the cluster's time. Correct the clock, or accept it with: {}",
+            clock.ahead_ms,
+            crate::suggestion::in_cluster("cluster accept-clock")
         ),
     }
 }

@@ -7,6 +7,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::{age, format_time};
 use crate::output::Output;
+use crate::suggestion;
 use punctual_client::{Answer, BatchFilter, Client};
 use punctual_wire::{Batch, BatchCounts, BatchFollowUp, BatchMember, RunIf};
 
@@ -31,7 +32,7 @@ pub(super) fn progress(counts: &BatchCounts) -> String {
     }
 }
 
-pub(super) fn one(batch: &Batch, output: &Output) {
+pub(super) fn one(batch: &Batch, tenant: &str, output: &Output) {
     let id = &batch.batch_id;
     let labels = batch.labels.iter().map(|(k, v)| format!("{k}={v}"));
     let mut facts = vec![
@@ -51,14 +52,15 @@ pub(super) fn one(batch: &Batch, output: &Output) {
     facts.extend(batch.follow_ups.iter().map(follow_up));
     output.record(&facts);
     if batch.state == "open" {
+        let seal = suggestion::in_tenant(&format!("batch seal {id}"), tenant);
         output.note(&format!(
-            "the batch cannot succeed until it is sealed: punctual batch seal {id}"
+            "the batch cannot succeed until it is sealed: {seal}"
         ));
     }
     if batch.counts.failed + batch.counts.missed > 0 {
-        output.note(&format!(
-            "to list the failures: punctual batch members {id} --state failed,missed"
-        ));
+        let list =
+            suggestion::in_tenant(&format!("batch members {id} --state failed,missed"), tenant);
+        output.note(&format!("to list the failures: {list}"));
     }
 }
 
@@ -98,7 +100,7 @@ pub(super) async fn watch(
         }
     }
     drop(bar);
-    output.response(&answer, |batch| one(batch, output));
+    output.response(&answer, |batch| one(batch, client.tenant(), output));
     Ok(match answer.value.state.as_str() {
         "succeeded" => Code::Ok,
         _ => Code::Unsuccessful,
