@@ -88,6 +88,7 @@ tls:
   # The certificate must name NAME.NAMESPACE.svc and *.NAME-peers.NAMESPACE.svc.cluster.local.
   secretName: ""
   # Also use the certificate for mutual TLS between nodes. It then needs serverAuth and clientAuth.
+  # To change this in a running cluster, see docs/guides/kubernetes.md.
   peers: false
 
 ingress:
@@ -146,6 +147,8 @@ kubernetesWorker:
   queue: kubernetes
   # The number of Jobs that each replica runs at once.
   slots: 100
+  # Name Jobs as Kubernetes does. Set it only once no older worker of the queue is running.
+  nativeJobNames: false
   # Further arguments of `punctual worker`, such as [--pod-start-timeout, 15m].
   args: []
   replicas: 1

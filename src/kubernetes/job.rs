@@ -19,6 +19,12 @@ pub(crate) const OPEN: &str = "punctual/open";
 pub(crate) const EXECUTION: &str = "punctual/execution";
 /// The annotation with the TTL that the Job gets once its execution has ended.
 const TTL: &str = "punctual/ttl-seconds";
+/// The annotation with which a CronJob, and so its Job, waits for a quota or a node without a time limit.
+pub(crate) const WAIT_FOR_CAPACITY: &str = "punctual/wait-for-capacity";
+/// The labels in which Kubernetes repeats a Job's name.
+const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
+/// The variable with the scheduled time, as command jobs get it.
+const NOMINAL_AT: &str = "PUNCTUAL_NOMINAL_AT";
 
 /// How long a finished Job waits for a worker to record its outcome.
 const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
@@ -31,12 +37,17 @@ const PREFIX_MAX: usize = 40;
 /// The Job that belongs to an execution.
 pub(crate) struct Job {
     pub(crate) namespace: String,
+    /// Until the Job exists, this is only a candidate: `hashed_name` or `native_name`.
     pub(crate) name: String,
+    /// A name that no other execution has.
+    pub(crate) hashed_name: String,
+    /// The name that the CronJob controller gives to the Job of the scheduled time.
+    pub(crate) native_name: Option<String>,
     /// The name of the CronJob. For a payload that is a whole Job, it is the name that the payload suggests.
     pub(crate) cronjob: String,
     /// The payload, if it is a whole Job.
     pub(crate) template: Option<Value>,
-    /// Whether an earlier attempt has created the Job.
+    /// Whether the Job is known to have been created, so that its name is final.
     pub(crate) was_created: bool,
     tenant: String,
     execution: String,
@@ -88,11 +99,16 @@ impl Job {
         };
         let saved = saved_name(lease);
         let suffix = suffix(&lease.tenant, &lease.execution_id, lease.due_at);
-        let derived = format!("{}-{suffix}", shorten(cronjob, PREFIX_MAX));
+        let hashed_name = format!("{}-{suffix}", shorten(cronjob, PREFIX_MAX));
+        let native_name = lease
+            .nominal_at
+            .map(|at| format!("{cronjob}{}", native_suffix(at)));
         Ok(Self {
             namespace: namespace.clone(),
             was_created: saved.is_some(),
-            name: saved.unwrap_or(derived),
+            name: saved.unwrap_or_else(|| hashed_name.clone()),
+            hashed_name,
+            native_name: native_name.filter(|it| is_name(it)),
             cronjob: cronjob.to_owned(),
             template: is_template.then_some(payload),
             tenant: lease.tenant.clone(),
@@ -123,6 +139,9 @@ impl Job {
         job["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "batch/v1", "kind": "CronJob", "name": self.cronjob, "uid": cronjob["metadata"]["uid"],
         }]);
+        if waits_for_capacity(cronjob) {
+            job["metadata"]["annotations"][WAIT_FOR_CAPACITY] = json!("true");
+        }
         job
     }
 
@@ -141,11 +160,21 @@ impl Job {
         let mut labels = copy(&template["metadata"]["labels"]);
         let mut annotations = copy(&template["metadata"]["annotations"]);
         let mut spec = copy(&template["spec"]);
+        // The API server gives a Job without labels those of its pods. The label `OPEN` would prevent that.
+        if labels == json!({}) {
+            labels = copy(&spec["template"]["metadata"]["labels"]);
+            if spec["manualSelector"] != true {
+                for label in NAME_LABELS {
+                    labels[label] = json!(self.name);
+                }
+            }
+        }
         labels[OPEN] = json!(self.cronjob);
         annotations[TENANT] = json!(lease.tenant);
         annotations[EXECUTION] = json!(lease.execution_id);
         if let Some(at) = lease.nominal_at {
             annotations["batch.kubernetes.io/cronjob-scheduled-timestamp"] = json!(at);
+            add_variable(&mut spec, NOMINAL_AT, &at.to_string());
         }
         let ttl = spec["ttlSecondsAfterFinished"].as_u64().or(default_ttl);
         if let Some(ttl) = ttl {
@@ -157,6 +186,41 @@ impl Job {
             "metadata": {"name": self.name, "labels": labels, "annotations": annotations},
         })
     }
+}
+
+/// Adds an environment variable to each container of a Job that does not set it.
+fn add_variable(spec: &mut Value, name: &str, value: &str) {
+    for list in ["/template/spec/initContainers", "/template/spec/containers"] {
+        let containers = spec.pointer_mut(list).and_then(Value::as_array_mut);
+        for container in containers.into_iter().flatten().filter(|it| it.is_object()) {
+            let mut variables = array(&container["env"]).to_vec();
+            if variables.iter().all(|it| it["name"] != name) {
+                variables.push(json!({"name": name, "value": value}));
+                container["env"] = json!(variables);
+            }
+        }
+    }
+}
+
+/// The patch that completes the labels of a Job that got those of its pods. Two of them hold the Job's uid, which is
+/// not known before the Job exists.
+pub(crate) fn labels_patch(job: &Value) -> Option<Value> {
+    let own = &job["metadata"]["labels"];
+    let of_pods = &job["spec"]["template"]["metadata"]["labels"];
+    let is_incomplete = own[NAME_LABELS[0]] == job["metadata"]["name"]
+        && own["controller-uid"].is_null()
+        && of_pods["controller-uid"].is_string();
+    is_incomplete.then(|| json!({"metadata": {"labels": of_pods}}))
+}
+
+/// Whether a CronJob or Job has the annotation [`WAIT_FOR_CAPACITY`].
+pub(crate) fn waits_for_capacity(object: &Value) -> bool {
+    object["metadata"]["annotations"][WAIT_FOR_CAPACITY] == "true"
+}
+
+/// Whether Kubernetes' message says that a ResourceQuota is used up.
+pub(crate) fn is_over_quota(message: &str) -> bool {
+    message.contains("exceeded quota")
 }
 
 /// The name of the Job that an earlier attempt has created.
@@ -184,6 +248,11 @@ pub(crate) fn jobs_path(namespace: &str) -> String {
 pub(crate) fn suffix(tenant: &str, execution: &str, due_at: Option<Instant>) -> String {
     let hash = Sha256::digest(json!([tenant, execution, due_at]).to_string());
     hash.iter().take(8).map(|it| format!("{it:02x}")).collect()
+}
+
+/// The end of the name that the CronJob controller gives to a Job: the scheduled time in minutes since 1970.
+pub(crate) fn native_suffix(nominal_at: Instant) -> String {
+    format!("-{}", nominal_at.0.millis() / 60_000)
 }
 
 /// The patch that lets Kubernetes remove a finished Job, by its own TTL or its CronJob's history limits.

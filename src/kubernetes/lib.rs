@@ -1,11 +1,12 @@
 //! Runs executions of the kind `kubernetes-job` as Kubernetes Jobs, for `punctual worker --kubernetes`.
 //!
-//! `job` names and builds a Job, `start` creates it, `watch` follows it with `pods` and `logs`, and `sweep` cleans up
-//! after its execution has ended. `api` and `http` talk to Kubernetes.
+//! `job` names and builds a Job, `start` creates it, `watch` follows it with `pods`, `logs` and `start_timeout`, and
+//! `sweep` cleans up after its execution has ended. `api` and `http` talk to Kubernetes.
 //!
 //! Invariants:
-//! 1. An execution creates at most one Job. The Job's name is derived from the execution, and is also saved as the
-//!    execution's progress, so that a later attempt never replaces a Job that has vanished.
+//! 1. An execution creates at most one Job. The Job has one of two names that are derived from the execution, and
+//!    every worker looks for both. The name is also saved as the execution's progress, so that a later attempt never
+//!    replaces a Job that has vanished.
 //! 2. A Job outlives its worker. Only the end of its execution stops it.
 //! 3. Until its execution has ended, neither its own TTL nor a history limit removes a Job. This uses no finalizer,
 //!    which would block deletions once the worker is uninstalled.
@@ -24,6 +25,7 @@ mod job;
 mod logs;
 mod pods;
 mod start;
+mod start_timeout;
 mod sweep;
 mod watch;
 
@@ -44,6 +46,8 @@ pub struct Settings {
     pub namespaces: Vec<String>,
     /// Whether a payload may be a whole Job.
     pub runs_templates: bool,
+    /// Whether a scheduled time's Job gets the name that the CronJob controller would give it, if that name is free.
+    pub uses_native_names: bool,
     /// How long a Job may fail to start a pod.
     pub start_timeout: Duration,
 }
@@ -123,7 +127,7 @@ impl JobRunner {
     }
 
     async fn run_attempt(&self, attempt: &dyn Attempt) -> Outcome {
-        let job = match Job::of(attempt.lease(), &self.settings) {
+        let mut job = match Job::of(attempt.lease(), &self.settings) {
             Ok(job) => job,
             // A worker with other settings has started the Job, and may attach to it again.
             Err(why) if job::saved_name(attempt.lease()).is_some() => {
@@ -132,10 +136,11 @@ impl JobRunner {
             Err(why) => return Outcome::fail_for_good("Payload", why),
         };
         let log = Log::new(attempt);
-        let mut logs = PodLogs::new(&self.api, &job.namespace, &log);
+        let namespace = job.namespace.clone();
+        let mut logs = PodLogs::new(&self.api, &namespace, &log);
         let run = async {
-            match self.start(&job, attempt, &log).await {
-                Ok(()) => self.watch(&job, attempt.lease(), &log, &mut logs).await,
+            match self.start(&mut job, attempt, &log).await {
+                Ok(()) => self.watch(&job, attempt, &log, &mut logs).await,
                 Err(outcome) => Ending::Finished(outcome),
             }
         };
@@ -155,7 +160,7 @@ impl JobRunner {
         match ending {
             Ending::Finished(outcome) => outcome,
             Ending::Aborted(outcome) => {
-                logs.during(self.abort(&job, &log)).await;
+                logs.during(self.abort(&mut job, &log)).await;
                 outcome
             }
         }

@@ -3,7 +3,7 @@
 //! Invariant: a stream that breaks continues after the last line that it copied. Kubernetes puts a timestamp before
 //! each line for that purpose, and it is removed here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -19,6 +19,8 @@ use crate::pods::Pod;
 
 /// Maximum number of one Job's containers that are read at a time.
 const STREAMS_MAX: usize = 16;
+/// How many different errors of kubelets are remembered, so that each is shown once.
+const KUBELET_ERRORS_MAX: usize = 100;
 /// A longer line is copied in parts.
 const LINE_BYTES: usize = 16 * 1024;
 /// How often the log of a container that has ended is requested.
@@ -30,6 +32,7 @@ const FINISH_WAIT: Duration = Duration::from_secs(30);
 pub(crate) struct Log<'a> {
     attempt: &'a dyn Attempt,
     last: Mutex<LastWrite>,
+    kubelet_errors: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Default)]
@@ -41,14 +44,30 @@ struct LastWrite {
 
 impl<'a> Log<'a> {
     pub(crate) fn new(attempt: &'a dyn Attempt) -> Self {
-        let last = Mutex::default();
-        Self { attempt, last }
+        Self {
+            attempt,
+            last: Mutex::default(),
+            kubelet_errors: Mutex::default(),
+        }
     }
 
     /// Adds a message from the worker, unless it repeats the previous one.
     pub(crate) fn note(&self, text: &str) {
         if std::mem::replace(&mut self.last.lock().note, text.to_owned()) != text {
             self.write("punctual", format!("{text}\n").as_bytes());
+        }
+    }
+
+    /// A kubelet repeats its error each time that a stream is opened again.
+    fn note_kubelet_error(&self, source: &str, error: &str) {
+        let mut shown = self.kubelet_errors.lock();
+        if !shown.contains(error) {
+            self.note(&format!(
+                "the kubelet reported an error while it read the output of {source}: {error}"
+            ));
+            if shown.len() < KUBELET_ERRORS_MAX {
+                shown.insert(error.to_owned());
+            }
         }
     }
 
@@ -112,6 +131,15 @@ impl Lines<'_> {
         });
         self.keeps_rest = (!is_whole).then_some(keeps);
         if keeps { line } else { Vec::new() }
+    }
+
+    /// At the end of a response, takes the kubelet's own error. A kubelet that fails after it has sent status 200
+    /// appends its error to the output, without a timestamp or a line feed.
+    fn take_kubelet_error(&mut self) -> Option<String> {
+        let is_error = !self.buffer.is_empty()
+            && self.keeps_rest.is_none()
+            && timestamp(&self.buffer).is_none();
+        is_error.then(|| String::from_utf8_lossy(&std::mem::take(&mut self.buffer)).into_owned())
     }
 
     fn is_new(&mut self, at: Timestamp) -> bool {
@@ -263,6 +291,9 @@ async fn copy(
     };
     while let Some(chunk) = body.next().await {
         log.write(source, &lines.push(&chunk?));
+    }
+    if let Some(error) = lines.take_kubelet_error() {
+        log.note_kubelet_error(source, &error);
     }
     log.write(source, &lines.flush());
     Ok(())

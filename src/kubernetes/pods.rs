@@ -12,6 +12,10 @@ pub(crate) struct Pod {
     pub(crate) version: String,
     /// Kubernetes' reason why the pod has not started.
     pub(crate) waits_for: Option<String>,
+    /// Whether no node has been found for the pod yet.
+    pub(crate) is_unscheduled: bool,
+    /// Whether the pod has got past its start. It may have ended since.
+    pub(crate) has_run: bool,
     /// The containers that have started at least once, with init containers first.
     pub(crate) containers: Vec<Container>,
     pub(crate) created_at: String,
@@ -85,6 +89,8 @@ impl Pod {
             uid: text(&metadata["uid"]).to_owned(),
             version: text(&metadata["resourceVersion"]).to_owned(),
             created_at: text(&metadata["creationTimestamp"]).to_owned(),
+            is_unscheduled: unscheduled.clone().next().is_some(),
+            has_run: matches!(text(&status["phase"]), "Running" | "Succeeded" | "Failed"),
             waits_for: unscheduled.chain(waiting).next().map(reason),
             containers: containers.collect(),
             stage,

@@ -26,7 +26,7 @@ pub(crate) enum Obstacle {
     Unavailable(String),
     /// The pods of an earlier execution are still being deleted.
     Stopping(String),
-    /// Another Job of the CronJob is still running.
+    /// Another Job of the CronJob is still running, or other Jobs use up a quota for which the CronJob waits.
     Running(String),
 }
 
@@ -55,7 +55,7 @@ impl JobRunner {
     /// Returns once the Job has been created, by this attempt or an earlier one.
     pub(crate) async fn start(
         &self,
-        job: &Job,
+        job: &mut Job,
         attempt: &dyn Attempt,
         log: &Log<'_>,
     ) -> Result<(), Outcome> {
@@ -87,14 +87,34 @@ impl JobRunner {
             }
             sleep(RETRY_DELAY).await;
         }
+        job.was_created = true;
         attempt.set_progress(Json::from_value(&job.reference()).unwrap_or_default());
         log.note(&format!("running the Job {job}"));
         Ok(())
     }
 
-    async fn create(&self, job: &Job, lease: &Lease) -> Result<(), Obstacle> {
-        // An earlier attempt may have crashed before it saved its progress, or a response may have been lost.
+    /// Returns whether the execution has a Job, and sets `job.name` to that Job's name, or else to a free one.
+    pub(crate) async fn locate(&self, job: &mut Job) -> Result<bool, ApiError> {
+        job.name = job.hashed_name.clone();
         if self.find(job).await?.is_some() {
+            return Ok(true);
+        }
+        // Another worker may use native names, even if this one does not.
+        let Some(native) = job.native_name.clone() else {
+            return Ok(false);
+        };
+        let path = format!("{}/{native}", job::jobs_path(&job.namespace));
+        let holder = self.api.get(&path).await?;
+        let is_own = holder.as_ref().is_some_and(|it| job.is(it));
+        if is_own || (holder.is_none() && self.settings.uses_native_names) {
+            job.name = native;
+        }
+        Ok(is_own)
+    }
+
+    async fn create(&self, job: &mut Job, lease: &Lease) -> Result<(), Obstacle> {
+        // An earlier attempt may have crashed before it saved its progress, or a response may have been lost.
+        if self.locate(job).await? {
             return Ok(());
         }
         let (manifest, policy) = match &job.template {
@@ -120,7 +140,15 @@ impl JobRunner {
             }
         }
         let path = job::jobs_path(&job.namespace);
-        Ok(self.api.create(&path, &manifest).await?)
+        let created = self.api.create(&path, &manifest).await;
+        created.map_err(|error| match error.into() {
+            Obstacle::Forbidden(why)
+                if job::waits_for_capacity(&manifest) && job::is_over_quota(&why) =>
+            {
+                Obstacle::Running(why)
+            }
+            other => other,
+        })
     }
 
     /// Deletes the running Jobs that Kubernetes started before the CronJob was suspended.

@@ -173,7 +173,9 @@ impl JobRunner {
             Err(error) => return Err(Obstacle::Unavailable(format!("Punctual: {error}"))),
         };
         let due_at = serde_json::from_value(execution["due_at"].clone()).ok();
+        let nominal_at = serde_json::from_value(execution["nominal_at"].clone());
         let is_own = execution["progress"]["job"] == job.name
+            || nominal_at.is_ok_and(|at| job.name.ends_with(&job::native_suffix(at)))
             || (job.name).ends_with(&job::suffix(&job.tenant, &job.execution, due_at));
         let state = serde_json::from_value(execution["state"].clone());
         Ok(is_own && state.is_ok_and(ExecutionState::is_final))

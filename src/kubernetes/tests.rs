@@ -1,7 +1,9 @@
 //! Tests the runner against an API server in memory, in virtual time. `jepsen/kubernetes` tests it against a real one.
 
 mod connection;
+mod manifest;
 mod mock;
+mod waiting;
 
 use std::pin::pin;
 
@@ -259,7 +261,7 @@ async fn a_worker_for_another_namespace_does_not_end_a_run_that_has_a_job() {
 async fn a_later_attempt_counts_the_time_for_which_no_pod_has_started() {
     for (status, seconds) in [
         (json!({}), 180),
-        (json!({"succeeded": 1}), 300),
+        (json!({"succeeded": 1}), 900),
         (json!({"startTime": "2020-01-01T00:00:00Z"}), 30),
     ] {
         let cluster = Cluster::new();
@@ -446,6 +448,32 @@ async fn output_arrives_once_across_broken_streams_restarts_and_a_deleted_pod() 
         output == format!("one\n{long}\none\n\nafter the restart\n"),
         "{}",
         output.replace('x', "")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kubelets_error_is_one_note_and_leaves_the_output_whole() {
+    let cluster = Cluster::new();
+    let (runner, attempt) = (cluster.runner(), TestAttempt::new(&json!({})));
+    let mut run = pin!(runner.run_attempt(&attempt));
+    cluster.0.lock().kubelet_error = "failed to create fsnotify watcher: too many open files";
+    cluster.set_pod(running(0));
+    for line in [
+        "2030-01-01T00:00:01.5Z one\n",
+        "2030-01-01T00:00:02.5Z two\n",
+    ] {
+        cluster.0.lock().output += line;
+        advance(&mut run, 30).await;
+    }
+    // The program's own last line may lack a line feed too.
+    cluster.0.lock().kubelet_error = "";
+    cluster.0.lock().output += "2030-01-01T00:00:03.5Z three";
+    advance(&mut run, 30).await;
+    let output = attempt.output();
+    assert_eq!(
+        output.split_once("==> pod/main <==\n").unwrap().1,
+        "one\n==> punctual <==\nthe kubelet reported an error while it read the output of pod/main: \
+        failed to create fsnotify watcher: too many open files\n==> pod/main <==\ntwo\nthree"
     );
 }
 

@@ -74,6 +74,9 @@ spec:
             - --kubernetes
             - {{ $worker.queue | default "kubernetes" | printf "--queue=%s" | quote }}
             - --slots={{ $worker.slots | default 100 }}
+            {{- if $worker.nativeJobNames }}
+            - --native-job-names
+            {{- end }}
             {{- range uniq $worker.namespaces }}
             - {{ printf "--namespace=%s" . | quote }}
             {{- end }}

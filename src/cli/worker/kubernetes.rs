@@ -48,7 +48,11 @@ pub(super) struct KubernetesArgs {
     /// run any pod in the worker's namespaces.
     #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
     run_payload_templates: bool,
-    /// Fail a run whose pod has not started after this duration.
+    /// Name a scheduled run's Job as Kubernetes does, with the scheduled minute since 1970. First upgrade all workers of
+    /// the queue to a version that has this flag, because older ones could create a second Job for a run.
+    #[arg(long, requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
+    native_job_names: bool,
+    /// Fail a run whose pod has not started after this duration. A Job that has run a pod gets ten minutes more.
     #[arg(long, default_value = "5m", value_parser = start_timeout, value_name = "DURATION")]
     #[arg(requires = "kubernetes", conflicts_with_all = OTHER_MODES)]
     pod_start_timeout: Duration,
@@ -94,6 +98,7 @@ impl KubernetesArgs {
         let settings = punctual_kubernetes::Settings {
             namespaces: self.namespaces.clone(),
             runs_templates: self.run_payload_templates,
+            uses_native_names: self.native_job_names,
             start_timeout: self.pod_start_timeout,
         };
         let runner = JobRunner::new(&connection, settings, client.clone());

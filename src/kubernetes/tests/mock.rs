@@ -30,6 +30,10 @@ pub(super) struct State {
     /// The containers' output with timestamps, and that of their previous run.
     pub(super) output: String,
     pub(super) previous_output: String,
+    /// The text with which the kubelet ends each log.
+    pub(super) kubelet_error: &'static str,
+    /// The status and message with which the creation of a Job fails.
+    pub(super) rejection: Option<(u16, &'static str)>,
     /// The status with which every request fails, or 0 for a closed port.
     pub(super) failure: Option<u16>,
     /// Whether a deleted Job stays, as it does while its pods stop.
@@ -64,6 +68,7 @@ impl Cluster {
             settings: Settings {
                 namespaces: vec!["shop".into()],
                 runs_templates: false,
+                uses_native_names: false,
                 start_timeout: Duration::from_secs(300),
             },
         }
@@ -103,7 +108,7 @@ impl Cluster {
     }
 
     pub(super) fn set_execution(&self, id: &str, state: &str) {
-        let execution = json!({"state": state, "due_at": DUE_AT});
+        let execution = json!({"state": state, "due_at": DUE_AT, "nominal_at": DUE_AT});
         self.0.lock().executions.insert(id.into(), execution);
     }
 }
@@ -141,12 +146,16 @@ impl State {
                 return Ok(output
                     .split_inclusive('\n')
                     .filter(|it| *it >= since)
+                    .chain([self.kubelet_error])
                     .collect());
             }
             "GET" if query.contains_key("limit") => self.page(path, &query),
             "GET" => self.objects.get(path).ok_or(404_u16)?.clone(),
             "POST" => {
                 let path = format!("{path}/{}", text(&body["metadata"]["name"]));
+                if let Some((status, _)) = self.rejection {
+                    return Err(status);
+                }
                 let mut job = body.clone();
                 job["spec"]["selector"] = json!({"matchLabels": {"job": "one"}});
                 assert!(self.objects.insert(path, job).is_none());
@@ -199,12 +208,13 @@ impl Transport for Cluster {
         body: Option<&'a Value>,
     ) -> BoxFuture<'a, Result<(u16, Body), String>> {
         let body = body.unwrap_or(&Value::Null);
+        let message = self.0.lock().rejection.map_or("no", |it| it.1);
         let response = match self.0.lock().respond(method.as_str(), path, body) {
             Ok(text) => Ok((200, text)),
             Err(0) => Err("connection refused".to_owned()),
             Err(status) => Ok((
                 status,
-                json!({"kind": "Status", "message": "no"}).to_string(),
+                json!({"kind": "Status", "message": message}).to_string(),
             )),
         };
         // Small chunks split lines and timestamps.
