@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::port_forward;
 use super::token::{ScopeArgs, role};
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
@@ -57,7 +58,7 @@ pub(crate) async fn run(
             "Send this link to {name} alone. It works once, until {}, in a browser or with `punctual join`:",
             format_time(it.invitation.expires_at)
         ));
-        output.line(it.link.as_deref().unwrap_or(&it.secret));
+        port_forward::print_link(it.link.as_deref().unwrap_or(&it.secret), output);
     });
     Ok(())
 }

@@ -4,5 +4,6 @@ pub(crate) mod audit;
 pub(crate) mod feed;
 pub(crate) mod invite;
 pub(crate) mod login;
+mod port_forward;
 pub(crate) mod tenant;
 pub(crate) mod token;

@@ -1,0 +1,67 @@
+//! Makes a person's link usable if it names a Kubernetes pod, as it does under the Helm chart without an ingress.
+
+use crate::output::Output;
+
+/// Prints a sign-in link. If its host is a pod, a note says how to reach that pod.
+pub(super) fn print_link(link: &str, output: &Output) {
+    match through_port_forward(link) {
+        Some((link, note)) => {
+            output.line(&link);
+            output.note(&note);
+        }
+        None => output.line(link),
+    }
+}
+
+/// Returns the link to print and the note, if the host has the form `POD.NAME-peers.NAMESPACE.svc.DOMAIN`.
+fn through_port_forward(link: &str) -> Option<(String, String)> {
+    let (scheme, rest) = link.split_once("://")?;
+    let (address, path) = rest.split_once('/')?;
+    let (host, port) = address.split_once(':')?;
+    let [pod, service, namespace, "svc", ..] = host.split('.').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    service.ends_with("-peers").then_some(())?;
+    let (link, step) = match scheme {
+        // Over HTTP, browsers keep the session cookie only for localhost.
+        "http" => (
+            format!("http://localhost:{port}/{path}"),
+            "The link works while this command runs on the same computer",
+        ),
+        // The certificate names the pod, which some networks can reach.
+        _ => (
+            link.to_owned(),
+            "Outside Kubernetes, change the link's host to localhost, and open it while this command runs",
+        ),
+    };
+    let note = format!(
+        "{step}:\n  kubectl -n {namespace} port-forward pod/{pod} {port}\nFor links that work without it, set ingress.host or config.console_url in the Helm chart."
+    );
+    Some((link, note))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_link_to_a_pod_gets_a_port_forward() {
+        let pod = "jobs-1.jobs-peers.prod.svc.cluster.local:7070/sign-in/x";
+        for (scheme, expected) in [("http", "localhost:7070/sign-in/x"), ("https", pod)] {
+            let (link, note) = through_port_forward(&format!("{scheme}://{pod}")).unwrap();
+            assert_eq!(link, format!("{scheme}://{expected}"));
+            assert!(note.contains("kubectl -n prod port-forward pod/jobs-1 7070\n"));
+        }
+        for host in [
+            "jobs.example.com",
+            "127.0.0.1:7070",
+            "[::1]:7070",
+            "a.b.c.svc.example.com:7070",
+        ] {
+            assert_eq!(
+                through_port_forward(&format!("http://{host}/sign-in/x")),
+                None
+            );
+        }
+    }
+}
