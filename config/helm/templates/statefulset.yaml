@@ -12,6 +12,10 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "punctual.labels" (list . "node") | nindent 4 }}
+  {{- with include "punctual.splittingChange" . }}
+  annotations:
+    punctual/restart-all-pods: {{ . | quote }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ if (.Values.restore).from }}0{{ else }}{{ .Values.replicas }}{{ end }}

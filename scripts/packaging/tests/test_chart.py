@@ -1,5 +1,6 @@
 """The packaged chart passes Helm's linter, and renders objects that Kubernetes and the two operators accept."""
 
+import base64
 import json
 import os
 
@@ -135,7 +136,10 @@ def test_values_that_the_previous_chart_lacked_may_be_absent(chart):
 
 
 def test_the_kubernetes_worker_gets_a_role_in_each_namespace_even_with_an_old_charts_defaults(chart):
-    worker = {**CRONJOBS["kubernetesWorker"], **dict.fromkeys(["queue", "slots", "args", "replicas", "resources"])}
+    worker = {
+        **CRONJOBS["kubernetesWorker"],
+        **dict.fromkeys(["queue", "slots", "nativeJobNames", "args", "replicas", "resources"]),
+    }
     objects = render(chart, {"kubernetesWorker": worker})
     assert sorted(one["metadata"]["namespace"] for one in objects if one["kind"] == "Role") == ["billing", "shop"]
     deployment = only(objects, "Deployment")["spec"]
@@ -146,11 +150,37 @@ def test_the_kubernetes_worker_gets_a_role_in_each_namespace_even_with_an_old_ch
     )
 
 
-def replicas_in_cluster(chart, documents, values):
+def nodes_in_cluster(chart, documents, values):
     with serving(documents, ("127.0.0.1", 0)) as port:
         flags = ["--dry-run=server", "--kubeconfig=/dev/null", f"--kube-apiserver=http://127.0.0.1:{port}"]
         flags += ["--disable-openapi-validation", "--take-ownership"]
-        return only(render(chart, values, *flags), "StatefulSet")["spec"]["replicas"]
+        return only(render(chart, values, *flags), "StatefulSet")
+
+
+def replicas_in_cluster(chart, documents, values):
+    return nodes_in_cluster(chart, documents, values)["spec"]["replicas"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "change"),
+    [
+        ({}, {"tls": {"secretName": "tls"}}, None),
+        ({}, {"tls": EVERYTHING["tls"]}, "peer TLS is turned on"),
+        ({"tls": EVERYTHING["tls"]}, {}, "peer TLS is turned off"),
+        ({"replicas": 1}, {"replicas": 1, "tls": EVERYTHING["tls"]}, None),
+        ({"existingSecret": "old"}, {"existingSecret": "both"}, None),
+        ({"existingSecret": "old"}, {"existingSecret": "new"}, "the peer secret is replaced"),
+    ],
+)
+def test_a_change_that_stops_the_rolling_restart_is_detected(chart, old, new, change):
+    documents = {
+        **stateful_set(3),
+        "/apis/apps/v1/namespaces/prod/statefulsets/jobs-punctual": only(render(chart, old), "StatefulSet"),
+    }
+    for name, text in {"old": b"a\n", "both": b"b\na\n", "new": b"b\n"}.items():
+        secret = {"apiVersion": "v1", "kind": "Secret", "data": {"peer-secret": base64.b64encode(text).decode()}}
+        documents[f"/api/v1/namespaces/prod/secrets/{name}"] = secret
+    assert nodes_in_cluster(chart, documents, new)["metadata"].get("annotations", {}).get("punctual/restart-all-pods") == change
 
 
 def test_nodes_do_not_start_after_a_failed_restore(chart):
