@@ -1,13 +1,14 @@
 """The cases of the Kubernetes worker. Each gets a team of its own."""
 
 import json
+import signal
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from itertools import pairwise
 
-from cluster import until
-from team import Team, cronjob
+from sandbox import until
+from team import Team, cronjob, next_minute
 
 POLICIES = ["Allow", "Forbid", "Replace"]
 # The seconds by which a start may differ. The worker learns of a cancellation with its next renewal, and of a Job's end
@@ -18,10 +19,10 @@ TOLERANCE = 10
 def policies(team: Team) -> None:
     """The same pods start as under the CronJob controller, although the worker is killed twice."""
     spec = {"schedule": "* * * * *"}
-    moved = [cronjob(it.lower(), "sleep 75", spec | {"concurrencyPolicy": it}) for it in POLICIES]
-    native = [cronjob(f"native-{it.lower()}", "sleep 75", spec | {"concurrencyPolicy": it}) for it in POLICIES]
+    moved = [cronjob(it.lower(), "sleep 72", spec | {"concurrencyPolicy": it}) for it in POLICIES]
+    native = [cronjob(f"native-{it.lower()}", "sleep 72", spec | {"concurrencyPolicy": it}) for it in POLICIES]
     team.start_worker()
-    until("the first half of a minute", lambda: 1 < time.time() % 60 < 35)
+    next_minute()
     first = (time.time() // 60 + 1) * 60
     team.migrate(*moved)
     team.import_all("--by-name", "--keep-active")
@@ -36,13 +37,13 @@ def policies(team: Team) -> None:
         team.kill_worker()
         wait_until(second + 5)
         team.start_worker()
-    wait_until(165)
+    wait_until(176)
     for policy in POLICIES:
         theirs, ours = (team.runs(prefix + policy.lower()) for prefix in ("native-", ""))
         starts = [[round(run.started - first, 1) for run in runs] for runs in (theirs, ours)]
         print(f"{policy}: pods started after {starts[0]} s natively, and after {starts[1]} s through Punctual")
         assert len(theirs) == len(ours) == 3
-        assert [run.process.poll() for run in theirs] == [run.process.poll() for run in ours]
+        assert [run.exit_code for run in theirs] == [run.exit_code for run in ours]
         # With Forbid, each run waits for the previous one, and inherits its delay.
         times = [[b - a for a, b in pairwise([0, *it])] for it in starts] if policy == "Forbid" else starts
         assert all(abs(one - other) < TOLERANCE for one, other in zip(*times, strict=True))
@@ -60,7 +61,7 @@ def permissions(team: Team) -> None:
     team.create_token("blind", "--role=worker")
     team.start_worker(token="blind")
     assert team.cluster.processes[team.name].wait(60) == 2
-    assert "--role viewer" in (team.cluster.directory / f"{team.name}.log").read_text()
+    assert "--role viewer" in team.cluster.log(team.name)
     team.start_worker()
     producer = team.create_token("producer", "--role=producer")
 
@@ -96,8 +97,7 @@ def crashes(team: Team) -> None:
         team.start_worker()
         for id in ids:
             team.wait_for(id, "leased", attempts)
-    team.cluster.processes[team.name].terminate()
-    assert team.cluster.processes[team.name].wait(20) == 0
+    assert team.cluster.kill(team.name, signal.SIGTERM) == 0
     team.unblock()
     team.start_worker()
     for name, id in zip(names, ids, strict=True):
@@ -107,7 +107,8 @@ def crashes(team: Team) -> None:
 
 def cancellation(team: Team) -> None:
     """Cancelling deletes the pod, also while no worker runs. The next run waits until it is gone."""
-    team.migrate(cronjob("slow", "trap 'sleep 3; echo stopped; exit 1' TERM; echo started; sleep 600 & wait"))
+    script = "trap 'sleep 3; echo stopped; exit 1' TERM; echo started; sleep 600 & wait"
+    team.migrate(cronjob("slow", script, pod={"terminationGracePeriodSeconds": 30}))
     team.start_worker()
     id = team.trigger("slow")
     run = team.started("slow")
@@ -125,8 +126,8 @@ def cancellation(team: Team) -> None:
         if has_successor:
             id = team.trigger("slow")
         team.start_worker()
-        run.process.wait(60)
-    assert run.ended and run.ended < team.started("slow", 4).started
+        until("the pod to stop", lambda: team.runs("slow")[count - 1].ended)  # noqa: B023 - called at once
+    assert run.ended and run.ended <= team.started("slow", 4).started
     team.kubectl("delete", "jobs", "--all")
     assert "JobDeleted" in team.error(id) and len(team.runs("slow")) == 4
 
@@ -155,7 +156,7 @@ def cleanup(team: Team) -> None:
 def failures(team: Team) -> None:
     """Kubernetes retries the pods. A failure has Kubernetes' reason, and the output of every start."""
     missing = cronjob("image", "true")
-    missing["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]["image"] = "missing"
+    missing["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]["image"] = "localhost/missing:1"
     team.migrate(
         missing,
         cronjob("account", "true", pod={"serviceAccountName": "absent"}),
@@ -164,10 +165,10 @@ def failures(team: Team) -> None:
         cronjob("deadline", "sleep 600", job={"activeDeadlineSeconds": 5}),
         cronjob("noisy", "echo first; head -c 20000000 /dev/zero | tr '\\0' x | fold -w 5000; echo; echo last"),
     )
-    team.start_worker("--pod-start-timeout=15s")
+    team.start_worker("--pod-start-timeout=40s")
     ids = {name: team.trigger(name) for name in team.schedules}
-    assert "ImagePullBackOff: Back-off pulling image" in team.error(ids["image"])
-    assert "ImagePullBackOff" in team.cluster.run("punctual", "status", status=None)
+    assert "localhost/missing" in team.error(ids["image"]) and "ImagePull" in team.error(ids["image"])
+    assert "ImagePull" in team.cluster.run("punctual", "status", status=None)
     assert "error looking up service account" in team.error(ids["account"])
     assert "DeadlineExceeded" in team.error(ids["deadline"])
     assert "exited with 4" in team.error(ids["retries"]) and team.log(ids["retries"]).count("\ntry") == 2
@@ -178,9 +179,48 @@ def failures(team: Team) -> None:
     assert "first\n" in log and log.endswith("last\n") and len(log) < 2 << 20
 
 
+def next_pod(team: Team) -> None:
+    """The start timeout spares a Job whose failures are ignored, and one whose last index waits for a quota."""
+    ignore = {"rules": [{"action": "Ignore", "onExitCodes": {"operator": "In", "values": [42]}}]}
+    script = "echo >>/files/tries; [ $(wc -l </files/tries) = 4 ] || exit 42"
+    indexed = {"completionMode": "Indexed", "completions": 2}
+    team.migrate(
+        cronjob("ignored", script, job={"podFailurePolicy": ignore}), cronjob("indexed", team.blocking_script(), job=indexed)
+    )
+    # Before the fourth pod, Kubernetes waits for 40 seconds.
+    team.start_worker("--pod-start-timeout=25s")
+    team.wait_for(team.trigger("ignored"), "succeeded")
+    id = team.trigger("indexed")
+    team.started("indexed")
+    team.kubectl("create", "quota", "none", "--hard=pods=0")
+    until("the quota to apply", lambda: team.kubectl("get", "quota", "none", "-o", "jsonpath={.status.hard}"))
+    team.unblock()
+    until("the timeout to pass", lambda: "no further pod has started yet: FailedCreate" in team.log(id))
+    team.kubectl("delete", "quota", "none")
+    team.wait_for(id, "succeeded")
+    assert len(team.runs("indexed")) == 2
+
+
+def capacity(team: Team) -> None:
+    """With the annotation, a run waits beyond the start timeout for a quota and for a node. Without it, the run fails."""
+    placed = {"nodeSelector": {"pool": team.name}}
+    team.migrate(cronjob("patient", "true", pod=placed), cronjob("hasty", "true", pod=placed))
+    team.kubectl("annotate", "cronjob", "patient", "punctual/wait-for-capacity=true")
+    team.kubectl("create", "quota", "none", "--hard=pods=0")
+    until("the quota to apply", lambda: team.kubectl("get", "quota", "none", "-o", "jsonpath={.status.hard}"))
+    team.start_worker("--pod-start-timeout=20s")
+    id = team.trigger("patient")
+    for reason, remedy in (("exceeded quota", "delete quota none"), ("Unschedulable", f"label node node pool={team.name}")):
+        until("the reason in the log", lambda: reason in team.log(id))  # noqa: B023 - called at once
+        error = team.error(team.trigger("hasty"))
+        assert reason in error and "punctual/wait-for-capacity=true" in error
+        team.kubectl(*remedy.split())
+    team.wait_for(id, "succeeded")
+
+
 def templates(team: Team) -> None:
     """With the flag, an import without --by-name runs as one Job, which has the CronJob's retries."""
-    team.create(cronjob("old", f"echo try; [ -e {team.name}/go ] || ! touch {team.name}/go", job={"backoffLimit": 1}))
+    team.create(cronjob("old", "echo try; [ -e /files/go ] || ! touch /files/go", job={"backoffLimit": 1}))
     team.import_all()
     team.kubectl("delete", "cronjob", "old")
     team.start_worker("--run-payload-templates")
@@ -191,21 +231,20 @@ def templates(team: Team) -> None:
 def handover(team: Team) -> None:
     """A time that Kubernetes ran is not repeated, and the policies apply to the Jobs that Kubernetes started."""
     team.start_worker()
-    until("the first half of a minute", lambda: 1 < time.time() % 60 < 35)
-    spec = {"schedule": f"{(datetime.now(UTC).minute + 1) % 60} * * * *", "timeZone": "UTC"}
+    spec = next_minute()
     names = ["forbid", "replace"]
     team.create(*(cronjob(it, team.blocking_script(), spec | {"concurrencyPolicy": it.title()}) for it in names))
     team.kubectl("label", "cronjobs", "--all", "punctual/tenant=default")
     team.import_all("--by-name")
-    until("Kubernetes' runs", lambda: all(team.runs(name) for name in names), 90)
+    until("Kubernetes' runs", lambda: all(team.runs(name) for name in names))
     for name in names:
-        id = team.punctual("execution", "list", f"--schedule={team.schedules[name]}")["items"][0]["execution_id"]
+        id = team.first_execution(name)
         assert "CronJobNotSuspended" in team.error(id)
         team.patch(name, {"spec": {"suspend": True}})
         assert "CronJobNotSuspended" in team.error(team.punctual("execution", "replay", id)["execution_id"])
     waiting, replacing = map(team.trigger, names)
     team.started("replace", 2)
-    assert team.runs("replace")[0].process.wait(60) != 0
+    until("the replaced pod to be killed", lambda: team.runs("replace")[0].exit_code)
     until("the run to wait", lambda: "is still running" in team.log(waiting))
     assert len(team.runs("forbid")) == 1
     team.unblock()
@@ -216,10 +255,9 @@ def handover(team: Team) -> None:
 def going_back(team: Team) -> None:
     """A resumed CronJob repeats its latest time, unless `lastScheduleTime` is set first, as in the guide."""
     team.start_worker()
-    until("the first half of a minute", lambda: 1 < time.time() % 60 < 35)
-    spec = {"schedule": f"{(datetime.now(UTC).minute + 1) % 60} * * * *", "timeZone": "UTC"}
+    spec = next_minute()
     team.migrate(cronjob("careful", "true", spec), cronjob("hasty", "true", spec))
-    until("both runs", lambda: team.runs("careful") and team.runs("hasty"), 90)
+    until("both runs", lambda: team.runs("careful") and team.runs("hasty"))
     for schedule in team.schedules.values():
         team.punctual("schedule", "pause", schedule)
     status = {"status": {"lastScheduleTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")}}
@@ -246,7 +284,7 @@ def helm_upgrade(team: Team) -> None:
 
 def api_restart(team: Team) -> None:
     """A run continues with a whole log while the API server restarts and the worker's token is replaced."""
-    script = f"i=0; until [ -e {team.name}/go ]; do echo line $((i += 1)); sleep 0.2; done"
+    script = "i=0; until [ -e /files/go ]; do echo line $((i += 1)); sleep 0.2; done; echo $i >/files/count"
     team.migrate(cronjob("counter", script))
     team.start_worker()
     id = team.trigger("counter")
@@ -257,9 +295,25 @@ def api_restart(team: Team) -> None:
     team.cluster.start_api_server()
     team.unblock()
     assert team.wait_for(id, "succeeded")["attempts_started"] == 1
-    (run,) = team.runs("counter")
     lines = [line for line in team.log(id).splitlines() if line.startswith("line ")]
-    assert lines == [f"line {number + 1}" for number in range(len(run.lines))]
+    assert lines == [f"line {number + 1}" for number in range(int((team.files / "count").read_text()))]
+
+
+def kubelet_error(team: Team) -> None:
+    """On a node without a free inotify instance, the kubelet's error appears once, and the output stays whole."""
+    team.migrate(cronjob("quiet", "echo first; sleep 15; echo last"))
+    team.start_worker()
+    # The sandbox has this setting for itself.
+    limit = "/proc/sys/user/max_inotify_instances"
+    usual = team.cluster.run("cat", limit)
+    team.cluster.run("tee", limit, stdin="0")
+    try:
+        team.wait_for(id := team.trigger("quiet"), "succeeded")
+    finally:
+        team.cluster.run("tee", limit, stdin=usual)
+    lines = team.log(id).splitlines()
+    (error,) = [line for line in lines if "fsnotify" in line]
+    assert lines[lines.index(error) - 1] == "==> punctual <==" and lines.count("first") == lines.count("last") == 1
 
 
 Case = Callable[[Team], None]
@@ -269,5 +323,7 @@ GROUPS: list[list[Case]] = [
     [crashes, cancellation, templates],
     [permissions, failures, cleanup, helm_upgrade],
     [handover, going_back],
+    [next_pod, capacity],
 ]
-LAST: Case = api_restart
+# These cases disturb the whole node, so they run alone.
+LAST: list[Case] = [kubelet_error, api_restart]

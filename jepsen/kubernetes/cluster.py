@@ -1,131 +1,108 @@
-"""Starts etcd, Kubernetes' API server and its controllers on loopback, and sends requests to them as an admin."""
+"""Starts Kubernetes' control plane in the sandbox, and sends requests to it as an admin."""
 
 import json
-import os
 import secrets
-import socket
 import ssl
-import subprocess
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from http.client import HTTPResponse
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+
+from sandbox import NODE_IP, SERVICE_RANGE, Sandbox, until
 
 Json = dict[str, Any]
-T = TypeVar("T")
-CONTROLLERS = "cronjob,job,ttl-after-finished,garbagecollector,serviceaccount"
+CHECKOUT = Path(__file__).resolve().parents[2]
+API_PORT = 6443
+API_URL = f"https://{NODE_IP}:{API_PORT}"
+ISSUER = "kubernetes.default.svc.cluster.local"
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
-def until(what: str, look: Callable[[], T | None], seconds: float = 60) -> T:
-    deadline = time.monotonic() + seconds
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.3)
-    return found
-
-
-class Cluster:
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.port = free_port()
-        self.url = f"https://127.0.0.1:{self.port}"
+class Cluster(Sandbox):
+    def start(self) -> None:
+        self.open()
         self.token = secrets.token_hex()
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self.etcd = f"http://127.0.0.1:{free_port()}"
-        # No setting of the user's reaches a program, so none can contact another cluster.
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(directory), "KUBECONFIG": str(directory / "kubeconfig")}
-        self.create_credentials()
-        self.tls = ssl.create_default_context(cafile=directory / "ca.crt")
-        self.opener = urllib.request.build_opener(
-            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
+        (self.directory / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
+        self.create_certificate("server", f"IP:{NODE_IP},IP:10.96.0.1,DNS:{ISSUER}", "ca")
+        tls = ssl.create_default_context(cafile=self.directory / "ca.crt")
+        self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        self.environment["KUBECONFIG"] = self.write_kubeconfig("kubeconfig", "default")
+        # The guides' commands name no configuration, so these scripts add it to every call.
+        for name in ("kubectl", "helm"):
+            script = self.directory / "bin" / name
+            script.write_text(
+                f'#!/bin/sh\nexec {self.directory}/tools/conda/bin/{name} --kubeconfig="${{KUBECONFIG:?}}" "$@"\n'
+            )
+            script.chmod(0o755)
+        self.spawn("etcd", "etcd", "--unsafe-no-fsync")
+        self.start_api_server()
+        flags = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]
+        self.spawn("scheduler", "kube-scheduler", *flags)
+        flags += ["--root-ca-file=ca.crt", "--service-account-private-key-file=server.key"]
+        self.spawn("controllers", "kube-controller-manager", *flags, "--flex-volume-plugin-dir=/var/lib/volume-plugins")
+
+    def create_certificate(self, name: str, hosts: str, authority: str) -> None:
+        """Writes NAME.crt and NAME.key, and the same files for a new authority that signs them."""
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 90"
+        self.run(
+            *f"{request} -subj /CN=ca -keyout {authority}.key -out {authority}.crt -addext keyUsage=keyCertSign".split()
+        )
+        self.run(
+            *f"{request} -subj /CN=leaf -keyout {name}.key -out {name}.crt".split(),
+            *("-CA", f"{authority}.crt", "-CAkey", f"{authority}.key"),
+            *("-addext", f"subjectAltName={hosts}", "-addext", "basicConstraints=CA:FALSE"),
+            *("-addext", "extendedKeyUsage=serverAuth,clientAuth"),
         )
 
-    def create_credentials(self) -> None:
-        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2"
-        self.run(*f"{request} -subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign".split())
-        self.run(
-            *f"{request} -subj /CN=server -keyout server.key -out server.crt -CA ca.crt -CAkey ca.key".split(),
-            *("-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"),
-        )
-        (self.directory / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
+    def write_kubeconfig(self, name: str, namespace: str) -> str:
+        server = {"server": API_URL, "certificate-authority": str(self.directory / "ca.crt")}
         config = {
             "apiVersion": "v1",
             "kind": "Config",
-            "clusters": [{"name": "test", "cluster": {"server": self.url, "certificate-authority": "ca.crt"}}],
+            "clusters": [{"name": "test", "cluster": server}],
             "users": [{"name": "test", "user": {"token": self.token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": namespace}}],
             "current-context": "test",
         }
-        (self.directory / "kubeconfig").write_text(json.dumps(config))
-
-    def start(self) -> None:
-        peers = f"http://127.0.0.1:{free_port()}"
-        self.spawn(
-            "etcd",
-            *f"etcd --unsafe-no-fsync --listen-client-urls {self.etcd} --advertise-client-urls {self.etcd}".split(),
-            *f"--listen-peer-urls {peers} --initial-advertise-peer-urls {peers} --initial-cluster default={peers}".split(),
-        )
-        self.start_api_server()
-        flags = f"--kubeconfig=kubeconfig --leader-elect=false --secure-port=0 --controllers={CONTROLLERS}"
-        self.spawn("controllers", "kube-controller-manager", *flags.split())
+        (self.directory / name).write_text(json.dumps(config))
+        return str(self.directory / name)
 
     def start_api_server(self) -> None:
         flags = f"""
-            --etcd-servers={self.etcd} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={self.port}
-            --endpoint-reconciler-type=none --service-cluster-ip-range=10.0.0.0/24 --cert-dir=certificates
+            --etcd-servers=http://127.0.0.1:2379 --advertise-address={NODE_IP} --secure-port={API_PORT}
+            --service-cluster-ip-range={SERVICE_RANGE} --cert-dir=certificates
             --tls-cert-file=server.crt --tls-private-key-file=server.key --token-auth-file=tokens.csv
-            --service-account-issuer={self.url} --service-account-key-file=server.crt
-            --service-account-signing-key-file=server.key --kubelet-preferred-address-types=InternalIP
+            --service-account-issuer=https://{ISSUER} --service-account-jwks-uri=https://{ISSUER}/openid/v1/jwks
+            --service-account-key-file=server.crt --service-account-signing-key-file=server.key
+            --kubelet-preferred-address-types=InternalIP
             --authorization-mode=RBAC --enable-admission-plugins=OwnerReferencesPermissionEnforcement"""
         self.spawn("api-server", "kube-apiserver", *flags.split())
 
         def is_ready() -> bool:
             assert self.processes["api-server"].poll() is None, "the API server exited"
             try:
-                self.open("GET", "/readyz").close()
+                self.request("GET", "/readyz").close()
             except OSError:
                 return False
             return True
 
         until("the API server", is_ready, 180)
 
-    def spawn(self, name: str, *command: str, **environment: str) -> subprocess.Popen[bytes]:
-        """Starts a program, whose output goes to NAME.log."""
-        with (self.directory / f"{name}.log").open("ab") as log:
-            env = self.environment | environment
-            self.processes[name] = subprocess.Popen(command, cwd=self.directory, env=env, stdout=log, stderr=log)
-        return self.processes[name]
+    def create_namespace(self, name: str) -> None:
+        self.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+        path = f"/api/v1/namespaces/{name}/serviceaccounts"
+        until("the default service account", lambda: self.call("GET", path)["items"])
 
-    def kill(self, name: str) -> None:
-        self.processes[name].kill()
-        self.processes[name].wait()
-
-    def run(self, *command: str, stdin: str = "", status: int | None = 0) -> str:
-        """Returns a program's output. If it should fail, that includes standard error."""
-        done = subprocess.run(
-            command, cwd=self.directory, env=self.environment, input=stdin, text=True, capture_output=True, timeout=120
-        )
-        assert status in (None, done.returncode), f"{command} exited with {done.returncode}: {done.stdout}{done.stderr}"
-        return done.stdout + (done.stderr if status else "")
-
-    def open(self, method: str, path: str, body: Json | None = None) -> HTTPResponse:
+    def request(self, method: str, path: str, body: Json | None = None) -> HTTPResponse:
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
         data = None if body is None else json.dumps(body).encode()
-        response: HTTPResponse = self.opener.open(urllib.request.Request(self.url + path, data, headers, method=method))
+        response: HTTPResponse = self.opener.open(urllib.request.Request(API_URL + path, data, headers, method=method))
         return response
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:
         try:
-            with self.open(method, path, body) as response:
+            with self.request(method, path, body) as response:
                 found: Json = json.load(response)
         except urllib.error.HTTPError as error:
             error.add_note(f"{method} {path}: {error.read().decode()}")

@@ -1,182 +1,147 @@
-"""A stand-in for the scheduler and the kubelet. It runs each pod's first container as a process, and serves its log.
+"""Makes the cluster's one node: containerd, a kubelet, kube-proxy, CoreDNS, images and local volumes.
 
-No image is pulled, and no container runs. The image `missing` stays in ImagePullBackOff.
+This is Kubernetes' rootless mode without cgroups, so CPU and memory limits are not enforced. No image is pulled.
 """
 
-import contextlib
+import hashlib
+import io
 import json
-import os
-import signal
-import ssl
+import platform
 import subprocess
-import threading
-import time
-import urllib.error
-import urllib.parse
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from http.client import HTTPException
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+import sys
+import tarfile
+from pathlib import Path
 
-from cluster import Cluster, Json
+from cluster import CHECKOUT, Cluster
+from sandbox import NODE_IP, until
+
+POD_RANGE = "10.88.0.0/22"
+# An image with BusyBox's programs, which also serves as each pod's pause container.
+SHELL_IMAGE = "docker.io/library/shell:1"
+# The chart's default. Here, it is the shell image with conda-forge's rclone.
+RCLONE_IMAGE = "docker.io/rclone/rclone:1.71.2"
+
+CONTAINERD = f"""
+version = 2
+# This plugin would write to /opt.
+disabled_plugins = ["io.containerd.internal.v1.opt"]
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "{SHELL_IMAGE}"
+disable_apparmor = true
+disable_cgroup = true
+restrict_oom_score_adj = true
+cni = {{ bin_dir = "HOME/tools/debian/containernetworking-plugins/usr/lib/cni", conf_dir = "HOME/cni" }}
+"""
+KUBELET = {
+    "apiVersion": "kubelet.config.k8s.io/v1beta1",
+    "kind": "KubeletConfiguration",
+    "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+    "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+    "authorization": {"mode": "AlwaysAllow"},
+    "clusterDNS": [NODE_IP],
+    "clusterDomain": "cluster.local",
+    "resolvConf": "",
+    "volumePluginDir": "/var/lib/volume-plugins",
+    # The sandbox may not write to cgroups or kernel settings.
+    "featureGates": {"KubeletInUserNamespace": True},
+    "cgroupsPerQOS": False,
+    "enforceNodeAllocatable": [],
+    "localStorageCapacityIsolation": False,
+    # The machine's swap and full disk must not stop pods or remove images.
+    "failSwapOn": False,
+    "evictionHard": {"memory.available": "1Mi"},
+    "imageGCHighThresholdPercent": 100,
+}
+# The cache and its duration are those of kubeadm's clusters, where a restarted pod's name resolves late.
+COREDNS = (
+    f".:53 {{\n bind {NODE_IP}\n kubernetes cluster.local {{\n kubeconfig kubeconfig test\n ttl 30\n }}\n cache 30\n}}\n"
+)
 
 
-def timestamp() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f000Z")
+def start(cluster: Cluster) -> None:
+    addresses = {"type": "host-local", "subnet": POD_RANGE, "routes": [{"dst": "0.0.0.0/0"}]}
+    network = {"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp", "ipam": addresses}]}
+    (cluster.folder("cni") / "pods.conflist").write_text(json.dumps(network))
+    (cluster.directory / "containerd.toml").write_text(CONTAINERD.replace("HOME", str(cluster.directory)))
+    (cluster.directory / "kubelet.json").write_text(json.dumps(KUBELET))
+    (cluster.directory / "Corefile").write_text(COREDNS)
+    cluster.spawn("containerd", "containerd", "--config=containerd.toml")
+    until("containerd", lambda: "Server" in cluster.run("ctr", "version", status=None))
+    load_shell_image(cluster, SHELL_IMAGE, {})
+    load_shell_image(cluster, RCLONE_IMAGE, {"usr/local/bin/rclone": (cluster.tools / "conda/bin/rclone").read_bytes()})
+    cluster.spawn("kubelet", "kubelet", "--kubeconfig=kubeconfig", "--config=kubelet.json", f"--node-ip={NODE_IP}")
+    # The zeros keep kube-proxy from changing kernel settings.
+    zeros = [
+        "oom-score-adj",
+        "conntrack-max-per-core",
+        "conntrack-tcp-timeout-established",
+        "conntrack-tcp-timeout-close-wait",
+    ]
+    cluster.spawn(
+        "proxy", "kube-proxy", "--kubeconfig=kubeconfig", f"--cluster-cidr={POD_RANGE}", *(f"--{it}=0" for it in zeros)
+    )
+    cluster.spawn("dns", "coredns", "-conf", "Corefile")
+    for number in range(44):
+        add_volume(cluster, f"volume-{number}", "ReadWriteOnce" if number < 40 else "ReadWriteMany")
+    until("the kubelet to register", lambda: cluster.call("GET", "/api/v1/nodes")["items"])
+    cluster.run("kubectl", "wait", "--for=condition=Ready", "node/node", "--timeout=180s")
 
 
-@dataclass
-class Run:
-    """One start of a pod's container."""
-
-    namespace: str
-    app: str
-    pod: str
-    process: subprocess.Popen[bytes]
-    started: float
-    ended: float | None = None
-    lines: list[bytes] = field(default_factory=list)
-
-    def collect_output(self) -> None:
-        for line in self.process.stdout or []:
-            self.lines.append(f"{timestamp()} ".encode() + line)
-        self.process.wait()
-        self.ended = time.time()
-
-    def send_signal(self, number: int) -> None:
-        if self.ended is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.process.pid, number)
+def add_volume(cluster: Cluster, name: str, mode: str) -> None:
+    anywhere = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}
+    spec = {
+        "accessModes": [mode],
+        "capacity": {"storage": "100Gi"},
+        "local": {"path": str(cluster.folder(f"volumes/{name}"))},
+        "nodeAffinity": {"required": anywhere},
+    }
+    cluster.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": name}, "spec": spec})
 
 
-class Node:
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.runs: list[Run] = []
-        # By each pod's uid.
-        self.deletions: dict[str, threading.Event] = {}
-        self.is_stopped = False
+def archive(files: dict[str, bytes], links: dict[str, str]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.mode, entry.size = 0o755, len(content)
+            tar.addfile(entry, io.BytesIO(content))
+        for name, target in links.items():
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.linkname = tarfile.SYMTYPE, target
+            tar.addfile(entry)
+    return packed.getvalue()
 
-    def start(self) -> None:
-        server = ThreadingHTTPServer(("127.0.0.1", 0), self.log_handler())
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(self.cluster.directory / "server.crt", self.cluster.directory / "server.key")
-        server.socket = tls.wrap_socket(server.socket, server_side=True)
-        status = {
-            "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
-            "daemonEndpoints": {"kubeletEndpoint": {"Port": server.server_port}},
-        }
-        self.cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "node"}, "status": status})
-        for task in (server.serve_forever, self.watch_pods):
-            threading.Thread(target=task, daemon=True).start()
 
-    def stop(self) -> None:
-        self.is_stopped = True
-        for run in self.runs:
-            run.send_signal(signal.SIGKILL)
+def load_shell_image(cluster: Cluster, name: str, files: dict[str, bytes]) -> None:
+    (busybox,) = cluster.tools.glob("debian/busybox-static/**/bin/busybox")
+    programs = subprocess.check_output([busybox, "--list"], text=True).split()
+    layer = archive(files | {"busybox": busybox.read_bytes()}, {f"bin/{it}": "/busybox" for it in programs})
+    config = {
+        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+        "os": "linux",
+        "config": {"Env": ["PATH=/bin"], "Cmd": ["sleep", "365d"]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
+    }
+    manifest = [{"RepoTags": [name], "Config": "config", "Layers": ["layer"]}]
+    parts = {"manifest.json": json.dumps(manifest).encode(), "config": json.dumps(config).encode(), "layer": layer}
+    (cluster.directory / "image.tar").write_bytes(archive(parts, {}))
+    load_image(cluster)
 
-    def runs_of(self, namespace: str, app: str) -> list[Run]:
-        return [run for run in self.runs if (run.namespace, run.app) == (namespace, app)]
 
-    def watch_pods(self) -> None:
-        # Without a version, the watch waits for the cache to reach etcd's revision. With an old etcd, it may never do so.
-        path = "/api/v1/pods?watch=1&resourceVersion=0"
-        while not self.is_stopped:
-            with contextlib.suppress(OSError, HTTPException), self.cluster.open("GET", path) as events:
-                for event in map(json.loads, events):
-                    if event["type"] == "ERROR":
-                        break
-                    metadata = event["object"]["metadata"]
-                    if metadata["uid"] not in self.deletions:
-                        self.deletions[metadata["uid"]] = threading.Event()
-                        threading.Thread(target=self.run_pod, args=[event["object"]], daemon=True).start()
-                    if "deletionTimestamp" in metadata or event["type"] == "DELETED":
-                        self.deletions[metadata["uid"]].set()
-            time.sleep(0.5)
+def load_image(cluster: Cluster) -> None:
+    cluster.run("ctr", "--namespace=k8s.io", "images", "import", "image.tar")
+    (cluster.directory / "image.tar").unlink()
 
-    def send(self, method: str, path: str, body: Json) -> None:
-        """Repeats a request while the API server is away. The pod may be gone."""
-        while not self.is_stopped:
-            try:
-                self.cluster.call(method, path, body)
-                return
-            except (OSError, HTTPException) as error:
-                if isinstance(error, urllib.error.HTTPError) and error.code in (404, 409):
-                    return
-            time.sleep(0.5)
 
-    def run_pod(self, pod: Json) -> None:
-        metadata, container = pod["metadata"], pod["spec"]["containers"][0]
-        path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}"
-        deletion = self.deletions[metadata["uid"]]
-        status = {"name": container["name"], "image": container["image"], "imageID": "", "ready": False, "restartCount": 0}
-
-        def report(phase: str, state: Json) -> None:
-            self.send(
-                "PATCH", f"{path}/status", {"status": {"phase": phase, "containerStatuses": [status | {"state": state}]}}
-            )
-
-        self.send("POST", f"{path}/binding", {"metadata": {"name": metadata["name"]}, "target": {"name": "node"}})
-        if container["image"] == "missing":
-            report("Pending", {"waiting": {"reason": "ImagePullBackOff", "message": 'Back-off pulling image "missing"'}})
-            deletion.wait()
-        code = 137
-        while not (deletion.is_set() or self.is_stopped):
-            code = self.run_container(pod, lambda: report("Running", {"running": {"startedAt": timestamp()}}))
-            if code == 0 or pod["spec"]["restartPolicy"] == "Never":
-                break
-            status["lastState"] = {"terminated": {"exitCode": code, "reason": "Error"}}
-            report("Running", {"waiting": {"reason": "CrashLoopBackOff"}})
-            # A kubelet waits ten seconds or more.
-            if not deletion.wait(3):
-                status["restartCount"] += 1
-        end = {"exitCode": code, "reason": "Error" if code else "Completed", "finishedAt": timestamp()}
-        report("Failed" if code else "Succeeded", {"terminated": end})
-        deletion.wait()
-        self.send("DELETE", path, {"gracePeriodSeconds": 0})
-
-    def run_container(self, pod: Json, on_start: Callable[[], None]) -> int:
-        metadata, command = pod["metadata"], pod["spec"]["containers"][0]["command"]
-        process = subprocess.Popen(
-            command, cwd=self.cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
-        )
-        run = Run(metadata["namespace"], metadata["labels"].get("app", ""), metadata["name"], process, time.time())
-        self.runs.append(run)
-        collector = threading.Thread(target=run.collect_output, daemon=True)
-        collector.start()
-        on_start()
-        while collector.is_alive() and not self.deletions[metadata["uid"]].is_set():
-            collector.join(0.2)
-        run.send_signal(signal.SIGTERM)
-        collector.join(pod["spec"]["terminationGracePeriodSeconds"])
-        run.send_signal(signal.SIGKILL)
-        collector.join()
-        return process.returncode if process.returncode >= 0 else 128 - process.returncode
-
-    def log_handler(self) -> type[BaseHTTPRequestHandler]:
-        runs = self.runs
-
-        class Handler(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                url = urllib.parse.urlsplit(self.path)
-                query = dict(urllib.parse.parse_qsl(url.query))
-                found = [run for run in runs if run.pod == url.path.split("/")[3]]
-                # While a container waits for its restart, its latest run is also its previous one.
-                run = found[-2] if "previous" in query and len(found) > 1 and found[-1].ended is None else found[-1]
-                since, sent = query.get("sinceTime", "")[:19].encode(), 0
-                self.send_response(200)
-                self.end_headers()
-                with contextlib.suppress(OSError):
-                    while True:
-                        is_last, lines = run.ended is not None or "follow" not in query, run.lines[sent:]
-                        self.wfile.write(b"".join(line for line in lines if line >= since))
-                        sent += len(lines)
-                        if is_last:
-                            return
-                        time.sleep(0.2)
-
-            def log_message(self, format: str, *args: object) -> None:
-                pass
-
-        return Handler
+def add_release(cluster: Cluster, name: str, checkout: Path, binary: Path) -> None:
+    """Loads the image `punctual:VERSION`, and creates the folder `name` with the binary and the packaged chart."""
+    folder = cluster.folder(name)
+    subprocess.run(["install", "--strip", binary, folder / "punctual"], check=True)
+    subprocess.run(["cp", "-r", "--no-preserve=mode", checkout / "config/helm", folder / "chart"], check=True)
+    cluster.run("helm", "package", f"{name}/chart", "--destination=tmp")
+    (package,) = cluster.directory.glob("tmp/punctual-*.tgz")
+    version = package.stem.removeprefix("punctual-")
+    package.rename(folder / f"punctual-chart-{version}.tgz")
+    build = [sys.executable, "-B", str(CHECKOUT / "scripts/packaging/build_image.py"), str(folder / "punctual"), version]
+    subprocess.run([*build, cluster.directory / "image.tar"], check=True, stdout=subprocess.DEVNULL)
+    load_image(cluster)

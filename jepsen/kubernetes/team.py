@@ -1,41 +1,59 @@
-"""A team with its own namespace, queue and release of the Helm chart. Its worker runs with the chart's command and Role."""
+"""A team with its own namespace and queue. Its worker is a process with the Helm chart's command, Role and account."""
 
 import json
 import shutil
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import Self
 
-from cluster import Cluster, Json, until
-from node import Node, Run
+from cluster import API_PORT, Cluster, Json
+from node import SHELL_IMAGE
+from runs import Run, Runs
+from sandbox import NODE_IP, until
 
-CHART = Path(__file__).resolve().parents[2] / "config/helm"
 NEVER = "0 0 29 2 *"
 
 
 def cronjob(name: str, script: str, spec: Json | None = None, job: Json | None = None, pod: Json | None = None) -> Json:
-    container = {"name": "main", "image": "shell", "command": ["sh", "-c", script]}
+    container = {"name": "main", "image": SHELL_IMAGE, "command": ["sh", "-c", script]}
     template = {
         "metadata": {"labels": {"app": name}},
-        "spec": {"restartPolicy": "Never", "containers": [container], **(pod or {})},
+        "spec": {"restartPolicy": "Never", "terminationGracePeriodSeconds": 2, "containers": [container], **(pod or {})},
     }
     job_template = {"spec": {"backoffLimit": 0, "template": template, **(job or {})}}
     spec = {"schedule": NEVER, "concurrencyPolicy": "Forbid", "jobTemplate": job_template, **(spec or {})}
     return {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": name}, "spec": spec}
 
 
+def next_minute() -> Json:
+    """Waits until there is time to prepare, and returns the fields of a CronJob that is due in the next minute."""
+    now = until("the first half of a minute", lambda: now if 1 < (now := datetime.now(UTC)).second < 30 else None)
+    return {"schedule": f"{(now.minute + 1) % 60} * * * *", "timeZone": "UTC"}
+
+
 class Team:
-    def __init__(self, name: str, cluster: Cluster, node: Node) -> None:
-        self.name, self.cluster, self.node = name, cluster, node
+    def __init__(self, name: str, cluster: Cluster, runs: Runs) -> None:
+        self.name, self.cluster, self.all_runs = name, cluster, runs
         self.account = f"{name}-punctual-kubernetes"
-        self.files = cluster.directory / name
+        # The team's pods see this folder as /files.
+        self.files = cluster.folder(name)
         self.schedules: dict[str, str] = {}
-        self.files.mkdir()
-        cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-        worker = {"enabled": True, "tokenSecret": "token", "namespaces": [name], "queue": name}
+        cluster.create_namespace(name)
+        worker = {"enabled": True, "tokenSecret": "token", "namespaces": [name], "queue": name, "replicas": 0}
         values = json.dumps({"image": {"repository": "punctual"}, "kubernetesWorker": worker})
-        cluster.run("helm", "install", name, str(CHART), "--namespace=punctual", "--values=-", stdin=values)
+        render = f"helm template {name} release/chart -n punctual --values=- --show-only=templates/kubernetes-worker.yaml"
+        cluster.run("kubectl", "create", "--filename=-", stdin=cluster.run(*render.split(), stdin=values))
         self.create_token("punctual-token", "--role=worker", "--role=viewer", "--payloads")
         shutil.copy(cluster.directory / "ca.crt", self.files)
         self.rotate_service_account_token("first")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.name in self.cluster.processes:
+            self.kill_worker()
+        self.cluster.call("DELETE", f"/apis/batch/v1/namespaces/{self.name}/cronjobs")
 
     def create_token(self, name: str, *roles: str) -> Path:
         scope = ["--for-tenant=default", f"--for-queue={self.name}"]
@@ -58,8 +76,8 @@ class Team:
             self.name,
             *deployment["spec"]["template"]["spec"]["containers"][0]["command"],
             *(f"--kubernetes-credentials={self.files}", "--lease=6s", *flags),
-            KUBERNETES_SERVICE_HOST="127.0.0.1",
-            KUBERNETES_SERVICE_PORT=str(self.cluster.port),
+            KUBERNETES_SERVICE_HOST=NODE_IP,
+            KUBERNETES_SERVICE_PORT=str(API_PORT),
             PUNCTUAL_TOKEN_FILE=str(self.files / token),
         )
 
@@ -73,9 +91,12 @@ class Team:
         found: Json = json.loads(self.cluster.run("punctual", "--output=json", *words))
         return found
 
-    def create(self, *cronjobs: Json) -> None:
+    def create(self, *cronjobs: Json, namespace: str = "") -> None:
         for one in cronjobs:
-            self.cluster.call("POST", f"/apis/batch/v1/namespaces/{self.name}/cronjobs", one)
+            pod = one["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+            pod["volumes"] = [{"name": "files", "hostPath": {"path": str(self.files)}}]
+            pod["containers"][0]["volumeMounts"] = [{"name": "files", "mountPath": "/files"}]
+            self.cluster.call("POST", f"/apis/batch/v1/namespaces/{namespace or self.name}/cronjobs", one)
 
     def patch(self, name: str, patch: Json) -> None:
         self.cluster.call("PATCH", f"/apis/batch/v1/namespaces/{self.name}/cronjobs/{name}", patch)
@@ -97,6 +118,10 @@ class Team:
     def trigger(self, name: str) -> str:
         return str(self.punctual("schedule", "trigger", self.schedules[name])["execution_id"])
 
+    def first_execution(self, name: str) -> str:
+        listed = until("a run", lambda: self.punctual("execution", "list", f"--schedule={self.schedules[name]}")["items"])
+        return str(listed[0]["execution_id"])
+
     def execution(self, id: str) -> Json:
         return self.punctual("execution", "get", id)
 
@@ -106,7 +131,7 @@ class Team:
             assert found["state"] == state or not found["finished_at"], f"expected {state}: {found}"
             return found if found["state"] == state and found["attempts_started"] >= attempts else None
 
-        return until(f"{id} to be {state}", look, 90)
+        return until(f"{id} to be {state}", look, 180)
 
     def error(self, id: str) -> str:
         return json.dumps(self.wait_for(id, "dead_lettered")["attempts"][-1]["error"])
@@ -115,7 +140,7 @@ class Team:
         return self.cluster.run("punctual", "execution", "logs", id)
 
     def runs(self, name: str) -> list[Run]:
-        return self.node.runs_of(self.name, name)
+        return self.all_runs.of(self.name, name)
 
     def started(self, name: str, count: int = 1) -> Run:
         return until(f"start {count} of {name}", lambda: self.runs(name)[count - 1 :])[0]
@@ -125,7 +150,7 @@ class Team:
 
     def blocking_script(self) -> str:
         """A script that runs until `unblock` is called."""
-        return f"echo started; until [ -e {self.name}/go ]; do sleep 0.5; done; echo finished"
+        return "echo started; until [ -e /files/go ]; do sleep 0.5; done; echo finished"
 
     def unblock(self) -> None:
         (self.files / "go").touch()

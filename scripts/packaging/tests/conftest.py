@@ -73,10 +73,9 @@ def install(cluster, release):
 
 @pytest.fixture
 def off_site(cluster: Cluster) -> Iterator[Path]:
-    """A WebDAV server that the pods know as `remote:`."""
+    """A WebDAV server for backups."""
     folder = Path("off-site")
     folder.mkdir()
-    cluster.secrets["rclone"] = {"rclone.conf": f"[remote]\ntype = webdav\nurl = http://{GATEWAY}:8080\n".encode()}
     with subprocess.Popen(["rclone", "--config=", "serve", "webdav", f"--addr={GATEWAY}:8080", folder]) as server:
         yield folder
         server.kill()

@@ -1,4 +1,4 @@
-"""Runs the chart's pods as processes, with the rendered commands, environment, volumes and probes.
+"""Runs the chart's nodes as processes, for tests that need a vanished machine, stale DNS or a given order of starts.
 
 Each pod has its own network namespace and host name, the image as its read-only root, and a new address at each start.
 A small DNS server publishes pods and services. The memory limit is only a file in /sys/fs/cgroup and is not enforced.
@@ -14,7 +14,6 @@ import os
 import re
 import shutil
 import socket
-import ssl
 import struct
 import subprocess
 import threading
@@ -25,7 +24,6 @@ from commands import eventually, only, output
 GATEWAY = "10.77.0.1"
 SUFFIX = "prod.svc.cluster.local"
 RESOLVER = f"nameserver {GATEWAY}\nsearch {SUFFIX} svc.cluster.local cluster.local\noptions ndots:5\n"
-SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 NUMBERS = itertools.count(2)
 
 
@@ -70,22 +68,9 @@ class Pod:
         self.cwd, self.is_ready = cluster.image_process["cwd"], False
         self._connect()
         self._mount(cluster)
-        for container in self.spec.get("initContainers", []):
-            self._initialise(container)
         command = self._inside(*self.container["command"], *self.container.get("args", []))
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def _initialise(self, container):
-        """Runs the init container in a stand-in for rclone's image, which holds this machine's rclone and cp."""
-        root = self.folder / "init"
-        programs = ["/bin/cp", *re.findall(r"(/\S+) \(0x", output("ldd", "/bin/cp"))]
-        for path, source in {**{path: path for path in programs}, "/usr/local/bin/rclone": shutil.which("rclone")}.items():
-            output("install", "-D", source, f"{root}{path}")
-        (mount,) = container["volumeMounts"]
-        setup = f'mount --mkdir --bind {self.folder / mount["name"]} {root}{mount["mountPath"]} && exec chroot "$@"'
-        user = "--userspec={runAsUser}:{runAsGroup}".format(**self.spec["securityContext"])
-        output("unshare", "--mount", "sh", "-c", setup, "sh", user, root, *container["command"])
 
     def _value(self, variable):
         if "value" not in variable:
@@ -112,19 +97,12 @@ class Pod:
         for mount in self.container["volumeMounts"]:
             volume = volumes.get(mount["name"])
             source = self.folder / mount["name"] if volume else cluster.volume(self.name)
-            if claim := (volume or {}).get("persistentVolumeClaim"):
-                source = cluster.folder / claim["claimName"]
             self._fill(source, (volume or {}).get("secret"), cluster.secrets)
-            for projected in (volume or {}).get("projected", {}).get("sources", []):
-                token = projected["serviceAccountToken"]
-                (source / token["path"]).write_text(cluster.issuer.token(self.spec["serviceAccountName"], token["audience"]))
             mounts.append((source, mount["mountPath"], "bind,ro" if mount.get("readOnly") else "bind"))
             (self.root / mount["mountPath"][1:]).mkdir(parents=True, exist_ok=True)
-        if self.spec["automountServiceAccountToken"]:
-            shutil.copytree(cluster.issuer.files, f"{self.root}{SERVICE_ACCOUNT}")
         mode = "ro" if self.container["securityContext"]["readOnlyRootFilesystem"] else "rw"
         lines = [f"mount -o {how} {source} {self.root}{path}" for source, path, how in [(self.root, "", f"bind,{mode}"), *mounts]]
-        self.setup = " && ".join([*lines, f"hostname {self.spec.get('hostname', self.name)}", 'exec "$@"'])
+        self.setup = " && ".join([*lines, f"hostname {self.name}", 'exec "$@"'])
 
     def _fill(self, folder, secret, secrets):
         """As the kubelet does, leaves a volume to root and gives the pod's fsGroup access."""
@@ -152,15 +130,9 @@ class Pod:
     def exec(self, *command):
         return output(*self._inside(*command))
 
-    def get(self, path, scheme, headers=None, timeout=5):
-        """Like the kubelet, does not verify the certificate."""
+    def get(self, path, headers=None, timeout=5):
         port = next(one["containerPort"] for one in self.container["ports"] if one["name"] == "api")
-        if scheme == "HTTPS":
-            connection = http.client.HTTPSConnection(
-                self.address, port, timeout=timeout, context=ssl._create_unverified_context()
-            )
-        else:
-            connection = http.client.HTTPConnection(self.address, port, timeout=timeout)
+        connection = http.client.HTTPConnection(self.address, port, timeout=timeout)
         with contextlib.closing(connection):
             connection.request("GET", path, headers=headers or {})
             response = connection.getresponse()
@@ -171,7 +143,7 @@ class Pod:
         check = self.container[f"{kind}Probe"]["httpGet"]
         assert check["port"] == "api"
         try:
-            passed = self.get(check["path"], check["scheme"])[0] == 200
+            passed = self.get(check["path"])[0] == 200
         except OSError:
             passed = False
         if kind == "readiness":
@@ -197,8 +169,6 @@ class Cluster:
         self.objects, self.secrets, self.pods = [], {}, {}
         # Addresses by pod name that DNS returns instead of the current ones, as a cache does.
         self.stale = {}
-        # Signs service account tokens; see kubernetes_api.py.
-        self.issuer = None
 
     def apply(self, objects):
         self.objects = objects
@@ -208,8 +178,6 @@ class Cluster:
 
     def resolve(self, name):
         """Instead of a virtual address, a service resolves to its pods."""
-        if name == "kubernetes.default.svc.cluster.local":
-            return [GATEWAY]
         for service in (one for one in self.objects if one["kind"] == "Service"):
             spec, domain = service["spec"], f"{service['metadata']['name']}.{SUFFIX}"
             pods = [pod for pod in list(self.pods.values()) if spec["selector"].items() <= pod.labels.items()]
@@ -223,12 +191,12 @@ class Cluster:
     def volume(self, pod):
         return self.folder / f"data-{pod}"
 
-    def name(self, ordinal, kind="StatefulSet"):
-        return f"{only(self.objects, kind)['metadata']['name']}-{ordinal}"
+    def name(self, ordinal):
+        return f"{only(self.objects, 'StatefulSet')['metadata']['name']}-{ordinal}"
 
-    def start(self, *ordinals, kind="StatefulSet", address=None):
-        for name in (self.name(ordinal, kind) for ordinal in ordinals):
-            self.pods[name] = Pod(self, name, only(self.objects, kind)["spec"]["template"], address)
+    def start(self, *ordinals, address=None):
+        for name in (self.name(ordinal) for ordinal in ordinals):
+            self.pods[name] = Pod(self, name, only(self.objects, "StatefulSet")["spec"]["template"], address)
 
     def stop(self, *ordinals, gracefully=True):
         for ordinal in ordinals:

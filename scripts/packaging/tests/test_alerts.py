@@ -80,10 +80,10 @@ def test_a_lost_majority_alerts(cluster: Cluster, install: Callable[..., None], 
         fires_within(60, "PunctualHasNoLeader")
         viewer = {"authorization": "Bearer " + Path("prometheus.token").read_text().strip()}
         for pod in cluster.pods.values():
-            status, body = pod.get("/readyz", "HTTP")
+            status, body = pod.get("/readyz")
             assert status == 503 and "no majority" in body
-            assert "no majority" in pod.get("/sign-in", "HTTP")[1]
-            assert "no majority" in pod.get("/cluster", "HTTP", viewer, timeout=30)[1]
+            assert "no majority" in pod.get("/sign-in")[1]
+            assert "no majority" in pod.get("/cluster", viewer, timeout=30)[1]
             assert "no majority" in pod.exec("punctual", "cluster", "status")
 
 

@@ -1,13 +1,12 @@
-"""The chart's pods through the life of a cluster. Run these with `scripts/checks/release --pods`."""
+"""The chart's pods in situations that the real node of jepsen/kubernetes cannot produce.
+
+Run these with `scripts/checks/release --pods`.
+"""
 
 import shutil
-from pathlib import Path
 
 import pytest
-from commands import eventually, output
-from pods import SUFFIX
-
-WORKER = {"enabled": True, "tokenSecret": "worker", "args": ["--", "/bin/sh", "-c", "echo done"]}
+from commands import eventually
 
 
 def found(cluster, count):
@@ -15,28 +14,6 @@ def found(cluster, count):
     cluster.start(*range(count))
     cluster.wait_for_voters(count)
     cluster.cli("schedule", "put", "tick", "--every", "1s")
-
-
-def start_worker(cluster):
-    cluster.secrets["worker"] = {"token": cluster.cli("token", "create", "worker", "--role", "worker")["secret"].encode()}
-    cluster.start(0, kind="Deployment")
-
-
-def keeps_running_jobs(cluster):
-    def succeeded():
-        listed = cluster.cli("execution", "list", "--schedule", "tick", "--state", "succeeded", "--limit", "1")
-        return [one["execution_id"] for one in listed["items"]]
-
-    before = succeeded()
-    eventually(lambda: succeeded() != before, "another job has run")
-
-
-def lose_volume(cluster, ordinal, voters):
-    old = cluster.wait_for_voters(voters)[ordinal + 1]
-    cluster.stop(ordinal, gracefully=False)
-    shutil.rmtree(cluster.volume(cluster.name(ordinal)))
-    cluster.start(ordinal)
-    eventually(lambda: cluster.wait_for_voters(voters)[ordinal + 1] != old, "the new volume has replaced the old one")
 
 
 @pytest.mark.parametrize("order", [(0, 1, 2), (2, 0, 1), (1, 2, 0)])
@@ -51,21 +28,14 @@ def test_nodes_start_in_any_order(cluster, install, order):
     assert cluster.wait_for_voters(3) == {1: 1, 2: 2, 3: 3}
 
 
-def test_the_cluster_survives_restarts_with_new_addresses_and_lost_volumes(cluster, install):
-    install(worker=WORKER)
+def test_the_cluster_survives_restarts_of_all_pods_with_new_addresses(cluster, install):
+    install()
     found(cluster, 3)
-    start_worker(cluster)
-    keeps_running_jobs(cluster)
-    cluster.roll()
-    keeps_running_jobs(cluster)
     for gracefully in (True, False):
         cluster.stop(0, 1, 2, gracefully=gracefully)
         cluster.start(2, 1, 0)
         assert cluster.wait_for_voters(3) == {1: 1, 2: 2, 3: 3}
-        keeps_running_jobs(cluster)
-    for ordinal in (0, 2):
-        lose_volume(cluster, ordinal, voters=3)
-        keeps_running_jobs(cluster)
+        assert cluster.cli("schedule", "get", "tick")
 
 
 def test_pods_may_swap_addresses_while_dns_is_stale(cluster, install):
@@ -98,39 +68,7 @@ def test_the_first_pod_does_not_start_a_new_cluster_when_it_loses_its_volume_dur
     assert cluster.cli("schedule", "get", "tick")
 
 
-def test_it_scales_from_three_to_five_and_back_and_up_again(cluster, install):
-    install(worker=WORKER)
-    found(cluster, 3)
-    start_worker(cluster)
-    install(worker=WORKER, replicas=5)
-    cluster.start(3, 4)
-    assert cluster.wait_for_voters(5) == {name: name for name in range(1, 6)}
-    cluster.roll()
-    lose_volume(cluster, 4, voters=5)
-    keeps_running_jobs(cluster)
-
-    for name, node in sorted(cluster.wait_for_voters(5).items())[3:]:
-        cluster.node(name - 1).is_ready = False
-        cluster.cli("cluster", "remove-member", str(node))
-        cluster.node(name - 1).process.wait(60)
-        # Kubernetes restarts the pod, which must not join again.
-        cluster.stop(name - 1, gracefully=False)
-        cluster.start(name - 1)
-        assert cluster.node(name - 1).process.wait(60) != 0
-    install(worker=WORKER, replicas=3)
-    cluster.stop(3, 4, gracefully=False)
-    cluster.roll()
-    cluster.wait_for_voters(3)
-
-    for ordinal in (3, 4):
-        shutil.rmtree(cluster.volume(cluster.name(ordinal)))
-    install(worker=WORKER, replicas=5)
-    cluster.start(3, 4)
-    assert cluster.wait_for_voters(5)[4] != 4, "the id of a removed node is never used again"
-    keeps_running_jobs(cluster)
-
-
-def test_it_scales_from_one_to_three(cluster, install):
+def test_it_scales_from_one_to_three_under_a_memory_limit(cluster, install):
     install(replicas=1, resources={"limits": {"memory": "512Mi"}})
     found(cluster, 1)
     cache = next(one for one in cluster.cli("config", "dump")["settings"] if one["key"] == "store.cache_bytes")
@@ -141,21 +79,3 @@ def test_it_scales_from_one_to_three(cluster, install):
     cluster.stop(0)
     cluster.wait_until_ready()
     assert cluster.cli("schedule", "get", "tick")
-
-
-def test_tls_for_the_api_the_peers_the_probes_and_the_worker(cluster, install):
-    new_key = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "30"]
-    output(*new_key, "-subj", "/CN=authority", "-keyout", "ca.key", "-out", "ca.crt")
-    output(
-        *(*new_key, "-subj", "/CN=node", "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", "tls.key", "-out", "tls.crt"),
-        *("-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth"),
-        *("-addext", f"subjectAltName=DNS:jobs-punctual.prod.svc,DNS:*.jobs-punctual-peers.{SUFFIX}"),
-    )
-    cluster.secrets["tls"] = {name: Path(name).read_bytes() for name in ("ca.crt", "tls.crt", "tls.key")}
-    install(worker=WORKER, tls={"secretName": "tls", "peers": True})
-    found(cluster, 3)
-    viewer = {"authorization": "Bearer " + cluster.cli("token", "create", "prometheus", "--role", "viewer")["secret"]}
-    backlog = 'punctual_queue_backlog{queue="default"} 1\n'
-    eventually(lambda: backlog in cluster.node(1).get("/metrics", "HTTPS", viewer)[1], "the backlog shows the waiting job")
-    start_worker(cluster)
-    keeps_running_jobs(cluster)
