@@ -7,7 +7,7 @@ pub(super) fn print_link(link: &str, output: &Output) {
     match through_port_forward(link) {
         Some((link, note)) => {
             output.line(&link);
-            output.note(&note);
+            note.lines().for_each(|line| output.note(line));
         }
         None => output.line(link),
     }
