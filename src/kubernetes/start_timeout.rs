@@ -99,7 +99,7 @@ impl<'a> StartTimeout<'a> {
             true => (timeout.saturating_add(NEXT_POD_WAIT), "no further pod"),
             false => (timeout, "no pod"),
         };
-        if waited >= USUAL_START
+        if waited >= USUAL_START.min(limit)
             && !std::mem::replace(&mut self.has_explained, true)
             && let Some(reason) = self.reason(object, pending).await
         {
