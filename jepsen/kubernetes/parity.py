@@ -104,8 +104,9 @@ def native_names(team: Team) -> None:
         run = team.wait_for(team.punctual(*start)["execution_id"], "succeeded")
         assert re.fullmatch(r"report-[0-9a-f]{16}", run["progress"]["job"])
     team.patch("report", {"spec": {"suspend": False}})
-    path = "jsonpath={.status.lastScheduleTime}"
-    until("Kubernetes to accept the Job as its own", lambda: team.kubectl("get", "cronjob", "report", "-o", path))
+    # The controller reacts to an existing Job with an error, and tries again and again.
+    retry = f"{team.name}/report, requeuing: the server could not find"
+    until("Kubernetes to try the scheduled time", lambda: team.cluster.log("controllers").count(retry) > 3)
     assert len(team.jobs()) == len(team.runs("report")) == 3
 
 
