@@ -18,6 +18,7 @@ mod forms;
 mod outcomes;
 mod problems;
 mod schedule_groups;
+mod schedules;
 mod sequences;
 mod tenants;
 mod times;

@@ -146,7 +146,7 @@ struct FormPage<'a> {
     rule: Option<RuleControls>,
     preview: Option<RulePreview>,
     /// The channels that the tenant's own settings notify about this schedule.
-    tenant_channels: Option<String>,
+    tenant_channels: Vec<String>,
     may_add_host: bool,
     is_channel: bool,
     /// The name of the channel that this form has saved, and what is wrong with it.
@@ -155,6 +155,12 @@ struct FormPage<'a> {
 }
 
 impl FormPage<'_> {
+    /// Whether `choice` is a channel that the tenant's alerts already notify.
+    fn is_covered(&self, input: &FormInput, choice: &str) -> bool {
+        input.field.kind == FieldKind::Channels
+            && self.tenant_channels.iter().any(|it| it == choice)
+    }
+
     fn has_advanced(&self) -> bool {
         self.inputs.iter().any(|it| it.field.starts_advanced)
     }
@@ -365,6 +371,7 @@ impl<'a> ActionContext<'a> {
                 .filter(|error| input.field.has(&error.pointer))
                 .map(|error| error.detail.as_str());
             input.error = errors.collect::<Vec<_>>().join("; ");
+            input.suggest_name();
             input
         };
         let fields = self.action.fields.iter();
@@ -423,7 +430,7 @@ impl<'a> ActionContext<'a> {
             "deleteSchedule" => self.visitor.try_get(&self.target.path, &[]).await,
             _ => None,
         };
-        let tenant_channels = self.tenant_channels().await;
+        let tenant_channels = self.tenant_channels().await.unwrap_or_default();
         let deletion_warning = deleted.as_ref().and_then(declared::deletion_warning);
         render(&FormPage {
             f,

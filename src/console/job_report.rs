@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use askama::filters::HtmlSafe;
+use punctual_base::command_job::describe_error;
+use punctual_base::excerpt::shorten;
 use punctual_wire::{Json, WorkerError};
 
 use crate::formatting::{self, HtmlEscaped};
@@ -16,6 +18,9 @@ const TEXTS: [(&str, &str); 4] = [
     ("stdout", "Standard output"),
     ("stderr", "Standard error"),
 ];
+
+/// The length to which a table's row shortens an error.
+const LINE_CHARACTERS: usize = 200;
 
 enum ReportSection {
     /// An error's type and message.
@@ -58,10 +63,7 @@ impl JobReport {
         let Ok(error) = json.parse::<WorkerError>() else {
             return Self::of(json);
         };
-        let headline = punctual_base::command_job::describe_error(
-            error.kind.as_deref(),
-            error.message.as_deref(),
-        );
+        let headline = describe_error(error.kind.as_deref(), error.message.as_deref());
         let mut report = Self::of(&error.details);
         report.0.insert(0, ("", ReportSection::Headline(headline)));
         report
@@ -101,6 +103,28 @@ impl fmt::Display for JobReport {
             write!(f, "<pre class=\"{class}\" tabindex=\"0\">{html}</pre>")?;
         }
         Ok(())
+    }
+}
+
+/// The start of an error's type and message, for a table's row.
+pub(crate) struct ErrorLine(String);
+
+impl ErrorLine {
+    /// Returns `None` if there is no error, or it has no text.
+    pub(crate) fn of(json: &Json) -> Option<Self> {
+        let text = match json.parse::<WorkerError>() {
+            Ok(error) => describe_error(error.kind.as_deref(), error.message.as_deref()),
+            Err(_) => json.parse::<String>().ok()?,
+        };
+        (!text.is_empty()).then(|| Self(rendered(&shorten(&text, LINE_CHARACTERS))))
+    }
+}
+
+impl HtmlSafe for ErrorLine {}
+
+impl fmt::Display for ErrorLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 

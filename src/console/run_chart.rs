@@ -27,6 +27,18 @@ struct RunBar {
     badge: StatusBadge,
 }
 
+/// The duration of a run's last attempt, if it has ended. A run on every host lasts until its last host has finished.
+pub(crate) fn duration_ms(run: &Execution) -> Option<u64> {
+    let (from, to) = match run.each.as_ref().and(run.started_at) {
+        Some(started_at) => (started_at, run.finished_at?),
+        None => {
+            let last = run.attempts.last()?;
+            (last.leased_at?, last.ended_at?)
+        }
+    };
+    Some(to.0.since(from.0).0)
+}
+
 /// A chart of finished and skipped runs, oldest first.
 pub(crate) struct RunChart(Vec<RunBar>);
 
@@ -34,20 +46,14 @@ impl RunChart {
     /// Charts the stored `executions`, and those of the `recent` outcomes whose executions are gone.
     pub(crate) fn of(executions: &[Execution], recent: &[LastOutcome]) -> Self {
         let run = |it: &Execution| {
-            let (list, times) = match it.each.as_ref().and(it.started_at) {
-                // A run on every host lasts until its last host has finished.
-                Some(_) => ("batches", it.started_at.zip(it.finished_at)),
-                None => (
-                    "executions",
-                    it.attempts
-                        .last()
-                        .and_then(|last| last.leased_at.zip(last.ended_at)),
-                ),
+            let list = match it.each.as_ref().and(it.started_at) {
+                Some(_) => "batches",
+                None => "executions",
             };
             Some(RunBar {
                 address: Some(format!("../{list}/{}", encoded(&it.execution_id))),
                 finished_at: it.finished_at?.0,
-                duration_ms: times.map(|(from, to)| to.0.since(from.0).0),
+                duration_ms: duration_ms(it),
                 badge: StatusBadge::of(it.state),
             })
         };

@@ -279,6 +279,7 @@ impl RequestContext {
             let lines = shell_commands::lines(
                 route.id,
                 &parts,
+                query,
                 address.trim_end_matches('?'),
                 self.has_token(),
             );
@@ -319,6 +320,17 @@ impl RequestContext {
         query: &[(&str, &str)],
     ) -> Option<T> {
         self.get(path, query).await.ok()
+    }
+
+    /// Reads a detail of a row that [`RequestContext::get`] has returned, from this node's local state. The footer's
+    /// commands leave it out.
+    pub(crate) async fn look_up<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Option<T> {
+        let stale = [query, &[("consistency", "stale")]].concat();
+        read(&self.call("GET", path, &stale, &[], Bytes::new()).await).ok()
     }
 
     /// Makes an API request with the visitor's credential.

@@ -68,6 +68,10 @@ async function violationsIn(page, title, name, { viewport, colorScheme = 'light'
     const scrolling = await page.locator('.wide:not(.matrix)').evaluateAll(lists => lists.filter(it => it.scrollWidth > it.clientWidth).length);
     assert.equal(scrolling, 0, `${title} has a list that scrolls sideways on a phone`);
   }
+  if (viewport === desktop) {
+    const tall = await page.locator('#rows tbody tr').evaluateAll(rows => rows.filter(it => it.offsetHeight > 60).map(it => it.innerText));
+    assert.deepEqual(tall, [], `${title} has rows of more than two lines`);
+  }
   const violations = await page.evaluate(async runOnly => {
     const options = { runOnly, resultTypes: ['violations'] };
     return (await globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }, options)).violations;

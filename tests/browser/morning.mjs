@@ -26,11 +26,12 @@ const click = (role, name, part = page) => Promise.all([page.waitForEvent('load'
 const says = text => page.locator('main').filter({ hasText: text }).waitFor();
 const row = name => page.getByRole('row').filter({ has: page.getByRole('link', { name, exact: true }) });
 
-async function picture(name, path, { width = 1280, height = 800, colorScheme = 'light' } = {}) {
+async function picture(name, path, { width = 1280, height = 800, colorScheme = 'light', from } = {}) {
   await page.setViewportSize({ width, height });
   await page.emulateMedia({ colorScheme });
   await page.goto(base + path);
-  await page.screenshot({ path: `${pictures}/${name}.png` });
+  const clip = from && { ...await page.locator(from).boundingBox(), height };
+  await page.screenshot({ path: `${pictures}/${name}.png`, clip, fullPage: Boolean(from) });
 }
 
 async function isAccessible() {
@@ -45,11 +46,21 @@ if (pictures) {
   await picture('phone', '/', { width: 390, height: 1000 });
   await picture('executions', '/executions', { colorScheme: 'dark' });
   await picture('execution', `/t/default/executions/${failed}`);
-  await picture('schedule', '/t/default/schedules/invoices');
-  await picture('chain', '/t/default/schedules/rotate-logs');
-  await picture('form', '/do/patchSchedule?tenant=default&schedule=db-backup', { height: 1000 });
-  await picture('schedules', '/schedules?order=failing');
+  await picture('schedule', '/t/default/schedules/invoices', { height: 920 });
+  await picture('chain', '/t/default/schedules/rotate-logs', { from: '#chain', height: 500 });
+  await picture('form', '/do/patchSchedule?tenant=default&schedule=db-backup', { height: 860 });
+  await picture('schedules', '/schedules', { height: 680 });
 }
+
+await page.goto(`${base}/schedules`);
+assert.equal(await page.locator('.filter [name]:visible').count(), 3);
+assert.equal(await row('search-index').locator('.state').innerText(), '▶ running');
+await page.getByLabel('Host').fill('db1');
+await page.getByLabel('More filters').check();
+await page.getByLabel('Command contains').fill('restic');
+await click('button', 'Filter');
+assert.deepEqual(await page.locator('tbody td:first-child > a').allInnerTexts(), ['offsite-copy']);
+assert.equal(await page.locator('.filter [name]:visible').count(), 4, 'a filter that is in use is not folded away');
 
 await page.goto(base);
 await isAccessible();

@@ -99,7 +99,7 @@ export async function onCall({ base, api, punctual, visitor, says, press, token 
   await act('Unmute');
   assert.doesNotMatch(await page.locator('main').innerText(), /muted until/);
 
-  const due = page.locator('#next time').last();
+  const due = page.locator('#next time').first();
   assert.match(await due.innerText(), /-01-01 03:0/);
   await page.getByRole('button', { name: 'UTC' }).click();
   await page.reload();

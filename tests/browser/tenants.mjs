@@ -36,7 +36,7 @@ export async function tenants({ punctual, visitor, says, press, pictures }) {
   await admin.locator('header summary').click();
   if (pictures) await admin.screenshot({ path: `${pictures}/tenant-switch.png` });
   await follow(admin, 'billing');
-  assert.match(admin.url(), /\/t\/billing\/executions\?label=customer%3D42&due_from=24h$/);
+  assert.match(admin.url(), /\/t\/billing\/executions\?due_from=24h&label=customer%3D42$/);
   await says(admin, 'charge-42');
   await Promise.all([team, admin].map(page => page.context().close()));
   console.log('a tenant-bound token opens in its tenant, and filters survive a switch of tenant');

@@ -58,6 +58,43 @@ impl NotifyArgs {
     }
 }
 
+/// The tenant's own settings, if the token may read them.
+async fn tenant_settings(tenant: &str, client: &Client) -> Option<Notify> {
+    let path = format!(
+        "{}/notify",
+        crate::flags::settings::path("/v1/tenants", tenant)
+    );
+    let call = Call::new(Method::Get, path);
+    Some(client.call_once::<Notify>(call).await.ok()?.value)
+}
+
+/// Warns if a schedule's settings report failures to a channel that also gets the tenant's problems. The two are different
+/// events, so the channel gets both.
+pub(crate) async fn warn_of_repeated_alerts(settings: &Notify, client: &Client, output: &Output) {
+    let is_failure =
+        |event: &String| ["failed", "dead_lettered", "problem"].contains(&event.as_str());
+    let reports_failures = settings
+        .events()
+        .is_none_or(|all| all.iter().any(is_failure));
+    if output.is_json() || !reports_failures || settings.channels().next().is_none() {
+        return;
+    }
+    let of_tenant = tenant_settings(client.tenant(), client)
+        .await
+        .unwrap_or_default();
+    if !of_tenant.on.iter().flatten().any(|it| it == "problems") {
+        return;
+    }
+    for channel in settings.channels() {
+        if of_tenant.channels().any(|it| it == channel) {
+            output.note(&format!(
+                "warning: the tenant's alerts already go to {channel}, so one failure can send it two messages; leave out \
+                 --notify-channel {channel}"
+            ));
+        }
+    }
+}
+
 /// Prints a hint if neither these settings nor the tenant's would report a dead worker.
 pub(crate) async fn hint_at_problems(
     settings: Option<&Notify>,
@@ -73,15 +110,7 @@ pub(crate) async fn hint_at_problems(
     let Some(channel) = silent.and_then(|it| it.channels().next()) else {
         return;
     };
-    let path = format!(
-        "{}/notify",
-        crate::flags::settings::path("/v1/tenants", tenant)
-    );
-    let of_tenant = client
-        .call_once::<Notify>(Call::new(Method::Get, path))
-        .await
-        .map(|it| it.value)
-        .unwrap_or_default();
+    let of_tenant = tenant_settings(tenant, client).await.unwrap_or_default();
     if reports_waits(&of_tenant) {
         return;
     }

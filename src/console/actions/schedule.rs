@@ -71,12 +71,7 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
     text(
         "/schedule_id",
         "Name",
-        "For example billing.close. Generated if empty.",
-    ),
-    text(
-        "/queue",
-        "Queue",
-        "Optional. A command with a host uses that host's queue.",
+        "For example nightly-report. Generated if empty.",
     ),
     SHELL.starts("Command"),
     field(
@@ -160,6 +155,12 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         FieldKind::Boolean,
     ),
     field("/rule/time_zone", "Time zone", "", FieldKind::Zone),
+    text(
+        "/queue",
+        "Queue",
+        "Optional. A command with a host uses that host's queue.",
+    )
+    .starts("Routing"),
     field(
         "/notify/channels",
         "Channels",

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use punctual_base::excerpt::excerpt;
+use punctual_base::ids::ScheduleId;
 use punctual_calendar::ZoneData;
 use punctual_wire::{Json, Page};
 
@@ -160,6 +162,21 @@ impl FormInput {
         [first].into_iter().chain(words.iter().map(entry)).collect()
     }
 
+    /// Replaces a rejected name of a schedule or channel, such as "Nightly report", with a valid one to confirm.
+    pub(super) fn suggest_name(&mut self) {
+        let is_name = ["/schedule_id", "/channel"].contains(&self.field.place);
+        if !is_name || self.error.is_empty() {
+            return;
+        }
+        if let Some(name) = valid_name(&self.value).filter(|it| *it != self.value) {
+            self.error = format!(
+                "“{}” is not a valid name; save again to use {name}",
+                excerpt(&self.value)
+            );
+            self.value = name;
+        }
+    }
+
     pub(super) fn is_time(&self) -> bool {
         self.field.kind == FieldKind::Time
     }
@@ -214,6 +231,14 @@ impl ActionContext<'_> {
     }
 }
 
+/// Joins the words of `text` with hyphens, in lower case. Returns `None` if a letter has no place in a name.
+fn valid_name(text: &str) -> Option<String> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && !['.', '_'].contains(&c));
+    let name = Vec::from_iter(words.filter(|it| !it.is_empty())).join("-");
+    let name = name.trim_start_matches(['.', '_', '-']).to_lowercase();
+    ScheduleId::new(&name).is_ok().then_some(name)
+}
+
 fn time_zones() -> Vec<String> {
     let zones = ZoneData::bundled();
     let is_offered = |name: &&str| *name == "UTC" || REGIONS.iter().any(|it| name.starts_with(it));
@@ -245,6 +270,18 @@ mod tests {
     fn chosen(all: Vec<Choice>) -> Vec<String> {
         let on = all.into_iter().filter(|it| it.is_on);
         on.map(|it| it.value).collect()
+    }
+
+    #[test]
+    fn a_suggested_name_is_valid_and_loses_no_letter() {
+        for (text, name) in [
+            ("Nightly report", Some("nightly-report")),
+            ("_DB: dump (v2.1)", Some("db-dump-v2.1")),
+            ("Übersicht", None),
+            ("?!", None),
+        ] {
+            assert_eq!(valid_name(text).as_deref(), name);
+        }
     }
 
     #[test]

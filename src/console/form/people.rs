@@ -231,6 +231,11 @@ pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
         };
         return Err(PageError::new(403, "Permission denied", detail));
     }
+    if own.is_none() && ["invite", "link", "reset"].contains(&verb) {
+        let detail = "This node runs without authentication, so anyone who can reach it can use the console without \
+                      signing in. To invite people, create a cluster with “punctual init”.";
+        return Err(PageError::new(409, "No invitation is needed", detail));
+    }
     let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
     // Without a session, the visitor could not create the new link.
     let is_posted = visitor.method() == "POST" && !(is_own && verb == "reset");

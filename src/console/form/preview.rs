@@ -160,7 +160,7 @@ impl ActionContext<'_> {
     }
 
     /// The channels that the tenant's own settings notify about a failure of any schedule.
-    pub(super) async fn tenant_channels(&self) -> Option<String> {
+    pub(super) async fn tenant_channels(&self) -> Option<Vec<String>> {
         let tenant = self.visitor.param("tenant")?;
         if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {
             return None;
@@ -171,7 +171,6 @@ impl ActionContext<'_> {
         let covers = stored
             .events()
             .is_none_or(|all| all.iter().any(is_covering));
-        let channels = Vec::from_iter(stored.channels()).join(", ");
-        (covers && !channels.is_empty()).then_some(channels)
+        covers.then(|| stored.channels().map(str::to_owned).collect())
     }
 }

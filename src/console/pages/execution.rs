@@ -12,6 +12,7 @@ use super::{of_tenant, render};
 use crate::formatting::{StatusBadge, encoded, measured};
 use crate::job_report::JobReport;
 use crate::layout::{Button, Layout};
+use crate::shell_commands::quoted;
 use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
@@ -221,15 +222,6 @@ impl ExecutionPage<'_> {
             });
         }
         rows
-    }
-}
-
-/// Quotes an argument as a shell would need it.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./=:,@%+".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
     }
 }
 

@@ -14,13 +14,14 @@ use crate::visitor::{PageError, RequestContext};
 
 const TIME: &str = "24h or 2027-03-01 09:00";
 /// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
+/// The first two are always shown, and the others are under "More filters".
 const FILTERS: [(&str, &str, &str); 12] = [
-    ("contains", "Name or id contains", "any"),
+    ("contains", "Name or id contains", "Search by name or id"),
+    ("due_from", "Due since", TIME),
     ("label", "Label", "customer=42"),
     ("schedule", "Schedule", "any"),
     ("kind", "Kind", "any"),
     ("queue", "Queue", "any"),
-    ("due_from", "Due since", TIME),
     ("due_to", "Due before", TIME),
     ("finished_from", "Finished since", ""),
     ("finished_to", "Finished before", ""),

@@ -1,15 +1,18 @@
 //! Renders the list of schedules, and the page with one schedule's details.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
 use bytes::Bytes;
+use futures::future::join_all;
 use punctual_api::reply::Reply;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_calendar::{CompiledRule, ZoneData, planner};
 use punctual_validate::convert::command_job::{CRONTAB_LABEL, quotes_crontab_line};
-use punctual_wire::v1::{Execution, OccurrenceRecord, Schedule, ScheduleStatus};
+use punctual_wire::v1::{Execution, Schedule, ScheduleStatus};
 use punctual_wire::{
-    CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult,
+    CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Preview, PreviewResult,
     ScheduleState,
 };
 
@@ -18,17 +21,16 @@ use super::cross_tenant::{self, TenantRows};
 use super::hosts::HostRunGrid;
 use super::outcomes::Outcomes;
 use super::problems::{HealthLookup, ProblemList, ProblemRow, ScheduleHealth};
+use super::recent_runs::{self, RecentRun};
 use super::schedule_groups::{self, GroupRow};
-use super::{PagedList, of_tenant, render};
-use crate::formatting::{Prose, StatusBadge, encoded};
+use super::{PagedList, of_tenant, render, schedule_settings};
+use crate::formatting::{StatusBadge, encoded};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
-use crate::visitor::{PageError, RequestContext, read};
+use crate::visitor::{CONCURRENT_REQUESTS, PageError, RequestContext, read};
 use crate::words;
 
-/// Number of history rows on a schedule's page.
-const HISTORY: &str = "12";
-/// Number of upcoming runs that are shown.
+/// Number of upcoming runs on a schedule's page. All but the first three are folded away.
 const TIMES: &str = "10";
 /// A row shows only the cron expression if its description is longer.
 const RULE_WORDS_BYTES: usize = 120;
@@ -41,6 +43,7 @@ struct ScheduleRow {
     rule: String,
     mark: StatusBadge,
     has_problem: bool,
+    is_running: bool,
     buttons: Vec<Button>,
 }
 
@@ -101,6 +104,25 @@ impl ScheduleRow {
         }
     }
 
+    /// Finds out whether a job is running. The badge says so unless it has something more important to say.
+    async fn check_running(&mut self, visitor: &RequestContext, tenant: &str) {
+        self.is_running = self.status.open.total > 0
+            && recent_runs::is_running(visitor, tenant, &self.name).await;
+        if self.is_running && self.mark.class == "ok" {
+            self.mark = StatusBadge::of(ExecutionState::Leased);
+        }
+    }
+
+    /// Describes the unfinished runs, as far as the badge does not.
+    fn unfinished(&self) -> Option<String> {
+        match self.status.open.total {
+            0 => None,
+            _ if self.is_running && self.mark.class != "run" => Some("running".to_owned()),
+            1 if self.is_running => None,
+            count => Some(format!("{} unfinished", crate::formatting::grouped(count))),
+        }
+    }
+
     fn add_buttons(&mut self, visitor: &RequestContext, tenant: &str) {
         let button = |call| visitor.button(call, &[("tenant", tenant), ("schedule", &self.name)]);
         let run = button("triggerSchedule").named("Run");
@@ -127,6 +149,7 @@ impl ScheduleRow {
             name: schedule.schedule_id.clone().unwrap_or_default(),
             mark: mark(&status),
             has_problem: false,
+            is_running: false,
             buttons: Vec::new(),
             rule,
             schedule,
@@ -150,7 +173,9 @@ struct ScheduleListPage<'a> {
     groups: Vec<GroupRow>,
     list: PagedList<TenantRows<ScheduleRow>>,
     invalid: Option<String>,
-    /// The visible text filters: parameter, label and value.
+    contains: &'a str,
+    host: &'a str,
+    /// The text filters under "More filters": parameter, label and value.
     filters: Vec<(&'static str, &'static str, &'a str)>,
     new: Vec<Link>,
     state: &'a str,
@@ -159,7 +184,17 @@ struct ScheduleListPage<'a> {
     actions: Vec<Button>,
 }
 
-const FILTERS: [&str; 8] = [
+impl ScheduleListPage<'_> {
+    /// The hosts of the listed schedules, which the host filter suggests.
+    fn hosts(&self) -> BTreeSet<&str> {
+        let rows = self.list.items.iter().flat_map(|part| &part.items);
+        rows.filter_map(|row| row.status.command_summary.as_ref()?.host.as_deref())
+            .collect()
+    }
+}
+
+const FILTERS: [&str; 9] = [
+    "host",
     "schedule_group",
     "command",
     "contains",
@@ -189,7 +224,6 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     found.is_filtered &= groups.is_empty();
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
-        ("contains", "Name contains"),
         ("command", "Command contains"),
         ("prefix", "Name starts with"),
         ("schedule_key", "Key"),
@@ -220,6 +254,8 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
                 !["prefix", "schedule_group"].contains(name) || !value.is_empty()
             })
             .collect(),
+        contains: param("contains"),
+        host: param("host"),
         state: param("state"),
         last: param("last_outcome"),
         order: param("order"),
@@ -252,6 +288,10 @@ async fn rows(
         for (row, found) in part.items.iter_mut().zip(all) {
             row.show(&found);
             row.add_buttons(visitor, &part.tenant);
+        }
+        for chunk in part.items.chunks_mut(CONCURRENT_REQUESTS) {
+            let rows = chunk.iter_mut();
+            join_all(rows.map(|row| row.check_running(visitor, &part.tenant))).await;
         }
         part.items
             .sort_by_key(|row| is_failing_first && !row.has_problem);
@@ -317,7 +357,7 @@ struct SchedulePage<'a> {
     description: String,
     coming: Vec<UpcomingRun>,
     changes: Vec<punctual_wire::ZoneChange>,
-    history: Page<OccurrenceRecord>,
+    history: Vec<RecentRun>,
     has_parents: bool,
     chain: Option<ChainDiagram>,
     grid: Option<HostRunGrid>,
@@ -326,6 +366,8 @@ struct SchedulePage<'a> {
     /// The latest error of the execution that shows the problem.
     error: Option<Json>,
     settings: Vec<(&'static str, String)>,
+    /// The settings that differ from the defaults.
+    changed: Vec<(&'static str, String)>,
     payload: Option<Json>,
     /// The URL that cancels outdated runs, if the user may.
     selection: Option<String>,
@@ -349,7 +391,7 @@ pub(super) async fn one(
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
     let schedule: Schedule = visitor.get(&path, &[]).await?;
     let payload = payload_of(&schedule);
-    let settings = settings(&schedule);
+    let settings = schedule_settings::settings(&schedule);
     let (description, changes, coming) = match &schedule.after_schedules {
         Some(parents) => (
             format!("Runs {}", words::after(parents, schedule.run_if)),
@@ -366,6 +408,7 @@ pub(super) async fn one(
     let outcomes = Outcomes::read(visitor, &path, &schedule).await?;
     let mut row = ScheduleRow::of(schedule);
     let problems = problems_of(visitor, tenant, &mut row).await;
+    Box::pin(row.check_running(visitor, tenant)).await;
     let mute = match row.status.muted_until {
         Some(_) => "unmuteSchedule",
         None => "muteSchedule",
@@ -387,15 +430,14 @@ pub(super) async fn one(
     render(&SchedulePage {
         f: &Layout::new(visitor, "Schedules", name).await,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
-        history: visitor
-            .get(&format!("{path}/occurrences"), &[("page_size", HISTORY)])
-            .await?,
+        history: Box::pin(recent_runs::read(visitor, tenant, &path)).await?,
         error: latest_error(visitor, tenant, &problems).await,
         problems,
         outcomes,
         chain: ChainDiagram::read(visitor, tenant, name).await,
         grid,
         has_parents,
+        changed: schedule_settings::changed(&row.schedule, &row.status),
         row,
         description,
         coming,
@@ -478,101 +520,4 @@ async fn coming(
         seen.zone_changes.clone(),
         times.collect(),
     )
-}
-
-/// Lists a schedule's settings as labels and values, omitting those that are not set.
-pub(super) fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
-    let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
-    let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
-    let rows = [
-        shown("rule", Json::from_value(&schedule.rule))
-            .filter(|_| schedule.after_schedules.is_none()),
-        schedule
-            .after_schedules
-            .as_ref()
-            .map(|parents| ("runs", words::after(parents, schedule.run_if))),
-        schedule
-            .parents_within
-            .map(|span| ("parents within", span.to_string())),
-        schedule
-            .include_upstream
-            .map(|_| ("counts", "all schedules upstream".to_owned())),
-        schedule
-            .each
-            .as_ref()
-            .map(|each| ("runs on", format!("every {each}"))),
-        shown(
-            "maximum hosts at a time",
-            Json::from_value(&schedule.max_parallel),
-        ),
-        shown(
-            "stop after failed hosts",
-            Json::from_value(&schedule.max_failures),
-        ),
-        shown("kind", Json::from_value(&schedule.kind)),
-        shown("queue", Json::from_value(&schedule.queue)),
-        shown("priority", Json::from_value(&schedule.priority)),
-        shown(
-            "concurrency key",
-            Json::from_value(&schedule.concurrency_key),
-        ),
-        shown("labels", Json::from_value(&schedule.labels)),
-        shown(
-            "required worker labels",
-            Json::from_value(&schedule.requires),
-        ),
-        shown("missed runs", Json::from_value(&schedule.misfire)),
-        shown("overlapping runs", Json::from_value(&schedule.overlap)),
-        shown("retry", Json::from_value(&schedule.retry)),
-        schedule.notify.as_ref().map(|notify| {
-            let events = notify.events().unwrap_or_default().join(", ");
-            let channels = notify.channels().map(|name| format!(" · channel {name}"));
-            let after = notify
-                .after_failures()
-                .map(|count| format!(" · after {count} failures"));
-            (
-                "notifications",
-                events + &channels.chain(after).collect::<String>(),
-            )
-        }),
-        shown("long history", Json::from_value(&schedule.long_history)),
-        shown("timeouts", Json::from_value(&schedule.timeouts)),
-        shown(
-            "pause after failures",
-            Json::from_value(&schedule.pause_after_failures),
-        ),
-    ];
-    rows.into_iter()
-        .flatten()
-        .filter(|(_, text)| !text.is_empty())
-        .collect()
-}
-
-/// Displays one of the [`settings`]. Only the rule has timestamps that are not a user's text.
-pub(super) fn setting_text(name: &str, text: &str) -> Prose {
-    match name {
-        "rule" => Prose::of(text),
-        _ => Prose::verbatim(text),
-    }
-}
-
-/// Formats a JSON object with one line for each non-null field: `{"a":1,"b":null}` becomes `a: 1`.
-fn brief(json: &Json) -> String {
-    let members: std::collections::BTreeMap<String, Json> = match serde_json::from_str(json.text())
-    {
-        Ok(members) => members,
-        Err(_) if json.is_null() => return String::new(),
-        Err(_) => return json.text().to_owned(),
-    };
-    let set = members
-        .iter()
-        .filter(|(_, value)| !["null", "[]", "{}"].contains(&value.text()));
-    let shown = set.map(|(name, value)| {
-        format!(
-            "{}: {}",
-            name.replace('_', " "),
-            value.text().trim_matches('"')
-        )
-    });
-    shown.collect::<Vec<_>>().join("\n")
 }

@@ -5,7 +5,8 @@ use punctual_api::reply::Reply;
 use punctual_wire::Page;
 use punctual_wire::v1::Generation;
 
-use super::schedules::{payload_of, settings};
+use super::schedule_settings::settings;
+use super::schedules::payload_of;
 use super::{of_tenant, render};
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};

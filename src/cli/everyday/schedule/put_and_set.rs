@@ -260,6 +260,9 @@ async fn hint_at_new_settings(
     output: &Output,
 ) {
     if before.is_none_or(|it| it.value.notify != after.notify) {
+        if let Some(settings) = &after.notify {
+            crate::flags::notify::warn_of_repeated_alerts(settings, client, output).await;
+        }
         crate::flags::notify::hint_at_problems(
             after.notify.as_ref(),
             client.tenant(),

@@ -1,0 +1,196 @@
+//! Tests what the list of schedules, a schedule's page and its form show first, and the commands in a page's footer.
+
+use std::process::{Output, Stdio};
+
+use serde_json::{Value, json};
+
+use super::outcomes::call;
+use super::{Browser, started};
+use crate::processes::punctual;
+
+const LIST: &str = "/t/default/schedules";
+const NEW: &str = "/do/createSchedule?tenant=default";
+
+fn put(browser: &Browser, name: &str, schedule: &Value) {
+    let path = format!("tenants/default/schedules/{name}");
+    call(browser, "PUT", &path, schedule);
+}
+
+fn command_on(host: &str) -> Value {
+    json!({"rule": {"every": "365d"}, "command": {"shell": "dump", "host": host, "user": "ann"}})
+}
+
+fn cli(browser: &Browser, words: &[&str]) -> Output {
+    let mut command = punctual(words);
+    command.env("PUNCTUAL_SERVER", &browser.origin);
+    let output = command.stdout(Stdio::piped()).output().expect("the CLI");
+    assert!(output.status.success(), "{words:?}: {output:?}");
+    output
+}
+
+/// The part of a page from `start` to the next `end`.
+fn part(browser: &Browser, path: &str, start: &str, end: &str) -> String {
+    let page = browser.get(path).body;
+    let (_, rest) = page.split_once(start).expect(&page);
+    rest.split_once(end).expect(&page).0.to_owned()
+}
+
+#[test]
+fn a_run_is_shown_while_it_runs_and_then_with_its_duration_and_error() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let api = |path: &str, body| call(&browser, "POST", path, &body);
+    put(&browser, "dump-db", &command_on("db1"));
+    put(&browser, "dump-web", &command_on("web1"));
+    let of_host = format!("{LIST}?host=DB1");
+    browser.shows(&of_host, &["dump-db"], &["dump-web"]);
+
+    api("tenants/default/schedules/dump-db:trigger", json!({}));
+    browser.shows(LIST, &["1 unfinished"], &["</b> running"]);
+    let labels = json!({"host": "db1", "user": "ann"});
+    let claim = json!({"worker_id": "w", "wait_ms": 30_000, "labels": labels});
+    let lease = &api("queues/cron-db1/leases:claim", claim)["leases"][0];
+    browser.shows(&of_host, &["</b> running"], &["1 unfinished"]);
+    browser.shows(&format!("{LIST}?host=web1"), &[], &["</b> running"]);
+
+    api("dev/clock:advance", json!({"by": "7s"}));
+    let item = json!({
+        "execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"],
+        "error": {"type": "Exit", "message": "<disk> full"},
+    });
+    api("leases:fail", json!({"worker_id": "w", "leases": [item]}));
+    let page = format!("{LIST}/dump-db");
+    let runs = part(&browser, &page, "Recent runs", "</table>");
+    assert!(
+        runs.contains("<td>7.0 s") && runs.contains("&lt;disk&gt; full"),
+        "{runs}"
+    );
+    let next = part(&browser, &page, "Next runs", "Later runs");
+    assert_eq!(next.matches("<li>").count(), 3, "{next}");
+}
+
+#[test]
+fn only_settings_that_differ_from_the_defaults_are_unfolded() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let page = format!("{LIST}/a");
+    let rule = "<dt>rule</dt><dd>every: 365d</dd>";
+    let mut changed = command_on("db1");
+    changed["retry"] = json!({"max_attempts": 15});
+    changed["overlap"] = json!({"policy": "allow"});
+    let every = json!({"every": "365d"});
+    for (schedule, others) in [
+        (command_on("db1"), ""),
+        (json!({"rule": every}), ""),
+        (json!({"rule": every, "http": {"url": browser.origin}}), ""),
+        (
+            json!({"rule": every, "queue": "q", "priority": 7}),
+            "<dt>queue</dt><dd>q</dd><dt>priority</dt><dd>7</dd>",
+        ),
+        (
+            changed,
+            "<dt>overlapping runs</dt><dd>policy: allow</dd><dt>retry</dt><dd>max attempts: 15</dd>",
+        ),
+    ] {
+        put(&browser, "a", &schedule);
+        let shown = part(&browser, &page, "<dl class=\"settings\">", "</dl>");
+        assert_eq!(shown, format!("{rule}{others}"), "{schedule}");
+        browser.shows(&page, &["dst gap: run_after"], &[]);
+    }
+}
+
+#[test]
+fn the_form_starts_with_the_job_and_suggests_a_valid_name() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev"]);
+    let form = browser.get(NEW).body;
+    let order = ["job_type", "/command/shell", "when", "/queue"]
+        .map(|name| form.find(&format!("name=\"{name}\"")).expect(name));
+    assert!(order.is_sorted(), "{form}");
+
+    let fields = |name| [("/schedule_id", name), ("/rule/every", "1d")];
+    let suggested = browser.post(NEW, &fields("Nightly report"));
+    assert_eq!(suggested.hidden("/schedule_id"), "nightly-report");
+    browser.shows(LIST, &["No schedules yet"], &[]);
+    browser.submits(NEW, &fields("nightly-report"));
+}
+
+#[test]
+fn a_channel_that_gets_the_problems_of_the_tenant_is_marked_and_warned_of() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev"]);
+    let api = |path: &str, body| call(&browser, "PUT", &format!("tenants/default/{path}"), &body);
+    for name in ["ops", "chat"] {
+        let channel = json!({"type": "slack", "url": browser.origin});
+        api(&format!("channels/{name}"), channel);
+    }
+    api("notify", json!({"on": ["problems"], "channels": ["ops"]}));
+    let mark = " <small class=\"ok\">already covered";
+    browser.shows(NEW, &[&format!("ops{mark}")], &[&format!("chat{mark}")]);
+
+    let stderr = |line: &str| {
+        let line = format!("schedule put {line} --every 1d");
+        let output = cli(&browser, &Vec::from_iter(line.split(' ')));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    let warning = "already go to";
+    let said = stderr("a --notify-channel ops");
+    assert!(said.contains("already go to ops"), "{said}");
+    assert!(!stderr("b --notify-channel chat").contains(warning));
+    assert!(!stderr("c --notify-channel ops --notify-on succeeded").contains(warning));
+    assert_eq!(stderr("d --notify-channel ops -o json"), "");
+    // A channel gets one message for the same event, whoever asks for it.
+    api("notify", json!({"on": ["failed"], "channels": ["ops"]}));
+    assert!(!stderr("e --notify-channel ops").contains(warning));
+}
+
+#[test]
+fn the_commands_of_a_page_have_its_filters_and_run() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev"]);
+    let since = "2027-03-01T09:00:00.000Z";
+    for (page, command) in [
+        (
+            "/t/default/executions?sequence=order-7",
+            "execution list --sequence order-7",
+        ),
+        (
+            "/t/default/executions?state=leased&contains=-x&due_from=2027-03-01%2009:00",
+            &format!("execution list --contains=-x --since {since} --state leased"),
+        ),
+        (
+            "/t/default/schedules?host=db1&label=team%3Da",
+            "schedule list --host db1 --label team=a",
+        ),
+        (
+            "/t/default/batches?state=failed",
+            "batch list --state failed",
+        ),
+        (
+            "/audit?tenant=default&object=schedule",
+            "audit list --of-tenant default --object schedule",
+        ),
+        ("/plans?collection=ops", "plans list --collection ops"),
+        ("/drift?sync=drifted", "drift list --sync drifted"),
+    ] {
+        browser.shows(page, &[&format!("punctual {command}\n")], &[]);
+        cli(&browser, &Vec::from_iter(command.split(' ')));
+    }
+    let quoted = "--sequence &#39;a; b&#39;\n";
+    browser.shows("/t/default/executions?sequence=a%3B%20b", &[quoted], &[]);
+    // No flag has this filter, so only curl can repeat the request.
+    let failed = format!("{LIST}?last_outcome=expired");
+    browser.shows(&failed, &["?last_outcome=expired"], &["schedule list"]);
+}
+
+#[test]
+fn a_node_without_authentication_says_why_it_invites_nobody() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev"]);
+    let fields = [("token", "ada"), ("roles", "operator")];
+    let path = "/people/invite";
+    for page in [browser.get(path), browser.post(path, &fields)] {
+        let body = page.body;
+        assert!(body.contains("runs without authentication"), "{body}");
+    }
+}
