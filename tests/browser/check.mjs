@@ -69,7 +69,7 @@ async function violationsIn(page, title, name, { viewport, colorScheme = 'light'
     assert.equal(scrolling, 0, `${title} has a list that scrolls sideways on a phone`);
   }
   if (viewport === desktop) {
-    const tall = await page.locator('#rows tbody tr').evaluateAll(rows => rows.filter(it => it.offsetHeight > 60).map(it => it.innerText));
+    const tall = await page.locator(':is(.schedules, .runs) tbody tr').evaluateAll(rows => rows.filter(it => it.offsetHeight > 60).map(it => it.innerText));
     assert.deepEqual(tall, [], `${title} has rows of more than two lines`);
   }
   const violations = await page.evaluate(async runOnly => {

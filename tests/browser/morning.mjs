@@ -46,10 +46,19 @@ if (pictures) {
   await picture('phone', '/', { width: 390, height: 1000 });
   await picture('executions', '/executions', { colorScheme: 'dark' });
   await picture('execution', `/t/default/executions/${failed}`);
-  await picture('schedule', '/t/default/schedules/invoices', { height: 920 });
-  await picture('chain', '/t/default/schedules/rotate-logs', { from: '#chain', height: 500 });
-  await picture('form', '/do/patchSchedule?tenant=default&schedule=db-backup', { height: 860 });
-  await picture('schedules', '/schedules', { height: 680 });
+  await picture('schedule', '/t/default/schedules/invoices', { height: 892 });
+  await picture('chain', '/t/default/schedules/rotate-logs', { from: '#chain', height: 464 });
+  await picture('form', '/do/patchSchedule?tenant=default&schedule=db-backup', { height: 836 });
+  await picture('schedules', '/schedules', { height: 700 });
+  // These schedules fill the forecast. No worker serves their queue.
+  const reports = { orders: '*/15 * * * *', returns: '5-55/10 9-17 * * *', visits: '*/5 6-22 * * *' };
+  for (const [name, cron] of Object.entries(reports)) {
+    await api('PUT', `${T}/schedules/${name}`, { rule: { cron }, queue: 'reports' });
+    await api('POST', `${T}/schedules/${name}:trigger`, {});
+  }
+  await api('POST', '/v1/dev/clock:advance', { by: '2m' });
+  await picture('forecast', '/forecast');
+  await picture('queue', '/queues/reports', { height: 680 });
 }
 
 await page.goto(`${base}/schedules`);
