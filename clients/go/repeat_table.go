@@ -83,6 +83,7 @@ var repeats = []repeat{
 	{"POST", "/v1/policies:test", false, otherKind},
 	{"GET", "/v1/problems", false, hedgedKind},
 	{"POST", "/v1/problems/*:acknowledge", true, otherKind},
+	{"POST", "/v1/problems/*:rerun", true, otherKind},
 	{"POST", "/v1/problems:acknowledge", true, otherKind},
 	{"GET", "/v1/providers", false, hedgedKind},
 	{"GET", "/v1/providers/*/unmanaged", false, hedgedKind},

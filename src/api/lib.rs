@@ -171,6 +171,9 @@ impl Api {
     #[must_use]
     pub fn new(parts: ApiComponents) -> Arc<Self> {
         let routes = Routes::new(parts.routes);
+        parts
+            .leader
+            .set_problem_lookup(&punctual_problems::rerun::Lookup);
         Arc::new(Self {
             leader: parts.leader,
             consensus: parts.consensus,

@@ -42,6 +42,9 @@ punctual_leader::metrics! {
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]
             "How long the oldest ready execution has been waiting for a worker, by queue."
             => "Alert if this age is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
+        OldestInSequence: Gauge "oldest_sequence_wait_seconds" Seconds ["queue"]
+            "How long the next member of a sequence has been due and waiting for its turn, by queue. It covers each tenant's 100 longest sequences that are not held."
+            => "Alert if this age is longer than your ordered jobs can wait. `punctual_oldest_ready_age_seconds` does not count these jobs.";
         HasLeader: Gauge "raft_has_leader" Count []
             "1 if this node has a leader that a majority follows."
             => "Alert if the value is 0 for 10 s: no schedule fires and no write is accepted. A majority of the nodes must be running and connected.";

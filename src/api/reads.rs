@@ -380,7 +380,11 @@ pub fn read_schedule_of(
     let open = open_counts(&reader, current.tenant, &status)?;
     let diagnosis = Diagnosis::new(&reader, now);
     let outdated = diagnosis.outdated_runs(&current, &status)?;
-    let outdated_warning = text::outdated_runs_warning(tenant.as_str(), &current.id, &outdated);
+    let outdated_warning = text::outdated_runs_warning(
+        text::AdviceTenant::of(&reader, tenant.as_str()),
+        &current.id,
+        &outdated,
+    );
     drop(reader);
     let mut view = view_schedule(api, call, tenant, &current, &status);
     for record in view.lapsed(&status, now) {

@@ -126,6 +126,7 @@ bounds! {
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
     PROBLEMS_LISTED: 1 ..= 1_000 "items", "Problems in one response.";
     PROBLEMS_ACKNOWLEDGED: 0 ..= 1_000 "items", "Problems that one request acknowledges. The response says if more match.";
+    RERUN_LISTED: 0 ..= 1_000 "items", "Runs that the response to a rerun lists. It counts the others.";
     PROBLEMS_EXAMINED: 0 ..= 10_000 "items", "Schedules or jobs of each sort that are examined for one tenant's problems.";
     EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants examined when explaining a queue.";
     EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions examined when explaining a queue.";

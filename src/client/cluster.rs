@@ -116,6 +116,22 @@ impl Client {
             .await
     }
 
+    /// Repeats the lost work of a problem. A dry run only lists that work.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `problem_not_found`.
+    pub async fn rerun_problem(
+        &self,
+        problem: &str,
+        body: &punctual_wire::v1::RerunProblem,
+        dry_run: bool,
+    ) -> Result<Answer<punctual_wire::v1::RerunResult>, Error> {
+        let path = format!("/v1/problems/{}:rerun", segment(problem));
+        let call = Self::with_body(Method::Post, path, body)?;
+        self.call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
     /// Removes a node, whether or not it is running. Its id is never used again.
     ///
     /// # Errors

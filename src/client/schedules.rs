@@ -296,6 +296,20 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
+    /// Checks whether a trigger would be accepted, without creating a run.
+    ///
+    /// # Errors
+    /// As [`Client::trigger_schedule`].
+    pub async fn preview_trigger<B: Serialize + ?Sized + Sync>(
+        self,
+        schedule: &str,
+        body: &B,
+    ) -> Result<Answer<TriggerResult>, Error> {
+        let path = self.client.schedule_path(schedule, ":trigger");
+        let call = Client::with_body(Method::Post, path, body)?;
+        self.client.call(call.query("dry_run", Some(true))).await
+    }
+
     /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its unfinished executions
     /// continue.
     ///

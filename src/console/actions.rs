@@ -267,6 +267,12 @@ const ACTIONS: &[Action] = &[
         &[REASON],
     ),
     action(
+        "rerunProblem",
+        "Rerun",
+        "The rerun has started. It repeats the problem's lost work.",
+        &[REASON],
+    ),
+    action(
         "acknowledgeProblems",
         "Acknowledge many",
         "Acknowledged the matching problems, up to 1,000.",

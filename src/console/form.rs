@@ -8,7 +8,6 @@ mod copy;
 mod input;
 mod job_type;
 pub(crate) mod new_host;
-mod outdated_runs;
 pub(crate) mod people;
 mod preview;
 mod redirect;
@@ -40,6 +39,8 @@ use punctual_wire::{FieldError, Json, Page, Problem};
 /// The names of the inputs that control how a form is submitted: the expected revision, the idempotency key, and the
 /// request for a preview.
 const REVISION: &str = "if-match";
+/// The boolean fields that a form's URL can preset.
+const FLAGS: [&str; 2] = ["/force", "/resume"];
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
 /// The value of [`TRY`] with which the page's script asks for only the preview of the rule.
@@ -314,6 +315,14 @@ impl<'a> ActionContext<'a> {
         named.next().unwrap_or_default()
     }
 
+    /// The number of runs with an earlier definition that "Run now" cancels. 0 unless the form's URL asks for that.
+    fn outdated_runs(&self) -> usize {
+        let is_asked = self.visitor.param("outdated") == Some("cancel");
+        let ids = at(&self.present, "/status/outdated_runs").filter(|_| is_asked);
+        ids.and_then(|it| it.parse::<Vec<String>>().ok())
+            .map_or(0, |ids| ids.len())
+    }
+
     /// The values for the API request's body that are preset in the form's URL, each with its JSON pointer.
     fn given(&self) -> Vec<(&'a str, &'a str)> {
         let query: &'a [(String, String)] = &self.visitor.query;
@@ -442,10 +451,10 @@ impl<'a> ActionContext<'a> {
             given: Vec::from_iter(
                 self.given()
                     .into_iter()
-                    .filter(|(place, _)| *place != "/force"),
+                    .filter(|(place, _)| !FLAGS.contains(place)),
             ),
             inputs,
-            outdated_runs: self.outdated_runs().len(),
+            outdated_runs: self.outdated_runs(),
             deletion_warning,
             is_job_hidden: has_choice && at(&self.begin, "/view").is_some(),
             job_type: has_choice.then(|| chosen.unwrap_or_else(|| job_type::of(&self.begin))),

@@ -7,6 +7,8 @@ use crate::visitor::RequestContext;
 
 /// The operations that the console has a form for, each with its button's label.
 const LABELS: &[(&str, &str)] = &[
+    ("rerunProblem", "Rerun"),
+    ("signOffWorker", "Remove worker"),
     ("triggerSchedule", "Run now"),
     ("resumeSchedule", "Resume"),
     ("replayExecution", "Replay"),
@@ -64,6 +66,7 @@ fn button(visitor: &RequestContext, part: &NextStepPart) -> Option<(&'static str
             .iter()
             .map(|(name, value)| match name.as_str() {
                 "force" => ("/force", "true"),
+                "resume" => ("/resume", "true"),
                 "cancel-outdated" => ("outdated", "cancel"),
                 name => (name, value.as_str()),
             }),

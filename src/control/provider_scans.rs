@@ -139,6 +139,7 @@ pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Erro
             traceparent: None,
             requires: None,
             seen_queue: None,
+            cancels: Vec::new(),
         };
         api.submit_or_fail(call, &WriteContext::unkeyed(None), command.into())
             .await?;

@@ -251,21 +251,16 @@ pub(super) fn in_this_scheduler(
         }));
     }
     let found = diagnosis.schedule(&schedule, &status)?;
-    Ok(found
-        .filter(|it| !it.is_minor(now))
-        .map(|it| RunHealthProblem {
-            health: match it.cause {
-                ProblemCause::Failed | ProblemCause::Retrying | ProblemCause::PausedItself => {
-                    FAILING
-                }
-                ProblemCause::Paused => PAUSED,
-                _ => NOT_RUNNING,
-            },
-            problem: text::sentence("the schedule", &it.description, false),
-            fix: text::next_step(
-                &it.next_step,
-                &it.description.symptom,
-                spec.name.tenant().unwrap_or_default(),
-            ),
-        }))
+    let Some(it) = found.filter(|it| !it.is_minor(now)) else {
+        return Ok(None);
+    };
+    Ok(Some(RunHealthProblem {
+        health: match it.cause {
+            ProblemCause::Failed | ProblemCause::Retrying | ProblemCause::PausedItself => FAILING,
+            ProblemCause::Paused => PAUSED,
+            _ => NOT_RUNNING,
+        },
+        problem: text::sentence("the schedule", &it.description, false),
+        fix: diagnosis.advice(&schedule, &status, &it)?,
+    }))
 }

@@ -253,6 +253,8 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let mut open: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let mut waits: BTreeMap<&str, u64> = BTreeMap::new();
     let mut backlogs: BTreeMap<&str, u64> = BTreeMap::new();
+    let in_sequences = backlog::oldest_in_sequences(&api.replica, now)?;
+    let mut turns: BTreeMap<&str, u64> = BTreeMap::new();
     let (mut lookups_left, mut without_age) = (READY_QUEUES_MAX, 0);
     let busy = api.leader.busy_queues();
     let omitted = Value::Whole(width::to_u64(busy.omitted.len()));
@@ -293,6 +295,11 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
         }
         let wait = waits.entry(name).or_default();
         *wait = oldest.map_or(0, |at| now.since(at).0).max(*wait);
+        let turn = turns.entry(name).or_default();
+        *turn = in_sequences
+            .get(no)
+            .map_or(0, |at| now.since(*at).0)
+            .max(*turn);
     }
     all.push(NodeMetric::ReadyAgesOmitted.sample(&[], Value::Whole(without_age)));
     for ((queue, state), count) in open {
@@ -300,6 +307,9 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     }
     for (queue, count) in backlogs {
         all.push(NodeMetric::Backlog.sample(&[queue], Value::Whole(count)));
+    }
+    for (queue, ms) in turns {
+        all.push(NodeMetric::OldestInSequence.sample(&[queue], Value::seconds(ms)));
     }
     for (queue, ms) in waits {
         all.push(NodeMetric::OldestReady.sample(&[queue], Value::seconds(ms)));

@@ -3,6 +3,7 @@
 mod bulk;
 mod deadlines;
 mod endpoints;
+mod rerun;
 mod warnings;
 mod watcher;
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use self::search::MatchedObject;
 use crate::chain_backfill::ChainReader;
+use crate::problem_lookup::{ProblemLookup, RerunItem};
 use crate::row_weight;
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
@@ -103,7 +104,7 @@ fn times_of(
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn next_step(
     replica: &Replica,
-    rules: &RuleCache,
+    (rules, problems): (&RuleCache, Option<&dyn ProblemLookup>),
     now: Timestamp,
     row: &Operation,
     budget: &MemoryBudget,
@@ -115,12 +116,15 @@ pub fn next_step(
     if let Some(range) = row.spec.range {
         return making.backfill(range);
     }
-    let search = BulkTargetSearch::new(replica, &rules.compiler, row.tenant, &row.spec, Some(row));
     let size = PageLimits {
         bytes: STEP_BYTES,
         payloads: true,
         ..PageLimits::of(making.batch_size())
     };
+    if row.spec.selection.problem.is_some() {
+        return problems.map_or(Ok(None), |problems| making.rerun(problems, size));
+    }
+    let search = BulkTargetSearch::new(replica, &rules.compiler, row.tenant, &row.spec, Some(row));
     let page = search.page(&row.cursor, size, |_| true)?;
     let count = page.items.len();
     let mut items = Vec::with_capacity(count);
@@ -252,26 +256,40 @@ impl<'a> BulkStepBuilder<'a> {
         }
     }
 
+    fn resume(&self, row: &Schedule, status: &ScheduleStatus) -> Option<OperationItem> {
+        let rule = self.rule(row, status)?;
+        let now = self.now.shifted(-status.offset);
+        let decision = planner::plan_resume(status, &rule, now, CatchUp::None);
+        Some(OperationItem::Resume(ResumeSchedule {
+            tenant: self.tenant.clone(),
+            id: row.id.clone(),
+            expect: Expect::Revision(row.revision),
+            seen: planner::seen(row, status),
+            plan: decision.plan,
+            steps: decision.steps,
+        }))
+    }
+
+    /// Builds the step that repeats the next part of a problem's lost work.
+    fn rerun(
+        &self,
+        problems: &dyn ProblemLookup,
+        size: PageLimits,
+    ) -> Result<Option<StepOperation>, Fault> {
+        let page = problems.lost_work(self.replica, self.now, self.row, size)?;
+        let items = page.items.into_iter().filter_map(|item| match item {
+            RerunItem::Repeat(item) => Some(item),
+            RerunItem::Resume(found) => self.resume(&found.0, &found.1),
+        });
+        Ok(Some(self.step(items.collect(), page.next)))
+    }
+
     fn on_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> Option<OperationItem> {
+        if self.row.spec.action == OperationAction::ResumeSchedules {
+            return self.resume(row, status);
+        }
         let (tenant, id) = (self.tenant.clone(), row.id.clone());
         let expect = Expect::Revision(row.revision);
-        if self.row.spec.action == OperationAction::ResumeSchedules {
-            let rule = self.rule(row, status)?;
-            let decision = planner::plan_resume(
-                status,
-                &rule,
-                self.now.shifted(-status.offset),
-                CatchUp::None,
-            );
-            return Some(OperationItem::Resume(ResumeSchedule {
-                tenant,
-                id,
-                expect,
-                seen: planner::seen(row, status),
-                plan: decision.plan,
-                steps: decision.steps,
-            }));
-        }
         let due_at = status.next.map(|next| next.due_at.shifted(status.offset));
         if due_at.is_some_and(|at| at <= self.now && at.plus(DECIDED_WITHIN) > self.now) {
             return None;

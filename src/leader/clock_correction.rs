@@ -149,7 +149,7 @@ fn page(
     // Nothing is due at `Timestamp::MIN`, so this only recomputes times and leaves firing to the event loop.
     let plotted = firing::plan_tasks(
         &shared.replica,
-        &shared.rules,
+        (&shared.rules, None),
         Timestamp::MIN,
         tasks,
         shared.budget.is_limited(),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::command_queues::{API_WEIGHT, EncodedCommand, WEIGHT_MAX};
 use crate::fair_queue::FairQueue;
 use crate::inbox::Reply;
+use crate::problem_lookup::ProblemLookup;
 use crate::replanning::replan;
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
@@ -250,7 +251,7 @@ impl FiringQueue {
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn plan_tasks(
     replica: &Replica,
-    rules: &RuleCache,
+    lookups: (&RuleCache, Option<&dyn ProblemLookup>),
     now: Timestamp,
     mut tasks: Vec<FiringCheck>,
     is_limited: bool,
@@ -261,7 +262,9 @@ pub fn plan_tasks(
     while !rest.is_empty() {
         let rows = read_rows(replica, rest, at_once)?;
         let (some, later) = rest.split_at(rows.len());
-        planned.extend(plan_together(replica, rules, now, some, rows, is_limited)?);
+        planned.extend(plan_together(
+            replica, lookups, now, some, rows, is_limited,
+        )?);
         rest = later;
     }
     Ok(planned)
@@ -297,7 +300,7 @@ fn read_rows(
 
 fn plan_together(
     replica: &Replica,
-    rules: &RuleCache,
+    (rules, problems): (&RuleCache, Option<&dyn ProblemLookup>),
     now: Timestamp,
     tasks: &[FiringCheck],
     rows: Vec<ScheduleRows>,
@@ -313,6 +316,14 @@ fn plan_together(
             let schedule = definition.share()?;
             let status = status.share()?;
             command = context.command(rules, now, &task, &schedule, &status);
+            if let (Some(ScheduleCommand::Remove(remove)), Some(problems)) =
+                (&mut command, problems)
+                && status.evidence.is_some()
+                && punctual_base::feature::ACKNOWLEDGED_REMOVALS.is_in(context.level)
+            {
+                remove.is_acknowledged =
+                    problems.is_acknowledged(replica, now, &schedule, &status)?;
+            }
             if let Some(ScheduleCommand::Fire(fire)) = command.as_ref().filter(|_| is_limited) {
                 let runs = displaced(schedule.spec.overlap, &status, fire.steps.len());
                 cancelled = of_runs(replica.store().as_ref(), schedule.tenant, runs)?;
@@ -385,6 +396,7 @@ impl FiringContext {
                 tenant: schedule.tenant,
                 id: schedule.id.clone(),
                 incarnation: schedule.incarnation,
+                is_acknowledged: None,
             };
             let is_over = matches!(status.state, ScheduleState::Completed { .. });
             return is_over.then_some(ScheduleCommand::Remove(remove));

@@ -34,6 +34,7 @@ use crate::inbox::{Inbox, Message, Reply};
 use crate::leadership;
 use crate::metrics::{LeaderMetric, MetricsRecorder};
 use crate::pacing::PacingKey;
+use crate::problem_lookup::ProblemLookup;
 use crate::row_weight::HeavyLeases;
 use crate::rule_cache::RuleCache;
 use crate::workers::{WorkerKey, WorkerRegistry};
@@ -135,6 +136,7 @@ pub(super) struct SharedLeaderState {
     pub(super) replica: Arc<Replica>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) rules: Arc<RuleCache>,
+    pub(super) problems: std::sync::OnceLock<&'static dyn ProblemLookup>,
     pub(super) settings: LeaderSettings,
     pub(super) inbox: Inbox,
     pub(super) clock: Mutex<LogTimeClock>,
@@ -232,6 +234,7 @@ impl Leader {
             replica: parts.replica,
             runtime: parts.runtime,
             rules: Arc::new(RuleCache::within(rule_bytes)),
+            problems: std::sync::OnceLock::new(),
             budget,
             heavy_leases: HeavyLeases::all(),
             queued_bytes: AtomicUsize::new(0),
@@ -540,6 +543,11 @@ impl Leader {
             self.shared.replica.memory(),
         );
         self.shared.metrics.outcomes.lock().review(&memory, wall)
+    }
+
+    /// Lets the leader look up problems. Until this is called, reruns wait.
+    pub fn set_problem_lookup(&self, lookup: &'static dyn ProblemLookup) {
+        let _set_once = self.shared.problems.set(lookup);
     }
 }
 

@@ -43,6 +43,7 @@ pub mod metrics;
 pub mod outcome_metrics;
 mod pacing;
 pub mod peer_clocks;
+pub mod problem_lookup;
 pub mod ready_queue;
 pub mod recent_activity;
 pub mod replanning;

@@ -41,6 +41,7 @@ pub mod policy;
 pub mod problem;
 pub mod provider;
 pub mod queue;
+pub mod rerun;
 pub mod retention;
 pub mod rows;
 pub mod schedule;

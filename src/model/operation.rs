@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::outcome::Refusal;
 use crate::history::Actor;
 use crate::policy::{Overlap, PauseInfo, RetryPolicy, Timeouts};
+use crate::rerun::ProblemWork;
 pub use punctual_base::ids::OperationId;
 use punctual_base::ids::{Kind, QueueId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -55,6 +56,8 @@ pub struct Selection {
     pub jitter_below: Option<Millis>,
     /// Matches the schedules of this schedule group.
     pub schedule_group: Option<Kind>,
+    /// Matches the lost work of a problem, instead of dead letters.
+    pub problem: Option<Box<ProblemWork>>,
 }
 
 /// Length of the tenant's number in the cursor of an operation on all tenants.
@@ -183,6 +186,7 @@ impl OperationSpec {
                 "schedule_group",
                 filter.schedule_group.as_ref().map(ToString::to_string),
             ),
+            ("problem", filter.problem.as_ref().map(|it| it.id.clone())),
         ];
         let mut line = self.action.as_str().to_owned();
         for (name, value) in parts {
@@ -307,6 +311,10 @@ impl Operation {
     /// The cursor after an item of the current step, given that item's own cursor. A step covers only one tenant.
     #[must_use]
     pub fn cursor_after(&self, item: Vec<u8>) -> Vec<u8> {
+        // A rerun searches the same page again. The work that it has repeated is no longer lost, so it is not found twice.
+        if self.spec.selection.problem.is_some() {
+            return self.cursor.clone();
+        }
         match split_tenant_cursor(&self.cursor).filter(|_| self.spec.selection.all_tenants) {
             Some((tenant, _)) => tenant_cursor(tenant, &item),
             None => item,

@@ -315,6 +315,19 @@ impl ScheduleStatus {
             .retain(|day| (0..DayTally::DAYS).contains(&(today - day)));
     }
 
+    /// The number of the schedule's runs, finished or open.
+    #[must_use]
+    pub fn run_count(&self) -> u64 {
+        let finished = [
+            self.succeeded,
+            self.dead_lettered,
+            self.cancelled,
+            self.expired,
+        ];
+        let open = punctual_base::width::to_u64(self.open.len());
+        finished.into_iter().fold(open, u64::saturating_add)
+    }
+
     /// The end of the range in [`ScheduleStatus::ran`] that contains `nominal_at`.
     #[must_use]
     pub fn ran_until(&self, nominal_at: Timestamp) -> Option<Timestamp> {

@@ -7,6 +7,7 @@
 
 mod bulletins;
 mod followers;
+mod growth;
 mod message;
 mod news;
 mod rarity;
@@ -16,6 +17,7 @@ mod rules;
 mod tests;
 
 pub use followers::Followers;
+pub use growth::{Growth, Growths};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +77,8 @@ struct Review<'a> {
     settings: &'a Notify,
     problems: Problems<'a>,
     /// The ids of further problems of failed jobs. They need no message in this round, so they were only counted.
-    counted: &'a BTreeSet<String>,
+    counted: &'a BTreeMap<String, u64>,
+    growths: &'a Growths,
 }
 
 /// The result of a search for problems, as far as alerts depend on it.
@@ -100,6 +103,7 @@ impl AlertReview<'_> {
         &self,
         followers: &Followers,
         flapping: &mut Flapping,
+        growths: &mut Growths,
     ) -> Result<Decisions, Fault> {
         let (replica, now) = (self.finder.replica, self.finder.now);
         let (level, leader_since) = {
@@ -110,7 +114,8 @@ impl AlertReview<'_> {
             });
             (state.cluster.level(), state.cluster.took_office_at)
         };
-        let (by_tenant, none) = (self.by_tenant(), BTreeSet::new());
+        let (by_tenant, none) = (self.by_tenant(), BTreeMap::new());
+        *growths = self.sample_counts(followers, &by_tenant, growths);
         let mut all = Decisions {
             alerts: Vec::new(),
             heard: followers.unwanted.clone(),
@@ -131,6 +136,7 @@ impl AlertReview<'_> {
                         .counted
                         .get(&channel.tenant)
                         .map_or(&none, |it| &it.ids),
+                    growths,
                 }
                 .decide(flapping)?,
                 None => {
@@ -167,6 +173,45 @@ impl AlertReview<'_> {
             flapping.insert((closed.tenant, closed.problem.clone()), now);
         }
         Ok(all)
+    }
+
+    fn sample_counts(
+        &self,
+        followers: &Followers,
+        by_tenant: &BTreeMap<TenantNo, Problems<'_>>,
+        known: &Growths,
+    ) -> Growths {
+        let (now, mut all) = (self.finder.now, Growths::new());
+        for channel in followers.all() {
+            let Some(settings) = channel
+                .settings
+                .as_ref()
+                .filter(|it| it.wants(NoticeEvent::Recommended))
+            else {
+                continue;
+            };
+            let described = followed(by_tenant, channel.tenant, settings).into_iter();
+            let described = described.filter(|(_, it)| it.group.is_none());
+            let counted = self
+                .finder
+                .counted
+                .get(&channel.tenant)
+                .into_iter()
+                .flat_map(|it| &it.ids);
+            let counted = counted.map(|(id, count)| (id.as_str(), *count));
+            for (id, count) in described
+                .map(|(id, it)| (id, it.shown.count))
+                .chain(counted)
+            {
+                let key = (channel.tenant, id.to_owned());
+                // A new leader starts from the count that the channel was told.
+                let told = channel.alerts.get(id).map_or(count, |it| it.topic.count);
+                let mut growth = known.get(&key).copied().unwrap_or(Growth::new(told, now));
+                growth.sample(count, now);
+                all.entry(key).or_insert(growth);
+            }
+        }
+        all
     }
 
     /// Sorts the problems by who may hear of them.

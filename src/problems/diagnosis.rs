@@ -3,25 +3,28 @@
 //!
 //! Invariant: the result depends only on stored state, the time and the connected workers, so every new leader agrees.
 
+mod lost_runs;
 mod misses;
 mod open_runs;
 mod outdated_runs;
 mod parents;
 mod recommended;
+mod subjects;
 mod waits;
 
+pub use lost_runs::LeftOut;
+pub(crate) use lost_runs::Lost;
 pub use punctual_state::problems::hangs::{HUNG_IF_NEW, HUNG_MAX, HUNG_MIN};
 pub use waits::{LATE_IF_BUSY, Wait, waiting_since};
 
 use crate::ConnectedWorkers;
 use crate::symptom::{Description, Title};
-use crate::{NextStep, Subject, Symptom, stored_error};
+use crate::{NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
-use punctual_state::http_target::http_target;
 use punctual_state::problems::has_recommended_rules;
 use punctual_state::reader::StateReader;
 
@@ -86,6 +89,10 @@ pub struct Finding {
     pub is_consequence: bool,
     /// It concerns a run that is still open although a later one has succeeded.
     is_overtaken: bool,
+    /// The run that it has cost, if a rerun is about such runs.
+    pub(crate) lost: Option<Box<Lost>>,
+    /// It concerns an open run with an earlier definition, which a rerun replaces.
+    pub(crate) is_outdated: bool,
 }
 
 impl Finding {
@@ -115,6 +122,8 @@ impl Finding {
             is_waiting: false,
             is_consequence: false,
             is_overtaken: false,
+            lost: None,
+            is_outdated: false,
         }
     }
 
@@ -132,30 +141,6 @@ impl Finding {
             || Subject::Schedule(tenant, id.clone()),
             |it| it.subject(tenant),
         )
-    }
-
-    /// Names the target of a failing HTTP job. A target that accepts no connections is one cause for all its schedules,
-    /// except those of a group, each of which may call another host.
-    fn with_target(mut self, row: &Schedule) -> Self {
-        let job = &row.spec.template;
-        let is_failure = matches!(self.cause, ProblemCause::Failed | ProblemCause::Retrying);
-        let Some(target) = http_target(job, &job.payload)
-            .filter(|_| is_failure && !self.description.error.is_empty())
-        else {
-            return self;
-        };
-        if stored_error::is_connection_failure(&self.description.error) && row.spec.group.is_none()
-        {
-            self.description.symptom = Symptom::Unreachable;
-            self.description.host = None;
-            self.shared = Some(SharedCause::Schedules(Subject::Target(
-                row.tenant,
-                target.clone(),
-            )));
-            self.title = Some(Title::Name(target.clone()));
-        }
-        self.description.target = Some(target);
-        self
     }
 }
 
@@ -189,9 +174,11 @@ impl<'a> Diagnosis<'a> {
 
     /// Returns one finding for each cause that affects the schedule, the most important first.
     pub fn findings(&self, row: &Schedule, status: &ScheduleStatus) -> Result<Vec<Finding>, Fault> {
-        let missed = self.misses(row, status)?.into_iter();
-        let mut all = Vec::from_iter(missed.map(|it| it.with_target(row)));
-        if let Some(found) = Self::paused_itself(row, status, all.first()) {
+        let mut all = Vec::new();
+        for missed in self.misses(row, status)? {
+            all.push(self.with_target(row, status, missed)?);
+        }
+        if let Some(found) = self.paused_itself(row, status, all.first()) {
             return Ok(vec![found]);
         }
         if let Some(open) = self.open_runs(row, status)? {
@@ -206,7 +193,10 @@ impl<'a> Diagnosis<'a> {
                     && it.since.plus(LATE_IF_BUSY) <= open.since
             };
             all.retain(|it| is_second || it.cause != ProblemCause::Overlap || was_stuck(it));
-            all.insert(if is_second { all.len() } else { 0 }, open.with_target(row));
+            all.insert(
+                if is_second { all.len() } else { 0 },
+                self.with_target(row, status, open)?,
+            );
         }
         if all.is_empty() {
             all.extend(
@@ -238,7 +228,8 @@ impl<'a> Diagnosis<'a> {
         Ok(distinct)
     }
 
-    fn paused_itself(
+    pub(crate) fn paused_itself(
+        &self,
         row: &Schedule,
         status: &ScheduleStatus,
         missed: Option<&Finding>,
@@ -250,13 +241,17 @@ impl<'a> Diagnosis<'a> {
         let what = Symptom::PausedItself {
             failures: status.failures_in_row,
         };
-        let next_step = NextStep::FixJob.then(NextStep::ResumeAndRerun(row.id.clone()));
+        let next_step = NextStep::FixJob.then(match self.can_rerun(row.tenant) {
+            true => NextStep::Rerun { resumes: true },
+            false => NextStep::ResumeSchedule(row.id.clone()),
+        });
         let mut found = Finding::new(ProblemCause::PausedItself, pause.since, what, next_step);
         if let Some(missed) = missed.cloned() {
             found.description.error = missed.description.error;
             found.description.target = missed.description.target;
             found.description.failed_host = missed.description.failed_host;
             found.execution = missed.execution;
+            found.lost = missed.lost;
             found.shared = missed
                 .shared
                 .filter(|_| missed.cause == ProblemCause::Failed);

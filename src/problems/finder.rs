@@ -20,6 +20,8 @@ mod jobs;
 mod pauses;
 mod provider_steps;
 mod recent_failures;
+mod reruns;
+mod sequence_backlogs;
 mod sequences;
 
 pub use failed_jobs::{CountedJobs, Described, OnlyCounted};
@@ -99,6 +101,8 @@ pub struct Finder<'a> {
     obstructed: BTreeSet<(TenantNo, QueueNo)>,
     /// The late job that has waited longest in each queue, with the start of its wait.
     oldest_waiting: BTreeMap<(TenantNo, QueueNo), (Timestamp, ExecutionId)>,
+    /// The number of due members that wait for their turn in each queue's sequences.
+    in_sequences: BTreeMap<(TenantNo, QueueNo), u64>,
     /// The schedules that rely on the event `problem`, and have a late run that is no problem, with the cause of the wait.
     pub unreported_waits: BTreeMap<(TenantNo, ScheduleId), Wait>,
     /// The stored evidence that has turned out to be outdated.
@@ -140,6 +144,7 @@ impl<'a> Finder<'a> {
             excused: BTreeSet::new(),
             obstructed: BTreeSet::new(),
             oldest_waiting: BTreeMap::new(),
+            in_sequences: BTreeMap::new(),
             unreported_waits: BTreeMap::new(),
             outdated: Vec::new(),
             deadlines: Vec::new(),
@@ -174,6 +179,7 @@ impl<'a> Finder<'a> {
         }
         self.untracked_dead_letters()?;
         self.late_jobs()?;
+        self.sequence_backlogs()?;
         self.memory_shortages();
         self.unindexed_suspects()?;
         // Examining a schedule can add its children.
@@ -400,9 +406,11 @@ impl<'a> Finder<'a> {
     /// Returns the problems found, with their acknowledgements.
     pub fn finish(&mut self) -> Result<Vec<FoundProblem>, Fault> {
         let mut all: Vec<_> = std::mem::take(&mut self.found).into_values().collect();
+        reruns::follow(&self.replica.memory(), &mut all);
         for problem in &mut all {
-            problem.render_next_step();
             let reader = self.replica.read();
+            let tenant = self.tenant_name(problem.tenant).unwrap_or_default();
+            problem.render_next_step(text::AdviceTenant::of(&reader, tenant));
             let seen: Option<Acknowledgement> = reader.problem_row(
                 problem.tenant,
                 ProblemRow::Acknowledgement,

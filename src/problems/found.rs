@@ -1,7 +1,7 @@
 //! Defines a problem as the finder holds it, and joins the cases that have one cause.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::case::Case;
 use crate::finder::{GroupPart, NAMED_MAX, concern};
@@ -21,6 +21,32 @@ const ACKNOWLEDGED_FOR: Millis = Millis::days(1);
 pub(crate) enum Counted {
     Jobs,
     Schedules,
+}
+
+/// What the examined schedules and jobs of a problem say about a rerun.
+#[derive(Clone, Debug, Default)]
+pub struct LostWork {
+    /// Whether a rerun would repeat a run, replace an outdated one, or resume a schedule that paused itself.
+    pub(crate) has_runs: bool,
+    pub(crate) has_outdated: bool,
+    pub(crate) has_paused: bool,
+    /// The latest failure that was counted but not examined. A rerun that began later has repeated all that it can.
+    pub(crate) unread_at: Option<Timestamp>,
+    /// When the latest one-off job expired for lack of a worker, if a rerun can repeat it.
+    pub(crate) expired_at: Option<Timestamp>,
+    /// The queues of the schedules and jobs.
+    pub queues: BTreeSet<QueueNo>,
+}
+
+impl LostWork {
+    fn absorb(&mut self, mut other: Self) {
+        self.has_runs |= other.has_runs;
+        self.has_outdated |= other.has_outdated;
+        self.has_paused |= other.has_paused;
+        self.unread_at = self.unread_at.max(other.unread_at);
+        self.expired_at = self.expired_at.max(other.expired_at);
+        self.queues.append(&mut other.queues);
+    }
 }
 
 /// One tenant's part of a problem.
@@ -63,6 +89,7 @@ pub struct FoundProblem {
     /// The affected jobs. They are collected only for channels.
     pub(crate) cases: Vec<Case>,
     pub(crate) group: Option<GroupPart>,
+    pub lost: LostWork,
 }
 
 impl FoundProblem {
@@ -98,6 +125,7 @@ impl FoundProblem {
             queue: None,
             cases: Vec::new(),
             group: None,
+            lost: LostWork::default(),
         }
     }
 
@@ -131,14 +159,17 @@ impl FoundProblem {
             SystemSymptom::TooManyAlerts(counts),
         );
         problem.next_step = NextStep::ListProblems;
-        problem.render_next_step();
+        problem.render_next_step(text::AdviceTenant::default());
         problem
     }
 
-    pub(crate) fn render_next_step(&mut self) {
-        let tenant = self.shown.tenant.as_deref().unwrap_or_default();
-        self.shown.next_step_parts =
-            text::next_step_parts(&self.next_step, &self.description.symptom, tenant);
+    pub(crate) fn render_next_step(&mut self, tenant: text::AdviceTenant<'_>) {
+        self.shown.next_step_parts = text::next_step_parts(
+            &self.next_step,
+            &self.description.symptom,
+            tenant,
+            &self.shown.id,
+        );
         self.shown.next_step = text::joined(&self.shown.next_step_parts);
     }
 
@@ -174,6 +205,11 @@ impl FoundProblem {
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
         }
+        // The oldest run may be left out of a rerun, while others still need one.
+        if self.next_step.leaves_run() && other.lost.has_runs && !other.next_step.leaves_run() {
+            self.next_step = other.next_step;
+        }
+        self.lost.absorb(other.lost);
         let is_equal = self.is_consequence == other.is_consequence;
         if is_equal {
             self.host.take_if(|it| Some(&*it) != other.host.as_ref());

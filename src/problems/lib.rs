@@ -1,7 +1,8 @@
 //! Turns the stored state and the leader's [`facts`] into the list of problems that need attention.
 //!
 //! [`Finder`] looks for suspects, and [`Diagnosis`] examines each schedule or job. A problem has a [`Subject`], which
-//! determines its id, a cause with its [`Symptom`], and a [`NextStep`]. [`alerts`] decides what channels are told.
+//! determines its id, a cause with its [`Symptom`], and a [`NextStep`]. [`alerts`] decides what channels are told,
+//! and [`rerun`] finds a problem's lost work.
 //!
 //! Invariants:
 //! 1. The result depends only on the arguments. This crate reads no clock, sends no request and writes nothing.
@@ -18,6 +19,7 @@ mod log_excerpt;
 mod next_step;
 pub mod observations;
 mod other_program;
+pub mod rerun;
 pub mod stored_error;
 mod subject;
 mod symptom;
@@ -29,7 +31,7 @@ mod tests;
 
 pub use diagnosis::Diagnosis;
 pub use finder::{CountedJobs, Described, EXAMINED_MAX, Finder, NO_TENANT, OnlyCounted};
-pub use found::{FoundProblem, merged};
+pub use found::{FoundProblem, LostWork, merged};
 pub use next_step::NextStep;
 pub use other_program::other_program;
 pub use subject::{Scope, Subject};

@@ -2,9 +2,10 @@
 
 use crate::Scope;
 use crate::deadlines::Expiring;
+use crate::diagnosis::LeftOut;
 use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, ParentFault};
-use punctual_base::ids::{ExecutionId, Kind, ScheduleId};
+use punctual_base::ids::{ExecutionId, OperationId, ScheduleId, WorkerId};
 use punctual_budget::Part;
 use punctual_wire::Concern;
 
@@ -12,33 +13,39 @@ use punctual_wire::Concern;
 pub enum NextStep {
     /// The first step, and then the second.
     Then(Box<[Self; 2]>),
-    /// Run the schedule's present definition. A replay would repeat the old job, so it is only the second choice.
+    /// Repeat the problem's lost work. With `resumes`, also resume its schedules that paused themselves.
     Rerun {
-        schedule: ScheduleId,
-        cancels_outdated: bool,
-        or_replay: Option<ExecutionId>,
-    },
-    /// Repeat a run on the hosts that did not succeed.
-    ReplayHosts(ExecutionId),
-    /// Replay the latest failed run of each schedule in a group. If `resumes`, some schedules have paused themselves.
-    ReplayGroup {
-        group: Kind,
-        error_group: Option<u64>,
         resumes: bool,
-        /// A token that is limited to some queues must name one.
-        queue: Option<String>,
     },
+    /// Repeat failed one-off jobs, or look at them with the object's usual command and discard them.
+    RerunOrDiscard(Option<Concern>),
+    /// The step ends the problem, so one-off jobs that have expired must be repeated before it.
+    RerunExpired(Box<Self>),
+    /// A rerun of the problem is under way.
+    WaitForRerun(OperationId),
+    /// A rerun would leave the schedule's lost run out.
+    LeaveRun(LeftOut),
+    /// Below feature level 8, repeat a run that has the present definition.
+    ReplayRun {
+        run: ExecutionId,
+        force: bool,
+    },
+    /// Below feature level 8, no command repeats exactly the lost work.
+    RepeatByHand,
     WaitForRetries,
+    /// No schedule of the group has a run that a rerun would repeat.
+    WaitForGroup,
     /// The step for one of many schedules.
     ForExample(Box<Self>),
     IfStillNeeded(Box<Self>),
     WaitOr(Box<Self>),
     FixJob,
-    FixRetrying(ScheduleId),
+    FixRetrying,
     /// End the backoff of a run, because a later one has succeeded.
     RetryOvertaken(ExecutionId),
-    ResumeAndRerun(ScheduleId),
-    ReplaceOutdated(ScheduleId),
+    ResumeSchedule(ScheduleId),
+    /// The run has an earlier definition. The step replaces it.
+    ReplaceOutdated(Box<Self>),
     WaitForRun(ScheduleId, ExecutionId),
     WaitForChain(ScheduleId),
     /// Start the host and take the step, or retire the host.
@@ -64,8 +71,10 @@ pub enum NextStep {
     Unblock(Awaited, Option<ExecutionId>),
     /// Free memory for running jobs, and take the step if that does not help.
     RunFewerJobs(Box<Self>),
-    CheckLostWorker(ExecutionId),
+    CheckLostWorker(WorkerId),
     CancelIfStuck(ExecutionId),
+    /// A cancelled job without a schedule is no problem, so no later advice recalls it.
+    SubmitAgain,
     ShowRun(ExecutionId),
     ExplainRun(ExecutionId),
     ExplainSchedule(ScheduleId),
@@ -76,11 +85,6 @@ pub enum NextStep {
     },
     /// Replay the dead letter that holds a sequence.
     ReplayHolder(ExecutionId),
-    /// Replay a queue's dead letters with one error, because they hold sequences.
-    ReplayHolders {
-        queue: String,
-        error_group: u64,
-    },
     /// End the holds of dead letters that retention has removed.
     DiscardHolders(Vec<ExecutionId>),
     Resubmit,
@@ -103,11 +107,16 @@ impl NextStep {
         Self::Then(Box::new([self, second]))
     }
 
-    pub(crate) fn trigger(schedule: &ScheduleId) -> Self {
-        Self::Rerun {
-            schedule: schedule.clone(),
-            cancels_outdated: false,
-            or_replay: None,
+    /// Whether the step only says that the schedule's lost run needs no rerun, or cannot have one.
+    pub(crate) fn leaves_run(&self) -> bool {
+        match self {
+            Self::Then(steps) => steps[1].leaves_run(),
+            Self::StartHost(_, step) | Self::IfStillNeeded(step) => step.leaves_run(),
+            Self::LeaveRun(_) | Self::WaitForRun(..) | Self::WaitForChain(_) => true,
+            _ => false,
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

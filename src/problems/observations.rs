@@ -28,6 +28,7 @@ pub struct Observations {
     pub backlogs: BTreeMap<(TenantNo, QueueNo), BacklogTrend>,
     /// When each alert was closed, or was last seen open after it came back. Entries expire after `at_most_every`.
     pub flapping: BTreeMap<(TenantNo, String), Timestamp>,
+    pub growths: crate::alerts::Growths,
     /// The schedules for which the log has said that the event `problem` leaves out their waiting run.
     pub logged_waits: BTreeSet<(TenantNo, ScheduleId)>,
     /// Where the search for outcomes from before the problem index continues.

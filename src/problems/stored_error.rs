@@ -1,5 +1,7 @@
 //! Reads the line in which every release stores a job's error: `TYPE: MESSAGE`, or the outcome of the attempt.
 
+pub(crate) use punctual_state::problems::error_lines::{pattern, statuses};
+
 /// Whether an HTTP job could not connect to its target.
 pub(crate) fn is_connection_failure(line: &str) -> bool {
     line.starts_with("Connection:")
@@ -53,30 +55,4 @@ pub fn essence(line: &str) -> &str {
         }
         _ => message,
     }
-}
-
-/// The exit statuses, HTTP statuses and error codes in an error. Unlike other numbers, they tell causes apart.
-pub(crate) fn statuses(line: &str) -> String {
-    const INTRODUCTIONS: [&str; 4] = ["status", "http", "code", "errno"];
-    const LONGEST: usize = 3;
-    // The address in a URL is no status.
-    let words = line.split_whitespace().filter(|it| !it.contains("://"));
-    let words = words.flat_map(|word| word.split(|it: char| !it.is_alphanumeric()));
-    let mut is_introduced = false;
-    let statuses = words.filter(|it| !it.is_empty()).filter(|word| {
-        let introduces = INTRODUCTIONS.iter().any(|it| it.eq_ignore_ascii_case(word));
-        std::mem::replace(&mut is_introduced, introduces)
-            && word.len() <= LONGEST
-            && word.bytes().all(|it| it.is_ascii_digit())
-    });
-    Vec::from_iter(statuses).join(" ")
-}
-
-/// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. The [`statuses`]
-/// stay.
-pub(crate) fn pattern(line: &str) -> String {
-    let statuses = statuses(line);
-    let words = line.split_whitespace();
-    let words = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
-    Vec::from_iter(words.chain(statuses.split_whitespace())).join(" ")
 }

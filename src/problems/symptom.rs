@@ -258,6 +258,8 @@ pub enum SettingsOwner {
 pub enum Awaited {
     Worker(Workers, Lack),
     Slot(Workers),
+    /// The earlier members of the sequence with this key.
+    Turn(String),
     Limit(Scope),
     ZeroLimit(Scope),
     Resume(Scope),

@@ -234,7 +234,7 @@ fn schedule() -> Schedule {
 }
 
 #[test]
-fn each_missed_run_has_its_cause_and_next_step() {
+fn below_level_8_no_command_is_advised_for_a_run_that_a_replay_cannot_repeat() {
     let store = empty_store();
     let parent = ScheduleId::new("p").unwrap();
     for (miss, cause, advice) in [
@@ -268,8 +268,13 @@ fn each_missed_run_has_its_cause_and_next_step() {
             .unwrap();
         assert_eq!(found.cause.as_str(), cause);
         assert_eq!(
-            text::next_step(&found.next_step, &found.description.symptom, "shop"),
-            format!("{advice} run `punctual schedule trigger s --tenant shop`")
+            text::next_step(
+                &found.next_step,
+                &found.description.symptom,
+                text::AdviceTenant::default(),
+                "7f"
+            ),
+            format!("{advice} repeat the work by hand, or finish the upgrade to feature level 8, which has a command for it")
         );
     }
 }
@@ -288,9 +293,14 @@ fn a_run_that_was_left_to_kubernetes_is_not_triggered_again() {
         .schedule(&schedule(), &status)
         .unwrap()
         .unwrap();
-    let advice = text::next_step(&found.next_step, &found.description.symptom, "shop");
+    let advice = text::next_step(
+        &found.next_step,
+        &found.description.symptom,
+        text::AdviceTenant::default(),
+        "7f",
+    );
     assert!(
-        advice.starts_with("suspend the CronJob") && !advice.contains("schedule trigger"),
+        advice.starts_with("suspend the CronJob") && !advice.contains("punctual "),
         "{advice}"
     );
 }

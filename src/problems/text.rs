@@ -8,7 +8,10 @@ mod groups;
 mod jobs;
 mod system;
 
-pub use advice::{continue_sequence, label_advice, next_step, outdated_runs_warning, remedy};
+pub use advice::{
+    AdviceTenant, continue_sequence, label_advice, left_out, next_step, outdated_runs_warning,
+    remedy,
+};
 pub(crate) use advice::{joined, next_step_parts};
 pub(crate) use bulletins::{bulletin_line, digest_title, managed_member, news_title};
 pub use deadlines::{deadline_detail, deadline_out, holidays_warning};
@@ -135,8 +138,7 @@ pub fn alert_name(problem: &FoundProblem) -> String {
 }
 
 /// Describes a schedule's finding for the event `problem`.
-pub(crate) fn event_detail(found: &Finding, tenant: &str) -> String {
-    let advice = next_step(&found.next_step, &found.description.symptom, tenant);
+pub(crate) fn event_detail(found: &Finding, advice: &str) -> String {
     format!(
         "{}. Next: {advice}",
         sentence("it", &found.description, true)

@@ -61,6 +61,7 @@ pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Op
     let mut links = original.links.clone();
     if let Some(links) = &mut links {
         links.held_until = None;
+        links.kept_hosts.clear();
     }
     // Give the replay an empty `links` value as a marker. A worker's claim looks up the original's dependencies only if
     // the marker is present, so other replays cost no extra reads.

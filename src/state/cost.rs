@@ -164,7 +164,9 @@ impl<'a> Cost<'a> {
             Schedule::Resume(it) => self
                 .items(1 + it.steps.len())
                 .loads(rows::schedule(&it.tenant, &it.id)),
-            Schedule::Trigger(it) => self.copies(|replica| rows::of_trigger(replica, it)),
+            Schedule::Trigger(it) => self
+                .items(1 + it.cancels.len().min(OPEN_WEIGHT))
+                .copies(|replica| rows::of_trigger(replica, it)),
             Schedule::Fire(it) => self.items(1 + it.steps.len()),
             Schedule::Replan(it) => self.items(1 + it.items.len()),
             Schedule::PutCalendar(it) => self.grows(|state| growth::calendar(state, it)),

@@ -11,6 +11,7 @@
 
 mod due;
 pub(crate) mod replay;
+mod rerun;
 pub(crate) mod reschedule;
 pub(crate) mod submit;
 

@@ -14,7 +14,7 @@ pub mod overlap;
 pub(super) mod skips;
 pub(super) mod steps;
 
-use crate::apply::{Apply, ApplyResult};
+use crate::apply::{Apply, ApplyError, ApplyResult};
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
 use crate::memory::MemoryState;
@@ -23,11 +23,13 @@ use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::ids::TenantNo;
 use punctual_model::batch::Links;
+use punctual_model::command::Expect;
+use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, TriggerSchedule};
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::policy::OverlapPolicy;
-use punctual_model::schedule::{Schedule, ScheduleState};
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
 /// Runs or skips each of a schedule's due occurrences, as the leader planned.
@@ -90,9 +92,10 @@ impl Apply for TriggerSchedule {
             policy: self.overlap.unwrap_or(schedule.spec.overlap.policy),
             ..schedule.spec.overlap
         };
-        let buffered = match overlap::must_buffer(policy, &status) {
-            Ok(buffered) => buffered,
-            Err(blocker) => return Err(Refusal::Overlap { blocker }.into()),
+        let buffered = match self.cancels.is_empty() {
+            true => overlap::must_buffer(policy, &status)
+                .map_err(|blocker| Refusal::Overlap { blocker })?,
+            false => cancel_for_trigger(context, self, (&schedule, &mut status), policy)?,
         };
         let mut template = schedule.spec.template.clone();
         if let Some(payload) = &self.payload {
@@ -123,9 +126,12 @@ impl Apply for TriggerSchedule {
             awaited: None,
             sequence: None,
         };
-        let execution =
-            executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;
-        status.open.push(execution.clone());
+        let links = Links::of_schedule(&schedule.spec);
+        let execution = match self.cancels.is_empty() {
+            true => executions::create_linked(context, new, links)??,
+            false => executions::insert(context, new, links, None)?,
+        };
+        schedules::add_open_execution(context, &schedule, &mut status, execution.clone());
         if buffered {
             overlap::buffer_newest(context, &schedule, &mut status, policy)?;
         }
@@ -138,6 +144,44 @@ impl Apply for TriggerSchedule {
             execution,
         })
     }
+}
+
+/// Cancels the runs that `trigger` replaces, unless the trigger would be rejected even without them. Returns whether the
+/// new run must wait, also for a cancelled run whose worker has not stopped yet.
+fn cancel_for_trigger(
+    context: &mut Context<'_>,
+    trigger: &TriggerSchedule,
+    (schedule, status): (&Schedule, &mut ScheduleStatus),
+    policy: OverlapPolicy,
+) -> Result<bool, ApplyError> {
+    let tenant = schedule.tenant;
+    let mut rest = status.clone();
+    let cancelled = Vec::from_iter(rest.open.extract_if(.., |id| trigger.cancels.contains(id)));
+    rest.buffered.retain(|id| !cancelled.contains(id));
+    // If only waiting runs remain, the oldest starts.
+    if !rest.open.is_empty() && rest.open.len() == rest.buffered.len() {
+        rest.buffered.remove(0);
+    }
+    overlap::must_buffer(policy, &rest).map_err(|blocker| Refusal::Overlap { blocker })?;
+    let leaving = cancelled.last().map(|id| overlap::row(context, tenant, id));
+    executions::check_quota(
+        context,
+        tenant,
+        Some(schedule.queue),
+        leaving.transpose()?.as_ref(),
+    )?;
+    // The newest go first, or they would start in place of the stopped ones.
+    for id in cancelled.into_iter().rev() {
+        let cancel = CancelExecution {
+            tenant: trigger.tenant.clone(),
+            id,
+            mode: CancelMode::Request,
+            expect: Expect::Any,
+        };
+        let _never_refused = cancel.try_apply(context)?;
+    }
+    *status = schedules::load_status(context, schedule)?;
+    Ok(overlap::must_buffer(policy, status) != Ok(false))
 }
 
 #[cfg(test)]

@@ -466,6 +466,13 @@ impl MemoryState {
         settings.as_deref()
     }
 
+    /// The tenants that have a waiting execution, such as a member of a sequence.
+    #[must_use]
+    pub fn waiting_tenants(&self) -> BTreeSet<TenantNo> {
+        let waiting = self.counts.iter().filter(|(_, it)| it.waiting > 0);
+        waiting.map(|((_, tenant), _)| *tenant).collect()
+    }
+
     /// Number of live leases in a queue, across all tenants.
     #[must_use]
     pub fn queue_leased(&self, queue: QueueNo) -> u64 {

@@ -245,6 +245,7 @@ fn body(item: &OperationItem) -> &dyn Apply {
         OperationItem::Backfill(body) => body,
         OperationItem::BackfillChain(body) => body,
         OperationItem::Update(body) => body,
+        OperationItem::Rerun(body) => body,
     }
 }
 

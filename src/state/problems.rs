@@ -7,6 +7,7 @@
 
 mod blockers;
 mod commands;
+pub mod error_lines;
 pub mod failed_jobs;
 pub mod given_back;
 pub mod groups;
@@ -17,12 +18,11 @@ mod schedule_index;
 mod skips;
 
 pub use blockers::{Stoppage, stoppage};
+pub use error_lines::error_line;
 pub(crate) use other_commands::has_other_command;
 pub use punctual_store::keys::{ProblemRow, split_held_sequence};
 pub(crate) use schedule_index::{index_pause, note_edit, reindex_as, remove_schedule, update};
 pub(crate) use skips::{note_parent_skip, note_skip};
-
-use serde::Deserialize;
 
 use self::schedule_index::keep_evidence;
 use crate::context::Context;
@@ -35,11 +35,8 @@ use punctual_base::feature::{
 };
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::rule::When;
-use punctual_base::terminal;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::execution::{
-    AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution, FinalReason,
-};
+use punctual_model::execution::{Cause, Execution, ExecutionState, FinalExecution, FinalReason};
 use punctual_model::notification::NoticeEvent;
 use punctual_model::problem::{Miss, MissCause, REPEATED, ScheduleEvidence};
 use punctual_model::schedule::{RecentOutcome, Schedule, ScheduleState, ScheduleStatus};
@@ -53,7 +50,6 @@ const FIRST_OVERLAPS_TOLERATED: Millis = Millis::hours(1);
 const HOLIDAYS_TOLERATED: Millis = Millis::days(21);
 /// Calendars that leave no time for this long have run out.
 const NEVER: Millis = Millis::days(3_650);
-const ERROR_BYTES: usize = 200;
 
 /// Whether the tenant's subscription to problems has the option `recommended`.
 #[must_use]
@@ -66,34 +62,6 @@ pub fn has_recommended_rules(state: &MemoryState, tenant: TenantNo) -> bool {
 #[must_use]
 pub fn twice_usual(status: &ScheduleStatus) -> Millis {
     Millis(status.usual_minutes.saturating_mul(2 * 60_000))
-}
-
-/// Describes an execution's latest error in one line. A run on every host has no attempts, and reports in `result`.
-#[must_use]
-pub fn error_line(execution: &Execution, result: &[u8]) -> String {
-    #[derive(Default, Deserialize)]
-    struct Reported {
-        #[serde(rename = "type")]
-        kind: Option<String>,
-        message: Option<String>,
-    }
-    let json = match execution.attempts.last() {
-        Some(last) if last.outcome == AttemptOutcome::Failed => &last.error,
-        Some(last) => return last.outcome.as_str().to_owned(),
-        None => result,
-    };
-    let reported: Reported = serde_json::from_slice(json).unwrap_or_default();
-    let first_line = |text: String| {
-        let mut lines = text.lines().map(|line| terminal::plain(line.as_bytes()));
-        lines.find(|line| !line.trim().is_empty())
-    };
-    let parts = reported.kind.into_iter().chain(reported.message);
-    let mut line = Vec::from_iter(parts.filter_map(first_line)).join(": ");
-    if line.len() > ERROR_BYTES {
-        line.truncate(line.floor_char_boundary(ERROR_BYTES));
-        line.push('…');
-    }
-    line
 }
 
 /// A miss of one scheduled time, with no execution.

@@ -312,6 +312,7 @@ fn firing(measured: &mut WriteCounts) {
         tenant: TENANT,
         id: ScheduleId::new("once").expect("a name"),
         incarnation: once.incarnation,
+        is_acknowledged: None,
     })));
     measured.note("completed schedule removed", &world);
 }

@@ -80,6 +80,7 @@ mod problem;
 mod problems;
 mod provider;
 mod queue;
+mod rerun;
 mod scalar;
 mod schedule;
 mod schedule_key;

@@ -268,6 +268,9 @@ object! {
         /// The schedule group to which the operation is limited.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
+        /// The id of the problem whose lost work the operation repeats. It then matches nothing else.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub problem: Option<String>,
         /// The schedule group that `update_schedules` sets.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub new_schedule_group: Option<String>,

@@ -14,7 +14,7 @@ use punctual_base::vocabulary::ProblemCause;
 #[serde(default)]
 #[non_exhaustive]
 pub struct OpenProblem {
-    /// Identifies the problem in a request to acknowledge it.
+    /// Identifies the problem in a request to acknowledge it, or to repeat its lost work.
     pub id: String,
     /// The kind of thing that `name` names.
     pub object: ConcernObject,

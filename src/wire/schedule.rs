@@ -395,6 +395,10 @@ pub struct TriggerSchedule {
     /// token must be allowed to read payloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<Json>,
+    /// Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
+    /// policy allows both, the new run waits until they have stopped. Needs feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cancel_outdated: Option<bool>,
 }
 
 /// Deserialises any value, including `null`, as `Some`, so that only an omitted field is `None`.

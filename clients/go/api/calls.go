@@ -2532,6 +2532,31 @@ const LostReasonFailed LostReason = "failed"
 const LostReasonSucceeded LostReason = "succeeded"
 const LostReasonUnknown LostReason = "unknown"
 
+// LostRun: A run or one-off job that belongs to a problem.
+type LostRun struct {
+	// The reason in words.
+	Detail *string `json:"detail"`
+
+	// Its execution; `null` for a skipped time.
+	ExecutionID *string `json:"execution_id"`
+
+	// Its scheduled time; `null` for a one-off job or a triggered run.
+	NominalAt *time.Time `json:"nominal_at"`
+
+	// Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
+	// `done_elsewhere`. More may be added.
+	Reason *string `json:"reason"`
+
+	// Whether the run is still open with an earlier definition, so that repeating it cancels it.
+	Replaces bool `json:"replaces"`
+
+	// Its schedule; `null` for a one-off job.
+	Schedule *string `json:"schedule"`
+
+	// Its tenant.
+	Tenant string `json:"tenant"`
+}
+
 // Manifest: The desired state of one object, such as a schedule or a queue.
 type Manifest struct {
 	// Free text by which policies can select the resource, such as `prod`.
@@ -2932,7 +2957,7 @@ type OpenProblem struct {
 	// The execution that shows the problem, if there is one.
 	ExecutionID *string `json:"execution_id"`
 
-	// Identifies the problem in a request to acknowledge it.
+	// Identifies the problem in a request to acknowledge it, or to repeat its lost work.
 	ID string `json:"id"`
 
 	// The name of the schedule, queue or other object; empty for the cluster or a whole tenant.
@@ -3050,6 +3075,9 @@ type Operation struct {
 
 	// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
 	Paused *Paused `json:"paused"`
+
+	// The id of the problem whose lost work the operation repeats. It then matches nothing else.
+	Problem *string `json:"problem"`
 
 	// Time over which the operation ramps up to `rate`; `null`: no ramp.
 	Ramp *Span `json:"ramp"`
@@ -4289,6 +4317,43 @@ type ReportStatus string
 
 const ReportStatusOk ReportStatus = "ok"
 const ReportStatusLeaseLost ReportStatus = "lease_lost"
+
+// RerunProblem: A request to repeat the lost work of a problem.
+type RerunProblem struct {
+	// Maximum number of runs to start each second, as in a bulk operation.
+	Rate *int64 `json:"rate,omitempty"`
+
+	// A reason for the audit log, at most 1 KiB.
+	Reason *string `json:"reason,omitempty"`
+
+	// Also resume the problem's schedules that paused themselves.
+	Resume *bool `json:"resume,omitempty"`
+}
+
+// RerunResult: The lost work of a problem.
+type RerunResult struct {
+	// Whether counting stopped early. The operations still repeat all lost work.
+	AtLeast bool `json:"at_least"`
+
+	// The number of runs and jobs to repeat.
+	Count int64 `json:"count"`
+
+	// The first 1,000 of those, each with its reason.
+	LeftOut []LostRun `json:"left_out"`
+
+	// The number of runs and jobs that are not repeated.
+	LeftOutCount int64 `json:"left_out_count"`
+
+	// The ids of the bulk operations that do the work, usually one for each tenant. Empty in a dry run, and if there is
+	// nothing to do.
+	Operations []string `json:"operations"`
+
+	// The number of schedules to resume.
+	Resumed int64 `json:"resumed"`
+
+	// The first 1,000 of those runs and jobs.
+	Runs []LostRun `json:"runs"`
+}
 
 // Reschedule: Request body of `:reschedule`: exactly one of `due_at` and `delay`.
 type Reschedule struct {
@@ -5733,6 +5798,10 @@ type TriggerResult struct {
 
 // TriggerSchedule: Request body of `:trigger`; optional.
 type TriggerSchedule struct {
+	// Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
+	// policy allows both, the new run waits until they have stopped. Needs feature level 8.
+	CancelOutdated *bool `json:"cancel_outdated,omitempty"`
+
 	// Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
 	// token must be allowed to read payloads.
 	Command json.RawMessage `json:"command,omitempty"`
@@ -6783,6 +6852,21 @@ type AcknowledgeProblemOptions struct {
 // another run fails, the cause changes, or runs are still missed a day later.
 func (c Calls) AcknowledgeProblem(ctx context.Context, problemID string, options *AcknowledgeProblemOptions) error {
 	return send(ctx, c, "POST", at("/v1/problems/%s:acknowledge", problemID), nil, options, nil)
+}
+
+// RerunProblemOptions has the optional parameters of [Calls.RerunProblem].
+type RerunProblemOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// RerunProblem sends POST /v1/problems/{problem}:rerun. Repeats a problem's lost work: the latest lost run of each
+// schedule and host, and each lost one-off job. Repeating the request is safe.
+func (c Calls) RerunProblem(ctx context.Context, problemID string, body *RerunProblem, options *RerunProblemOptions) (*RerunResult, error) {
+	return fetch[RerunResult](ctx, c, "POST", at("/v1/problems/%s:rerun", problemID), body, options)
 }
 
 // AcknowledgeProblemsOptions has the optional parameters of [Calls.AcknowledgeProblems].

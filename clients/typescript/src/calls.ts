@@ -2036,6 +2036,27 @@ export type LostReason =
   | "succeeded"
   | "unknown";
 
+/** A run or one-off job that belongs to a problem. */
+export interface LostRun {
+  /** The reason in words. */
+  detail: string | null;
+  /** Its execution; `null` for a skipped time. */
+  execution_id: string | null;
+  /** Its scheduled time; `null` for a one-off job or a triggered run. */
+  nominal_at: Instant | null;
+  /**
+   * Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
+   * `done_elsewhere`. More may be added.
+   */
+  reason: string | null;
+  /** Whether the run is still open with an earlier definition, so that repeating it cancels it. */
+  replaces: boolean;
+  /** Its schedule; `null` for a one-off job. */
+  schedule: string | null;
+  /** Its tenant. */
+  tenant: string;
+}
+
 /** The desired state of one object, such as a schedule or a queue. */
 export interface Manifest {
   /** Free text by which policies can select the resource, such as `prod`. */
@@ -2352,7 +2373,7 @@ export interface OpenProblem {
   detail: string;
   /** The execution that shows the problem, if there is one. */
   execution_id: string | null;
-  /** Identifies the problem in a request to acknowledge it. */
+  /** Identifies the problem in a request to acknowledge it, or to repeat its lost work. */
   id: string;
   /** The name of the schedule, queue or other object; empty for the cluster or a whole tenant. */
   name: string;
@@ -2437,6 +2458,8 @@ export interface Operation {
   operation: string | null;
   /** Who paused the operation, when and why. If it paused itself, `by` is `operation`. */
   paused: Paused | null;
+  /** The id of the problem whose lost work the operation repeats. It then matches nothing else. */
+  problem: string | null;
   /** Time over which the operation ramps up to `rate`; `null`: no ramp. */
   ramp: Span | null;
   /** Maximum number of items processed per second. */
@@ -3414,6 +3437,37 @@ export interface ReportResults {
 
 /** Whether a renewal or report was accepted. */
 export type ReportStatus = "ok" | "lease_lost";
+
+/** A request to repeat the lost work of a problem. */
+export interface RerunProblem {
+  /** Maximum number of runs to start each second, as in a bulk operation. */
+  rate?: number | null;
+  /** A reason for the audit log, at most 1 KiB. */
+  reason?: string | null;
+  /** Also resume the problem's schedules that paused themselves. */
+  resume?: boolean | null;
+}
+
+/** The lost work of a problem. */
+export interface RerunResult {
+  /** Whether counting stopped early. The operations still repeat all lost work. */
+  at_least: boolean;
+  /** The number of runs and jobs to repeat. */
+  count: number;
+  /** The first 1,000 of those, each with its reason. */
+  left_out: LostRun[];
+  /** The number of runs and jobs that are not repeated. */
+  left_out_count: number;
+  /**
+   * The ids of the bulk operations that do the work, usually one for each tenant. Empty in a dry run, and if there is
+   * nothing to do.
+   */
+  operations: string[];
+  /** The number of schedules to resume. */
+  resumed: number;
+  /** The first 1,000 of those runs and jobs. */
+  runs: LostRun[];
+}
 
 /** Request body of `:reschedule`: exactly one of `due_at` and `delay`. */
 export interface Reschedule {
@@ -4565,6 +4619,11 @@ export interface TriggerResult {
 /** Request body of `:trigger`; optional. */
 export interface TriggerSchedule {
   /**
+   * Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
+   * policy allows both, the new run waits until they have stopped. Needs feature level 8.
+   */
+  cancel_outdated?: boolean | null;
+  /**
    * Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
    * token must be allowed to read payloads.
    */
@@ -5401,6 +5460,27 @@ export abstract class Calls {
       "POST",
       `/v1/problems/${part(problem)}:acknowledge`,
       { query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /**
+   * Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job. Repeating
+   * the request is safe.
+   */
+  rerunProblem(
+    problem: string,
+    body?: RerunProblem,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<RerunResult> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/problems/${part(problem)}:rerun`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
 

@@ -81,6 +81,7 @@ export const REPEATS = [
   ["POST", "/v1/policies:test", false, "other"],
   ["GET", "/v1/problems", false, "hedged"],
   ["POST", "/v1/problems/*:acknowledge", true, "other"],
+  ["POST", "/v1/problems/*:rerun", true, "other"],
   ["POST", "/v1/problems:acknowledge", true, "other"],
   ["GET", "/v1/providers", false, "hedged"],
   ["GET", "/v1/providers/*/unmanaged", false, "hedged"],

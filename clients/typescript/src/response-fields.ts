@@ -61,6 +61,7 @@ export const RESPONSE_FIELDS = {
   "GET /v1/policies": "items next_cursor",
   "POST /v1/policies:test": "plans",
   "GET /v1/problems": "items more",
+  "POST /v1/problems/*:rerun": "at_least count left_out",
   "POST /v1/problems:acknowledge": "acknowledged more skipped",
   "GET /v1/providers": "items next_cursor",
   "GET /v1/providers/*/unmanaged": "items next_cursor",

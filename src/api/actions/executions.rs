@@ -20,7 +20,7 @@ use punctual_model::command::executions::{
 };
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
-use punctual_problems::text::continue_sequence;
+use punctual_problems::text::{AdviceTenant, continue_sequence};
 use punctual_validate::body::canonical;
 use punctual_validate::convert;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -286,7 +286,8 @@ pub async fn replay_execution(
     if matches!(result, Err(Refusal::ExecutionNotFound))
         && allows_hold(api, call, &tenant, &id)? == Some(true)
     {
-        let advice = continue_sequence(tenant.as_str(), &id, false);
+        let owner = AdviceTenant::of(&api.replica.memory(), tenant.as_str());
+        let advice = continue_sequence(owner, &id, false);
         let detail = format!("the dead letter {id} still holds its sequence; {advice}");
         return Err(Error::new(Code::ExecutionNotFound, detail));
     }

@@ -254,6 +254,13 @@ pub async fn trigger_schedule(
         ),
         None => None,
     };
+    let mut cancels = Vec::new();
+    if body.cancel_outdated == Some(true) {
+        let reader = api.state(call);
+        let (row, status) = reads::schedule_rows(&reader, &tenant, &id)?;
+        let diagnosis = punctual_problems::Diagnosis::new(&reader, api.leader.now());
+        cancels = diagnosis.outdated_among(&row, status.open.iter())?;
+    }
     let command = ScheduleCommand::Trigger(TriggerSchedule {
         tenant,
         id,
@@ -262,6 +269,7 @@ pub async fn trigger_schedule(
         traceparent: call.trace_context(api),
         requires,
         seen_queue,
+        cancels,
     });
     let command = Command::Schedule(command);
     api.submit_or_fail(call, purpose, command).await

@@ -3,7 +3,7 @@
 use super::{Explainer, failing, passing, tenant_name};
 use punctual_base::fault::Fault;
 use punctual_model::execution::Execution;
-use punctual_problems::text::continue_sequence;
+use punctual_problems::text::{AdviceTenant, continue_sequence};
 use punctual_wire as wire;
 
 const GATE: &str = "sequence";
@@ -36,7 +36,7 @@ impl Explainer<'_> {
             (Some(_), true) => format!(
                 "the sequence {key:?} is held by the dead letter {first}; {}",
                 continue_sequence(
-                    &tenant_name(&self.reader, Some(tenant)),
+                    AdviceTenant::of(&self.reader, &tenant_name(&self.reader, Some(tenant))),
                     first,
                     found.is_some()
                 )

@@ -323,6 +323,23 @@ const ROWS: &[Added] = &[
     row("Refusal", "SequenceGap", 0, 7),
     row("UniqueKey", "", 3, 7),
     row("UniqueHolder", "", 2, 7),
+    // Added in feature level 8.
+    row("Selection", "", 12, 8),
+    row("ProblemWork", "", 0, 8),
+    row("WorkSource", "Chain", 0, 8),
+    row("WorkSource", "Schedules", 0, 8),
+    row("WorkSource", "Groups", 0, 8),
+    row("WorkSource", "OpenRuns", 0, 8),
+    row("WorkSource", "FailedJobs", 0, 8),
+    row("WorkSource", "Holders", 0, 8),
+    row("OperationItem", "Rerun", 0, 8),
+    row("RerunSchedule", "", 0, 8),
+    row("LostRun", "Missed", 0, 8),
+    row("LostRun", "Outdated", 0, 8),
+    row("MissedRun", "", 0, 8),
+    row("Links", "", 6, 8),
+    row("TriggerSchedule", "", 7, 8),
+    row("RemoveSchedule", "", 3, 8),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

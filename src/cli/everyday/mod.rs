@@ -11,6 +11,7 @@ pub(crate) mod logs;
 pub(crate) mod preview;
 pub(crate) mod problem;
 pub(crate) mod queue;
+mod replace;
 pub(crate) mod retry;
 pub(crate) mod schedule;
 pub(crate) mod shortcuts;

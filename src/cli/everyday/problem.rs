@@ -1,4 +1,6 @@
-//! Implements `punctual problem`, which lists and acknowledges the problems that need attention.
+//! Implements `punctual problem`, which lists and acknowledges the problems that need attention, and repeats their lost work.
+
+mod rerun;
 
 use std::time::Duration;
 
@@ -24,6 +26,8 @@ pub(crate) enum ProblemCommand {
         #[arg(long, value_name = "N", default_value_t = 100)]
         limit: u32,
     },
+    /// Repeat a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
+    Rerun(rerun::RerunArgs),
     /// Hide a problem until another run fails, its cause changes, or runs are still missed a day later.
     #[command(alias = "ack", group(ArgGroup::new("which").arg("problem").args(FILTERS).multiple(true).required(true)))]
     Acknowledge {
@@ -118,6 +122,7 @@ pub(crate) async fn run(
             let answer = client.list_problems(limit, acknowledged).await?;
             output.response(&answer, |list| print(list, client, output));
         }
+        ProblemCommand::Rerun(args) => rerun::run(args, client, output).await?,
         ProblemCommand::Acknowledge {
             problem: None,
             filter,

@@ -153,7 +153,7 @@ pub(crate) struct TriggerArgs {
     payload: PayloadArgs,
     #[command(flatten)]
     command: CommandArgs,
-    /// First cancel the open runs that still have an earlier definition of the schedule.
+    /// Cancel the open runs that still have an earlier definition of the schedule, unless the trigger is refused.
     #[arg(long)]
     cancel_outdated: bool,
     /// Override the schedule's overlap policy, for example with `allow`.
@@ -431,14 +431,18 @@ async fn trigger(trigger: TriggerArgs, client: &Client, output: &Output) -> Resu
     body.set_json("payload", trigger.payload.read()?);
     body.set("overlap", trigger.overlap.map(|it| serde_json::json!(it)));
     trigger.command.apply_to(&mut body, BodyType::Patch)?;
-    if trigger.cancel_outdated {
-        let cancel = punctual_wire::Cancel::default();
-        crate::everyday::stop::cancel_outdated(&trigger.schedule, &cancel, client, output).await?;
-    }
-    let answer = client
-        .v1()
-        .trigger_schedule(&trigger.schedule, &body)
-        .await?;
+    let answer = match trigger.cancel_outdated {
+        true => {
+            super::replace::trigger(&trigger.schedule, body, trigger.overlap, client, output)
+                .await?
+        }
+        false => {
+            client
+                .v1()
+                .trigger_schedule(&trigger.schedule, &body)
+                .await?
+        }
+    };
     let id = answer.value.execution_id.as_deref();
     if let Some(id) = id.filter(|_| trigger.follow) {
         output.note(&format!("triggered {id}"));

@@ -12,7 +12,7 @@ use punctual_client::{Client, ExecutionFilter};
 use punctual_wire::{Cancel, CancelMode, CancelResult, Cancelled, Page};
 
 /// By default, a worker learns of a cancellation within 10 seconds, and kills the command 10 seconds later.
-const STOP_WAIT: Duration = Duration::from_secs(30);
+pub(super) const STOP_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {

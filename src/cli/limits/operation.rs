@@ -386,13 +386,14 @@ fn complete_count(o: &mut Operation, counted: &Operation) {
 }
 
 /// Waits briefly for the first step of an operation on schedules, because manifests and policies may refuse all of them.
-async fn report_early_refusals(mut o: Operation, client: &Client, output: &Output) {
+pub(crate) async fn report_early_refusals(mut o: Operation, client: &Client, output: &Output) {
     use OperationAction::{DeleteSchedules, PauseSchedules, ResumeSchedules, UpdateSchedules};
     const POLLS: usize = 8;
-    let may_be_refused = matches!(
-        o.action,
-        PauseSchedules | ResumeSchedules | UpdateSchedules | DeleteSchedules
-    );
+    let may_be_refused = o.problem.is_some()
+        || matches!(
+            o.action,
+            PauseSchedules | ResumeSchedules | UpdateSchedules | DeleteSchedules
+        );
     let Some(id) = o.operation.clone().filter(|_| may_be_refused) else {
         return;
     };
@@ -494,7 +495,8 @@ fn filter(o: &Operation) -> String {
         .schedule_group
         .iter()
         .map(|it| format!("schedule_group {it}"));
-    let shown: Vec<_> = shown.chain(group).collect();
+    let problem = o.problem.iter().map(|it| format!("problem {it}"));
+    let shown: Vec<_> = problem.chain(shown).chain(group).collect();
     match shown.is_empty() {
         true => "all".to_owned(),
         false => shown.join(", "),

@@ -84,6 +84,7 @@ pub(super) const REPEATS: &[(&str, &str, bool, Kind)] = &[
     ("POST", "/v1/policies:test", false, Other),
     ("GET", "/v1/problems", false, Hedged),
     ("POST", "/v1/problems/*:acknowledge", true, Other),
+    ("POST", "/v1/problems/*:rerun", true, Other),
     ("POST", "/v1/problems:acknowledge", true, Other),
     ("GET", "/v1/providers", false, Hedged),
     ("GET", "/v1/providers/*/unmanaged", false, Hedged),

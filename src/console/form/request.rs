@@ -11,7 +11,7 @@ use punctual_wire::{FieldError, Json, Problem};
 
 use super::job_type::{self, JOB_TYPE};
 use super::rule::{self, RuleControls};
-use super::{ActionContext, FormValues, KEY, REVISION, channel};
+use super::{ActionContext, FLAGS, FormValues, KEY, REVISION, channel};
 use crate::actions::{FormField, RedirectTarget};
 use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
@@ -46,9 +46,6 @@ impl ActionContext<'_> {
             && let Err(why) = ChannelId::new(sent.get("/channel").unwrap_or_default().trim())
         {
             request.errors.push(invalid("/channel", why.to_string()));
-        }
-        if request.errors.is_empty() && !is_trial {
-            self.cancel_outdated_runs().await?;
         }
         let mut problem = match request.errors.is_empty() {
             true => match self.call(request, sent, is_trial).await {
@@ -230,10 +227,13 @@ impl ActionContext<'_> {
         for (place, text) in self.given() {
             let value = match place {
                 "/filter/state" => Json::from_value(&text.split(',').collect::<Vec<_>>()),
-                "/force" => Json::from_value(&(text == "true")),
+                _ if FLAGS.contains(&place) => Json::from_value(&(text == "true")),
                 _ => Json::from_value(&text),
             };
             body.set(place, value.unwrap_or_default());
+        }
+        if self.outdated_runs() > 0 {
+            body.set("/cancel_outdated", Json::from_stored(b"true"));
         }
         body
     }

@@ -1,9 +1,14 @@
-//! Computes a queue's backlog for autoscalers: the number of worker slots that the queue could use now.
+//! Computes a queue's backlog: the number of worker slots that it could use now, and the wait in its sequences.
 
+use std::collections::BTreeMap;
+
+use punctual_base::fault::Fault;
 use punctual_base::ids::QueueNo;
 use punctual_base::time::Timestamp;
 use punctual_model::policy::PauseInfo;
 use punctual_state::memory::MemoryState;
+use punctual_state::reader::lists::ListReader;
+use punctual_state::replica::Replica;
 
 /// Counts a queue's running executions, plus the ready ones that could start now. Takes into account the pauses and
 /// `max_leased` limits of the queue, its tenants and the cluster.
@@ -27,4 +32,20 @@ pub(super) fn slots_wanted(memory: &MemoryState, no: QueueNo, now: Timestamp) ->
     }
     let limit = queue.spec.max_leased.unwrap_or(u64::MAX);
     wanted.min(limit).max(running)
+}
+
+/// For each queue, since when the next member of a sequence has waited for its turn.
+pub(super) fn oldest_in_sequences(
+    replica: &Replica,
+    now: Timestamp,
+) -> Result<BTreeMap<QueueNo, Timestamp>, Fault> {
+    let tenants = replica.memory().waiting_tenants();
+    let (listing, mut oldest) = (ListReader::of(replica), BTreeMap::new());
+    for tenant in tenants {
+        for backlog in listing.sequence_backlogs(tenant, now)? {
+            let since = oldest.entry(backlog.queue).or_insert(backlog.since);
+            *since = backlog.since.min(*since);
+        }
+    }
+    Ok(oldest)
 }

@@ -87,8 +87,10 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "scan_cursor",
             "schedule_group",
             "new_schedule_group",
+            "problem",
         ],
     ),
+    ("LostRun", &["reason", "detail"]),
     (
         "OccurrenceRecord",
         &["parent_reason", "parent", "other_program"],

@@ -64,6 +64,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .raw_response(204, "Acknowledged.", "")
         .errors(&[Code::ProblemNotFound]),
         super::bulk::route(),
+        super::rerun::route(),
     ]
 }
 
@@ -147,16 +148,8 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if let Some(outcome) = api.stored_outcome(purpose.key, "")? {
         return Ok(reply(WriteResult::of(outcome)?));
     }
-    let (id, rights) = (call.part("problem"), Arc::clone(&call.rights));
-    let wanted = id.to_owned();
-    let search = move |api: &Api| {
-        let is_wanted = |it: &CountedJobs<'_>| it.id == wanted;
-        let mut finder = finder(api, &rights);
-        finder.described = Described::Matching(&is_wanted);
-        Ok(finder.parts(&system_facts(api, &rights)?)?)
-    };
-    let mut parts = api.long_read(search).await?;
-    parts.retain(|part| part.shown.id == id);
+    let id = call.part("problem");
+    let mut parts = parts_of_problem(&api, &call).await?;
     // Below that level, the leader rejects the command and says why.
     let is_possible = api.replica.memory().cluster.has(feature::PROBLEM_INDEX);
     if is_possible && parts.iter().any(|part| !part.shown.can_acknowledge) {
@@ -174,9 +167,30 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
         api.submit_or_fail(&call, &unkeyed, command.into()).await?;
     }
+    Err(problem_not_found(id))
+}
+
+/// Finds each tenant's part of the problem in the request's path.
+pub(super) async fn parts_of_problem(
+    api: &Arc<Api>,
+    call: &Call,
+) -> Result<Vec<FoundProblem>, Error> {
+    let (id, rights) = (call.part("problem").to_owned(), Arc::clone(&call.rights));
+    let search = move |api: &Api| {
+        let is_wanted = |it: &CountedJobs<'_>| it.id == id;
+        let mut finder = finder(api, &rights);
+        finder.described = Described::Matching(&is_wanted);
+        let mut parts = finder.parts(&system_facts(api, &rights)?)?;
+        parts.retain(|part| part.shown.id == id);
+        Ok(parts)
+    };
+    api.long_read(search).await
+}
+
+pub(super) fn problem_not_found(id: &str) -> Error {
     let detail = format!(
         "no open problem has the id {:?}; it may have ended, and `punctual problem list` shows the others",
         excerpt(id)
     );
-    Err(Error::new(Code::ProblemNotFound, detail))
+    Error::new(Code::ProblemNotFound, detail)
 }

@@ -195,7 +195,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
                 .collect(),
             provider_users: provider_users(api, &all)?,
         };
-        let decided = review.decide(&followers, &mut seen.flapping)?;
+        let decided = review.decide(&followers, &mut seen.flapping, &mut seen.growths)?;
         commands.extend(in_commands(&decided.alerts, |it| &mut it.alerts));
         commands.extend(in_commands(&decided.heard, |it| &mut it.heard));
         commands.extend(in_commands(&evidence, |it| &mut it.evidence));

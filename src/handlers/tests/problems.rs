@@ -29,7 +29,7 @@ impl Site {
             .replica
             .memory()
             .cluster
-            .has(feature::PROBLEM_INDEX)
+            .has(feature::PROBLEM_RERUNS)
         {
             node.cluster.pass(100).await;
         }

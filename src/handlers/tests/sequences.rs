@@ -328,7 +328,7 @@ async fn a_token_neither_sees_nor_releases_members_outside_its_queues() {
     let denied = ask(&node, &token, "POST", &discard, ids).await.must(200);
     assert_eq!(codes(&denied.body), ["execution_not_found"]);
     check().await;
-    let advice = "`punctual execution discard hidden`";
+    let advice = "`punctual execution discard hidden --tenant default`";
     let replay = format!("{hidden}:replay");
     let replay = ask(&node, &root, "POST", &replay, "").await.must(404);
     assert!(replay.body.to_string().contains(advice), "{}", replay.body);

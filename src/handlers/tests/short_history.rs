@@ -74,9 +74,8 @@ async fn a_plan_names_only_the_schedules_that_it_saves() {
     let first = [old.clone()];
     apply(&admin, &plan(&admin, &first).await).await;
     assert!(!has_hint(&plan(&admin, &first).await));
-    let warnings = plan(&admin, &[old, new]).await["warnings"].to_string();
-    assert!(
-        warnings.contains("default/new: by default") && !warnings.contains("default/old"),
-        "{warnings}"
-    );
+    let planned = plan(&admin, &[old, new]).await;
+    let mut warnings = planned["warnings"].as_array().unwrap().iter();
+    let hint = warnings.find(|it| it["code"] == "short_history").unwrap().to_string();
+    assert!(hint.contains("default/new: by default") && !hint.contains("default/old"), "{hint}");
 }

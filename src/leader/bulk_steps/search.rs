@@ -14,7 +14,7 @@ use punctual_model::operation::{
 };
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 use punctual_model::sequence::OnFailure;
-use punctual_state::problems::groups::is_paused_by_user;
+use punctual_state::problems::groups::{is_moved, is_paused_by_user};
 use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{
     self, JobSelector, ListPage, ListReader, PageLimits, ScheduleScope,
@@ -274,7 +274,7 @@ impl<'a> BulkTargetSearch<'a> {
     }
 
     /// A schedule group selects the latest failed run of each of its schedules, unless a later run has succeeded or
-    /// somebody has paused the schedule.
+    /// somebody has paused the schedule or moved its only time.
     fn is_of_schedule_group(&self, run: &Execution) -> bool {
         let Some(group) = &self.spec.selection.schedule_group else {
             return true;
@@ -286,6 +286,7 @@ impl<'a> BulkTargetSearch<'a> {
                 let mut misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
                 row.spec.group.as_ref() == Some(group)
                     && !is_paused_by_user(&status)
+                    && !is_moved(&row, run.run_of().and_then(|of| of.nominal_at))
                     && misses.any(|it| it.execution.as_ref() == Some(&run.id))
             }),
             Err(fault) => {

@@ -102,8 +102,8 @@ impl BulkOperations {
         let shared = Arc::clone(&term.shared);
         let timestamp = term.now;
         term.spawn_job(move || {
-            let step =
-                bulk_steps::next_step(&replica, &shared.rules, timestamp, &row, &shared.budget)?;
+            let lookups = (&*shared.rules, shared.problems.get().copied());
+            let step = bulk_steps::next_step(&replica, lookups, timestamp, &row, &shared.budget)?;
             Ok(Message::Step(row.id, step))
         });
     }

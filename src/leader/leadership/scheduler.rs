@@ -140,8 +140,10 @@ impl Scheduler {
             let replica = Arc::clone(&term.shared.replica);
             let rules = Arc::clone(&term.shared.rules);
             let (now, is_limited) = (term.now, term.shared.budget.is_limited());
+            let problems = term.shared.problems.get().copied();
             term.spawn_job(move || {
-                firing::plan_tasks(&replica, &rules, now, tasks, is_limited).map(Message::Planned)
+                firing::plan_tasks(&replica, (&rules, problems), now, tasks, is_limited)
+                    .map(Message::Planned)
             });
         }
     }

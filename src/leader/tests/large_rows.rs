@@ -170,6 +170,7 @@ async fn small_schedules_that_cancel_large_runs_take_several_entries() {
             traceparent: None,
             requires: None,
             seen_queue: None,
+            cancels: Vec::new(),
         };
         leader.submit(vec![envelope(trigger.into())]).await.unwrap();
     }

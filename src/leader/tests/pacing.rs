@@ -72,6 +72,7 @@ async fn oversized_commands(leader: &Arc<Leader>, tenant: &str, count: usize) ->
                 traceparent: None,
                 requires: None,
                 seen_queue: None,
+                cancels: Vec::new(),
             };
             envelope(trigger.into())
         };

@@ -8,6 +8,7 @@ use crate::command::executions::{CancelExecution, DeleteExecution, ReplayExecuti
 use crate::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use crate::operation::{OperationId, OperationSpec};
 use crate::policy::Overlap;
+use crate::rerun::RerunSchedule;
 use crate::schedule::Planned;
 use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId};
@@ -105,6 +106,8 @@ pub enum OperationItem {
     Update(UpdateSchedule),
     /// Runs a schedule, and those chained to it, for a past scheduled time.
     BackfillChain(BackfillChain),
+    /// Repeats a lost run of a schedule.
+    Rerun(RerunSchedule),
 }
 
 /// Applies a bulk operation's changes to one schedule. The changes are stored in the operation, not repeated in each
@@ -161,6 +164,7 @@ impl OperationItem {
             Self::Pause(PauseSchedule { id, .. })
             | Self::Resume(ResumeSchedule { id, .. })
             | Self::Update(UpdateSchedule { id, .. })
+            | Self::Rerun(RerunSchedule { id, .. })
             | Self::Delete(DeleteSchedule { id, .. }) => id.as_str(),
             Self::Backfill(BackfillOccurrence { nominal_at, .. })
             | Self::BackfillChain(BackfillChain { nominal_at, .. }) => {

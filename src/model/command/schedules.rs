@@ -216,6 +216,8 @@ pub struct TriggerSchedule {
     pub requires: Option<crate::execution::Labels>,
     /// The queue for which the caller's rights were checked. The outcome is `Superseded` if the schedule has left it.
     pub seen_queue: Option<QueueNo>,
+    /// Open runs to cancel, oldest first. They are cancelled only if the new run is created.
+    pub cancels: Vec<punctual_base::ids::ExecutionId>,
 }
 
 /// A decision to run one scheduled time, or to skip a range of them.
@@ -255,6 +257,8 @@ pub struct RemoveSchedule {
     pub id: ScheduleId,
     /// Distinguishes the schedule from a deleted one with the same name.
     pub incarnation: u64,
+    /// Whether somebody has acknowledged the schedule's problem; `None` if it has no problem, or below feature level 8.
+    pub is_acknowledged: Option<bool>,
 }
 
 /// Creates, replaces or deletes a calendar. A calendar that a schedule uses cannot be deleted.

@@ -129,7 +129,12 @@ fn bulletin(topic: AlertTopic, title: String, lines: &[(&Line<'_>, String)]) -> 
     AlertMessage {
         topic,
         detail: texts.join(SEPARATOR),
-        next_step: text::next_step(&NextStep::ListProblems, &Symptom::Unreachable, ""),
+        next_step: text::next_step(
+            &NextStep::ListProblems,
+            &Symptom::Unreachable,
+            text::AdviceTenant::default(),
+            "",
+        ),
         execution: None,
         title: Some(shortened(title)),
     }

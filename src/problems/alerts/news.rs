@@ -104,7 +104,7 @@ impl Review<'_> {
         // An alert outlasts its problem while the problem's state is unknown.
         let is_over = |id: &&String| {
             !heard.contains_key(id.as_str())
-                && !self.counted.contains(*id)
+                && !self.counted.contains_key(*id)
                 && !channel.alerts.contains_key(*id)
         };
         let over = channel.heard.keys().filter(is_over);
@@ -156,7 +156,8 @@ impl Review<'_> {
 
     fn heard_before(&self, id: &str, problem: &FoundProblem) -> Option<Marks> {
         let has_alert = self.channel.alerts.contains_key(id);
-        if !has_alert && self.reopened.contains(&(problem.tenant, id)) {
+        if !has_alert && (self.reopened.contains(&(problem.tenant, id)) || self.has_just_surged(id))
+        {
             return None;
         }
         let Some(stored) = self.channel.heard.get(id) else {

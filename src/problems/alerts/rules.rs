@@ -1,7 +1,7 @@
 //! Decides when a problem's own alert opens, is repeated and closes.
 
 use super::news::HeardChanges;
-use super::{Flapping, Review};
+use super::{Flapping, Growth, Review};
 use crate::symptom::SystemSymptom;
 use crate::{FoundProblem, NO_TENANT, NextStep, Subject, Symptom};
 use punctual_base::fault::Fault;
@@ -16,7 +16,7 @@ use punctual_wire::ConcernObject as About;
 pub(super) const REMIND_EVERY: Millis = Millis::days(1);
 /// An open alert is repeated at most this often because its problem got worse.
 const UPDATE_EVERY: Millis = Millis::hours(1);
-/// The schedules of a group that fail this soon after its alert belong to the outage that the alert has reported.
+/// Jobs and schedules that join a problem this soon after its alert belong to the outage that the alert has reported.
 const SAME_WAVE: Millis = Millis::minutes(5);
 /// A reminder waits up to this long for a running job, whose outcome may change or end the problem.
 const REMINDER_GRACE: Millis = Millis::hours(2);
@@ -92,7 +92,18 @@ impl Review<'_> {
     }
 
     pub(super) fn is_listed(&self, id: &str) -> bool {
-        self.problems.contains_key(id) || self.counted.contains(id)
+        self.problems.contains_key(id) || self.counted.contains_key(id)
+    }
+
+    fn growth(&self, id: &str) -> Option<&Growth> {
+        self.growths.get(&(self.channel.tenant, id.to_owned()))
+    }
+
+    /// Whether the count of a problem has multiplied in this round, and not just after the problem appeared.
+    pub(super) fn has_just_surged(&self, id: &str) -> bool {
+        self.growth(id).is_some_and(|it| {
+            it.surged_at == Some(self.now) && self.now > it.first_seen.plus(SAME_WAVE)
+        })
     }
 
     /// Whether the channel needs another message about a problem that it knows.
@@ -100,6 +111,7 @@ impl Review<'_> {
         let age = self.now.since(alert.sent_at);
         let shown = &problem.shown;
         let surged_at = problem.group.as_ref().and_then(|it| it.surged_at);
+        let surged_at = surged_at.or_else(|| self.growth(&shown.id)?.surged_at);
         // One alert covers a whole queue, host, schedule group or kind of resource, so it must not hide a new outage.
         let was_served = matches!(
             ProblemCause::from_word(&alert.topic.cause),

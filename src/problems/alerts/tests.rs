@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::followers::Follower;
-use super::{Flapping, Review, Rows};
+use super::{Flapping, Growths, Review, Rows};
 use crate::case::Case;
 use crate::finder::concern;
 use crate::found::Counted;
@@ -126,7 +126,8 @@ impl Channel {
                 .iter()
                 .map(|it| (it.shown.id.as_str(), it))
                 .collect(),
-            counted: &BTreeSet::new(),
+            counted: &BTreeMap::new(),
+            growths: &Growths::new(),
         };
         let (actions, heard) = review.decide(&mut Flapping::new()).unwrap();
         for (id, row) in heard {

@@ -1,20 +1,19 @@
 //! Describes a schedule's due work that ended without success.
 
-use super::{Diagnosis, Finding, SharedCause, Wait, latest_time};
+use super::lost_runs::is_done_elsewhere;
+use super::{Diagnosis, Finding, LeftOut, SharedCause, Wait, latest_time};
 use crate::symptom::{Awaited, FailedHost, Lack, Skip, Title};
 use crate::{NextStep, Scope, Subject, Symptom};
 use punctual_base::command_job::host_queue;
 use punctual_base::fault::Fault;
-use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::execution::ExecutionState;
 use punctual_model::problem::{Blocker, Miss, MissCause, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
-use punctual_state::problems::{end_of_run, error_line, has_run_out, miss_of_outcome, stoppage};
+use punctual_state::problems::{error_line, has_run_out, miss_of_outcome, stoppage};
 use punctual_state::quotas;
-use punctual_state::reader::StoredExecution;
 use punctual_validate::convert::command_job::summary;
 use punctual_wire::CommandSummary;
 
@@ -40,6 +39,14 @@ fn unrepaired(status: &ScheduleStatus) -> Vec<Miss> {
         .collect()
 }
 
+/// Offers the next run instead of the step `again`, if the schedule has one.
+fn catch_up(status: &ScheduleStatus, again: NextStep) -> NextStep {
+    match status.next.is_some() && !again.leaves_run() {
+        true => NextStep::WaitOr(Box::new(again)),
+        false => again,
+    }
+}
+
 fn condition_of(blocker: &Blocker) -> Option<GrantCondition> {
     let name = blocker.condition.as_deref()?;
     GrantCondition::ALL
@@ -58,7 +65,7 @@ fn jobs_of<'a>(row: &'a Schedule, blocker: &Blocker) -> GrantSubject<'a> {
 }
 
 impl Diagnosis<'_> {
-    pub(super) fn misses(
+    pub(crate) fn misses(
         &self,
         row: &Schedule,
         status: &ScheduleStatus,
@@ -69,7 +76,15 @@ impl Diagnosis<'_> {
             .last()
             .filter(|id| self.reader.lease(row.tenant, id).is_some());
         for miss in unrepaired(status) {
-            let mut found = self.missed(row, status, &miss, self.rerun(row, status, &miss)?);
+            let (lost, again) = self.lost_run(row, status, &miss, None)?;
+            let mut found = self.missed(row, status, &miss, again.clone());
+            // These skips follow from the schedule's own settings.
+            if !matches!(miss.cause, MissCause::Overlap | MissCause::Calendar) {
+                if matches!(again, NextStep::WaitForChain(_)) {
+                    found.next_step = again;
+                }
+                found.lost = Some(Box::new(lost));
+            }
             found.missed_at = Some(miss.due_at.shifted(status.offset));
             if let Some(run) = running.filter(|_| miss.cause != MissCause::Overlap) {
                 found.next_step = NextStep::WaitForRun(row.id.clone(), run.clone());
@@ -98,27 +113,21 @@ impl Diagnosis<'_> {
             all.push(found);
         }
         for (host, since) in status.evidence.iter().flat_map(|it| &it.missed_hosts) {
-            all.push(self.missed_host(row, status, host, *since));
+            all.push(self.missed_host(row, status, host, *since)?);
         }
         if let Some(evidence) = &status.evidence
             && let Some(miss) = &evidence.miss
         {
             for host in self.reader.further_missed_hosts(row.tenant, evidence)? {
-                all.push(self.missed_host(row, status, &host, miss.since.shifted(status.offset)));
+                all.push(self.missed_host(
+                    row,
+                    status,
+                    &host,
+                    miss.since.shifted(status.offset),
+                )?);
             }
         }
         Ok(all)
-    }
-
-    /// Reads a run that may have left the history long ago.
-    fn missed_run(
-        &self,
-        row: &Schedule,
-        status: &ScheduleStatus,
-        id: &ExecutionId,
-    ) -> Result<Option<StoredExecution>, Fault> {
-        self.reader
-            .execution_ended_at(row.tenant, id, end_of_run(status, id))
     }
 
     /// The error of a run on every host only counts its hosts, so this reads the first one's own.
@@ -148,19 +157,17 @@ impl Diagnosis<'_> {
         status: &ScheduleStatus,
         host: &str,
         since: Timestamp,
-    ) -> Finding {
-        let miss = status.evidence.as_ref().and_then(|it| it.miss.as_ref());
+    ) -> Result<Finding, Fault> {
+        let evidence = status.evidence.iter();
+        let mut misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
+        let miss = misses.find(|it| it.execution.is_some());
         let run = miss.and_then(|it| it.execution.clone());
-        // A replay leaves out the hosts that succeeded.
-        let again = match run
-            .as_ref()
-            .filter(|id| matches!(self.missed_run(row, status, id), Ok(Some(_))))
-        {
-            Some(run) => NextStep::ReplayHosts(run.clone()),
-            None => NextStep::trigger(&row.id),
-        };
+        let lost = miss.map(|it| self.lost_run(row, status, it, Some(host)));
+        let (lost, again) = lost.transpose()?.unzip();
+        let again = again.unwrap_or(NextStep::LeaveRun(LeftOut::NotKept));
         let next_step = NextStep::StartHost(host.to_owned(), Box::new(again));
-        Finding {
+        Ok(Finding {
+            lost: lost.map(Box::new),
             execution: run,
             shared: Some(SharedCause::Schedules(Subject::Workers(host_queue(host)))),
             missed_at: latest_time(status),
@@ -171,13 +178,13 @@ impl Diagnosis<'_> {
                 Symptom::MissedHost(host.to_owned()),
                 next_step,
             )
-        }
+        })
     }
 
     /// Describes a run that expired as part of the problem that kept it waiting.
     fn not_started(
         &self,
-        row: &Schedule,
+        (row, status): (&Schedule, &ScheduleStatus),
         since: Timestamp,
         blocker: &Blocker,
         again: NextStep,
@@ -204,10 +211,10 @@ impl Diagnosis<'_> {
                 NextStep::CheckQueueOrTimeout.then(again),
             ),
             _ if matches!(obstacle.awaited, Awaited::Worker(_, Lack::Ended)) => {
-                (obstacle.cause, NextStep::WaitOr(Box::new(again)))
+                (obstacle.cause, catch_up(status, again))
             }
             Wait::Stopped(_) if stoppage(self.reader, self.now, jobs).is_none() => {
-                (obstacle.cause, NextStep::WaitOr(Box::new(again)))
+                (obstacle.cause, catch_up(status, again))
             }
             _ => (
                 obstacle.cause,
@@ -232,12 +239,17 @@ impl Diagnosis<'_> {
         if let (MissCause::Expired, Some(blocker)) = (&miss.cause, &miss.blocker) {
             return Finding {
                 execution: miss.execution.clone(),
-                ..self.not_started(row, miss.since.shifted(status.offset), blocker, again)
+                ..self.not_started(
+                    (row, status),
+                    miss.since.shifted(status.offset),
+                    blocker,
+                    again,
+                )
             };
         }
         let (count, at) = (miss.count, miss.due_at);
         let (cause, what, next_step) = match &miss.cause {
-            MissCause::Failed if miss.error.starts_with("CronJobNotSuspended") => (
+            _ if is_done_elsewhere(miss) => (
                 ProblemCause::Failed,
                 Symptom::Failed { count },
                 NextStep::SuspendCronJob,
@@ -272,7 +284,7 @@ impl Diagnosis<'_> {
                 Symptom::NoTimesLeft,
                 NextStep::CorrectCalendars,
             ),
-            _ => return self.skipped(row, status, miss),
+            _ => return self.skipped(row, status, miss, again),
         };
         let mut found = Finding::new(cause, miss.since.shifted(status.offset), what, next_step);
         if matches!(miss.cause, MissCause::Failed | MissCause::Expired) {
@@ -299,41 +311,13 @@ impl Diagnosis<'_> {
         )
     }
 
-    fn rerun(
-        &self,
-        row: &Schedule,
-        status: &ScheduleStatus,
-        miss: &Miss,
-    ) -> Result<NextStep, Fault> {
-        let step = |or_replay| NextStep::Rerun {
-            schedule: row.id.clone(),
-            cancels_outdated: !status.open.is_empty(),
-            or_replay,
-        };
-        let run = miss
-            .execution
-            .as_ref()
-            .filter(|_| miss.cause == MissCause::Failed);
-        let Some(run) = run
-            .map(|id| self.missed_run(row, status, id))
-            .transpose()?
-            .flatten()
-        else {
-            return Ok(step(None));
-        };
-        let run = run.execution();
-        if self.is_outdated(row, run.occurrence.as_ref().map_or(0, |of| of.generation))? {
-            return Ok(step(None));
-        }
-        Ok(step(Some(run.id.clone())))
-    }
-
     /// Returns the cause, reason and next step for a skip with the reason `quota`.
     fn full_quota(
         &self,
         row: &Schedule,
         name: &str,
         catch_up: NextStep,
+        again: NextStep,
     ) -> (ProblemCause, Skip, NextStep) {
         match quotas::check_new_execution(self.reader, row.tenant, Some(row.queue), None) {
             Ok(()) => (ProblemCause::Quota, Skip::FreedQuota, catch_up),
@@ -342,7 +326,7 @@ impl Diagnosis<'_> {
                 Skip::FullQuota {
                     name: quota.as_str(),
                 },
-                NextStep::RaiseQuota,
+                NextStep::RaiseQuota.then(again),
             ),
             Err(_) => (
                 ProblemCause::NotAllowed,
@@ -377,16 +361,22 @@ impl Diagnosis<'_> {
     }
 
     /// Describes skips whose cause lies outside the schedule.
-    fn skipped(&self, row: &Schedule, status: &ScheduleStatus, miss: &Miss) -> Finding {
+    fn skipped(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        miss: &Miss,
+        again: NextStep,
+    ) -> Finding {
         let tenant = self.reader.tenants.get(&row.tenant);
         let name = tenant.map(|it| it.id.as_str()).unwrap_or_default();
-        let catch_up = NextStep::WaitOr(Box::new(NextStep::trigger(&row.id)));
+        let catch_up = catch_up(status, again.clone());
         let is_all_paused = miss.cause == MissCause::Paused && self.reader.cluster.paused.is_some();
         let (cause, why, next_step) = match &miss.cause {
             MissCause::Parent(parent) => (
                 ProblemCause::Parent,
                 Skip::Parent(parent.clone()),
-                NextStep::CheckParent(parent.clone()).then(catch_up),
+                NextStep::CheckParent(parent.clone()).then(again),
             ),
             _ if is_all_paused => (
                 ProblemCause::Paused,
@@ -408,7 +398,7 @@ impl Diagnosis<'_> {
                 Skip::EndedPause(name.to_owned()),
                 catch_up,
             ),
-            MissCause::Quota => self.full_quota(row, name, catch_up),
+            MissCause::Quota => self.full_quota(row, name, catch_up, again),
             _ => (ProblemCause::Misfire, Skip::Misfire, catch_up),
         };
         let pauses = self

@@ -1,6 +1,6 @@
 //! Decides whether an unfinished execution is running or waiting as usual.
 
-use super::{Diagnosis, Finding, SharedCause, latest_time};
+use super::{Diagnosis, Finding, LeftOut, SharedCause, latest_time};
 use crate::symptom::Delay;
 use crate::workers::silent_since;
 use crate::{NextStep, Subject, Symptom};
@@ -39,7 +39,7 @@ fn is_overtaken(run: &Execution, status: &ScheduleStatus) -> bool {
 
 impl Diagnosis<'_> {
     /// Examines a schedule's open runs. A problem of the job itself comes before a wait.
-    pub(super) fn open_runs(
+    pub(crate) fn open_runs(
         &self,
         row: &Schedule,
         status: &ScheduleStatus,
@@ -94,17 +94,29 @@ impl Diagnosis<'_> {
         if !own.is_waiting {
             own.description.command = self.command_of(row);
         }
-        let generation = run
-            .occurrence
-            .as_ref()
-            .map_or(row.generation, |of| of.generation);
-        let is_stopped = own.is_waiting && own.cause != ProblemCause::NoWorker;
-        if !is_stopped && self.is_outdated(row, generation)? {
-            own.next_step = NextStep::ReplaceOutdated(row.id.clone());
+        // A run that a pause or a limit holds, or whose worker is silent, needs other help first.
+        let is_stopped = match own.is_waiting {
+            true => own.cause != ProblemCause::NoWorker,
+            false => own.cause == ProblemCause::NoWorker,
+        };
+        let can_rerun = self.can_rerun(row.tenant);
+        own.is_outdated = !is_stopped && run.cancel.is_none() && self.is_outdated_run(row, run)?;
+        if own.is_outdated {
+            own.next_step = match self.outdated_run(row, status, run, &own)?.verdict {
+                Err(LeftOut::Running) => NextStep::WaitForRun(row.id.clone(), run.id.clone()),
+                Err(why) => NextStep::LeaveRun(why),
+                Ok(_) if can_rerun => {
+                    NextStep::ReplaceOutdated(Box::new(NextStep::Rerun { resumes: false }))
+                }
+                Ok(_) => NextStep::ReplaceOutdated(Box::new(NextStep::RepeatByHand)),
+            };
         } else if own.cause == ProblemCause::Retrying && own.is_overtaken && lease.is_none() {
             own.next_step = NextStep::RetryOvertaken(run.id.clone());
         } else if own.cause == ProblemCause::Retrying {
-            own.next_step = NextStep::FixRetrying(row.id.clone());
+            own.next_step = match can_rerun {
+                true => NextStep::FixRetrying,
+                false => NextStep::FixJob.then(NextStep::WaitForRetries),
+            };
         }
         Ok(Some(own))
     }
@@ -147,21 +159,18 @@ impl Diagnosis<'_> {
                 ProblemCause::NoWorker,
                 since,
                 what,
-                NextStep::CheckLostWorker(run.id.clone()),
+                NextStep::CheckLostWorker(lease.worker.clone()),
             )
         })
     }
 
     fn hung(&self, run: &Execution, lease: &Lease, limit: Millis) -> Option<Finding> {
         let age = self.now.since(lease.granted_at);
-        (age >= limit).then(|| {
-            about(
-                run,
-                ProblemCause::Hung,
-                Symptom::Hung(age),
-                NextStep::CancelIfStuck,
-            )
-        })
+        let step = match run.occurrence {
+            Some(_) => NextStep::CancelIfStuck,
+            None => |id| NextStep::CancelIfStuck(id).then(NextStep::SubmitAgain),
+        };
+        (age >= limit).then(|| about(run, ProblemCause::Hung, Symptom::Hung(age), step))
     }
 
     /// Under the recommended rules, reports a job without a schedule that workers have been giving back for too long.

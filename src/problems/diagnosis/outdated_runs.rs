@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Diagnosis;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ExecutionId;
+use punctual_model::execution::Execution;
 use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus};
 
 /// How many of a schedule's oldest runs are examined.
@@ -12,7 +13,7 @@ const EXAMINED_MAX: usize = 100;
 
 impl Diagnosis<'_> {
     /// Whether the job of the definition `generation` differs from the present one in how or where it runs.
-    pub(super) fn is_outdated(&self, row: &Schedule, generation: u64) -> Result<bool, Fault> {
+    fn is_outdated(&self, row: &Schedule, generation: u64) -> Result<bool, Fault> {
         if generation >= row.generation {
             return Ok(false);
         }
@@ -30,19 +31,32 @@ impl Diagnosis<'_> {
             }))
     }
 
+    pub(super) fn is_outdated_run(&self, row: &Schedule, run: &Execution) -> Result<bool, Fault> {
+        self.is_outdated(
+            row,
+            run.occurrence
+                .as_ref()
+                .map_or(row.generation, |of| of.generation),
+        )
+    }
+
     /// Lists the schedule's outdated runs, oldest first.
     pub fn outdated_runs(
         &self,
         row: &Schedule,
         status: &ScheduleStatus,
     ) -> Result<Vec<ExecutionId>, Fault> {
+        self.outdated_among(row, status.open.iter().take(EXAMINED_MAX))
+    }
+
+    /// Selects the outdated ones of the schedule's `open` runs.
+    pub fn outdated_among<'a>(
+        &self,
+        row: &Schedule,
+        open: impl Iterator<Item = &'a ExecutionId>,
+    ) -> Result<Vec<ExecutionId>, Fault> {
         let mut by_generation = BTreeMap::<_, Vec<_>>::new();
-        for id in status
-            .open
-            .iter()
-            .filter(|_| row.generation > 1)
-            .take(EXAMINED_MAX)
-        {
+        for id in open.filter(|_| row.generation > 1) {
             let run = self.reader.execution(row.tenant, id)?;
             if let Some(of) = run
                 .as_ref()

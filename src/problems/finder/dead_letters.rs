@@ -15,7 +15,9 @@ use punctual_base::time::Millis;
 use punctual_model::problem::{EvidenceChange, FailedJobs, ProblemCause};
 use punctual_state::grant_conditions::GrantSubject;
 use punctual_state::problems::error_line;
-use punctual_state::problems::failed_jobs::{missing_channel_in, name_of_expired, target_in};
+use punctual_state::problems::failed_jobs::{
+    counts_runs, missing_channel_in, name_of_expired, target_in,
+};
 use punctual_state::reader::lists::ListReader;
 use punctual_validate::convert::filters::group_name;
 use punctual_wire::ConcernObject as About;
@@ -80,7 +82,19 @@ impl Finder<'_> {
                 .execution_ended_at(tenant, id, jobs.last_at),
         };
         let latest = jobs.execution.as_ref().map(read).transpose()?;
-        let mut problem = self.describe(tenant, name, jobs, matches!(latest, Some(None)));
+        let has_expired = matches!(latest, Some(None));
+        let mut problem = self.describe(tenant, name, jobs, has_expired);
+        let can_rerun = jobs.error_group.is_some()
+            && !has_expired
+            && !counts_runs(name)
+            && self.diagnosis(&self.replica.read()).can_rerun(tenant);
+        if let Some(problem) = problem.as_mut().filter(|_| can_rerun)
+            && let NextStep::Then(steps) = &problem.next_step
+            && let NextStep::Inspect(list) = &steps[0]
+        {
+            problem.next_step = NextStep::FixJob.then(NextStep::RerunOrDiscard(Some(list.clone())));
+            problem.lost.unread_at = jobs.last_at.or(Some(jobs.since));
+        }
         if let Some((problem, job)) = problem.as_mut().zip(latest.flatten()) {
             name_job(problem, &self.replica.read(), job.execution());
         }
@@ -138,6 +152,7 @@ impl Finder<'_> {
         let host = diagnosis.workers_of(tenant, queue, job.kind).host;
         let obstacle = diagnosis.obstacle(tenant, queue, job, Wait::NoWorker);
         let next_step = NextStep::Unblock(obstacle.awaited.clone(), None);
+        let can_rerun = diagnosis.can_rerun(tenant);
         let mut found = Finding::new(
             obstacle.cause,
             jobs.since,
@@ -151,6 +166,7 @@ impl Finder<'_> {
         problem.shown.count = jobs.count;
         problem.job = Some(jobs.job);
         problem.queue_host = host;
+        problem.lost.expired_at = jobs.last_at.filter(|_| can_rerun);
         Ok(self.sees(reader, tenant, queue).then_some(problem))
     }
 
@@ -248,6 +264,7 @@ impl Finder<'_> {
             description,
         );
         problem.queue = Some(jobs.queue);
+        problem.lost.queues.insert(jobs.queue);
         problem.title = Some(Title::Name(target_in(name).unwrap_or(&jobs.job).to_owned()));
         problem.next_step = match jobs.error_group {
             Some(_) => problem

@@ -33,10 +33,9 @@ impl Finder<'_> {
         }
         let size = |(tenant, queue): (TenantNo, QueueNo)| {
             let state = self.replica.memory();
-            state
-                .counts
-                .get(&(queue, tenant))
-                .map_or(0, |it| it.ready + it.parked)
+            let counts = state.counts.get(&(queue, tenant));
+            let in_sequences = self.in_sequences.get(&(tenant, queue));
+            counts.map_or(0, |it| it.ready + it.parked) + in_sequences.unwrap_or(&0)
         };
         seen.excused.retain(|queue| size(*queue) > 0);
         seen.excused.extend(&self.excused);

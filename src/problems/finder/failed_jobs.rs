@@ -38,8 +38,8 @@ pub enum Described<'a> {
 #[derive(Debug, Default)]
 pub struct OnlyCounted {
     pub count: u64,
-    /// Their ids. Only [`Described::Matching`] computes them.
-    pub ids: BTreeSet<String>,
+    /// Their ids, each with its number of jobs. Only [`Described::Matching`] computes them.
+    pub ids: BTreeMap<String, u64>,
 }
 
 impl Finder<'_> {
@@ -101,7 +101,7 @@ impl Finder<'_> {
                         chosen.push((name.to_owned(), jobs));
                     } else {
                         rest.count += 1;
-                        rest.ids.insert(id);
+                        rest.ids.insert(id, jobs.count);
                     }
                 }
             }

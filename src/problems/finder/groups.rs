@@ -7,17 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{EXAMINED_MAX, Finder, NAMED_MAX};
 use crate::case::Case;
 use crate::diagnosis::Finding;
-use crate::facts::Access;
 use crate::symptom::SystemSymptom;
-use crate::{FoundProblem, NextStep, Subject, Symptom};
+use crate::{FoundProblem, NextStep, Symptom};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::problem::{AffectedSet, GroupProblems, MissCause, ProblemCause};
+use punctual_model::problem::{AffectedSet, GroupProblems, ProblemCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::problems::ProblemRow;
-use punctual_state::problems::groups::merged_error;
-use punctual_state::reader::StateReader;
 use punctual_state::reader::lists::ListReader;
 
 /// Maximum number of schedules that a group's problem names in its description.
@@ -42,23 +40,17 @@ pub(crate) struct GroupPart {
     pub(crate) examples: BTreeSet<String>,
     /// The number of schedules by cause.
     causes: BTreeMap<&'static str, u64>,
-    /// The groups of dead letters that hold the examined schedules' failed runs.
-    error_groups: BTreeSet<Option<u64>>,
     /// When the number of schedules with this error last multiplied.
     pub(crate) surged_at: Option<Timestamp>,
 }
 
 impl GroupPart {
-    pub(super) fn of(row: &Schedule, status: &ScheduleStatus, cause: ProblemCause) -> Option<Self> {
-        let evidence = status.evidence.iter();
-        let misses = evidence.flat_map(|it| it.miss.iter().chain(&it.earlier));
-        let failures = misses.filter(|it| it.cause == MissCause::Failed);
+    pub(super) fn of(row: &Schedule, cause: ProblemCause) -> Option<Self> {
         let example = row.spec.key.clone().unwrap_or_else(|| row.id.to_string());
         Some(Self {
             name: row.spec.group.clone()?,
             examples: [example].into(),
             causes: [(cause.as_str(), 1)].into(),
-            error_groups: failures.map(|it| it.error_group).collect(),
             surged_at: None,
         })
     }
@@ -68,7 +60,6 @@ impl GroupPart {
         while self.examples.len() > EXAMPLES_MAX {
             self.examples.pop_last();
         }
-        self.error_groups.append(&mut other.error_groups);
         for (cause, count) in other.causes {
             *self.causes.entry(cause).or_default() += count;
         }
@@ -79,30 +70,8 @@ impl GroupPart {
     }
 }
 
-/// The subject that replaces a schedule's own if it has a group.
-pub(super) fn group_subject(
-    reader: &StateReader<'_>,
-    row: &Schedule,
-    status: &ScheduleStatus,
-    found: &Finding,
-) -> Result<Option<Subject>, Fault> {
-    let Some(group) = row.spec.group.clone().filter(|_| found.shared.is_none()) else {
-        return Ok(None);
-    };
-    let stored: Option<GroupProblems> =
-        reader.problem_row(row.tenant, ProblemRow::Group, group.as_str())?;
-    let errors = stored.unwrap_or_default().errors;
-    let member = status.evidence.as_ref().and_then(|it| it.member.as_ref());
-    Ok(Some(Subject::Group {
-        tenant: row.tenant,
-        group,
-        error: member.and_then(|it| Some(merged_error(&errors, it.error?))),
-        cause: found.cause,
-    }))
-}
-
 /// Describes a group's problem as a whole, instead of by one of its schedules.
-fn describe(problem: &mut FoundProblem, group: &GroupPart, queue: Option<String>) {
+fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
     use ProblemCause::{Failed, PausedItself, Retrying};
     let causes = [Failed, PausedItself, Retrying];
     let [failed, paused, retrying] = causes.map(|it| group.count(it));
@@ -119,17 +88,24 @@ fn describe(problem: &mut FoundProblem, group: &GroupPart, queue: Option<String>
             retrying,
         };
     }
-    let error_group = group.error_groups.first().copied().flatten();
+    let lost = &problem.lost;
+    let rerun = match can_rerun {
+        true => NextStep::Rerun {
+            resumes: lost.has_paused,
+        },
+        false => NextStep::RepeatByHand,
+    };
+    let has_lost_runs = lost.has_runs || lost.has_paused || lost.unread_at.is_some();
     problem.next_step = match problem.next_step.clone() {
-        _ if failed + paused > 0 => NextStep::FixJob.then(NextStep::ReplayGroup {
-            group: group.name.clone(),
-            error_group: error_group.filter(|_| group.error_groups.len() == 1),
-            resumes: paused > 0,
-            queue,
-        }),
-        _ if is_many && retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
-        own if is_many => NextStep::ForExample(Box::new(own)),
-        own => own,
+        own if !is_many => own,
+        _ if failed + paused > 0 && has_lost_runs => NextStep::FixJob.then(rerun),
+        _ if lost.has_outdated => NextStep::ReplaceOutdated(Box::new(rerun)),
+        _ if retrying > 0 && can_rerun => NextStep::FixRetrying,
+        _ if retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
+        _ if failed > 0 => NextStep::WaitForGroup,
+        // A rerun covers the whole group.
+        own if lost.has_runs && can_rerun => own,
+        own => NextStep::ForExample(Box::new(own)),
     };
     // The examples change all the time, and must not look like news.
     if !problem.cases.is_empty() {
@@ -215,6 +191,9 @@ impl Finder<'_> {
                 let more = rest.saturating_mul(hits) / set.examined.max(1);
                 problem.shown.count += more;
                 problem.is_muted &= more == 0;
+                if more > 0 && cause == ProblemCause::Failed.as_str() {
+                    problem.lost.unread_at = problem.lost.unread_at.max(Some(set.stored.grew_at));
+                }
                 problem.grew_at = problem.grew_at.max(Some(set.stored.grew_at));
                 if let Some(group) = &mut problem.group {
                     *group.causes.entry(cause).or_default() += more;
@@ -222,13 +201,10 @@ impl Finder<'_> {
                 }
             }
         }
+        let can_rerun = self.replica.memory().cluster.has(feature::PROBLEM_RERUNS);
         for problem in self.found.values_mut() {
             if let Some(group) = problem.group.clone() {
-                let queue = problem
-                    .queue
-                    .filter(|_| !self.viewer.may(Access::AllQueues));
-                let name = |no| Some(self.replica.memory().queue_name(no)?.to_string());
-                describe(problem, &group, queue.and_then(name));
+                describe(problem, &group, can_rerun);
             }
         }
     }

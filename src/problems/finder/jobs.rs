@@ -1,12 +1,12 @@
 //! Finds the schedules and open jobs that may have a problem, and has each diagnosed.
 
-use super::groups::{GroupPart, group_subject};
+use super::groups::GroupPart;
 use super::host_cases::host_cases;
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
 use crate::case::Case;
 use crate::diagnosis::{Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, waiting_since};
 use crate::facts::Access;
-use crate::found::Counted;
+use crate::found::{Counted, LostWork};
 use crate::symptom::Title;
 use crate::workers::silent_since;
 use crate::{Subject, Symptom, text};
@@ -347,7 +347,7 @@ impl Finder<'_> {
         };
         let findings = self.diagnosis(reader).findings(&row, &status)?;
         self.note_examined(tenant, &status);
-        self.note_change(reader, &row, &status, findings.first());
+        self.note_change(reader, &row, &status, findings.first())?;
         if !findings.is_empty() {
             let children = reader.followers_of(tenant, id).into_iter();
             self.suspects.extend(children.map(|id| (tenant, id)));
@@ -367,39 +367,32 @@ impl Finder<'_> {
         found: &Finding,
     ) -> Result<(), Fault> {
         let (tenant, mut own) = (row.tenant, found.clone());
-        let in_group = group_subject(reader, row, status, found)?;
+        let in_group = self.diagnosis(reader).group_subject(row, status, found)?;
         // A user who has turned a reminder off must not keep the group's problem open.
         if in_group.is_some() && is_paused_by_user(status) {
             return Ok(());
         }
         let group = in_group
             .as_ref()
-            .and_then(|_| GroupPart::of(row, status, found.cause));
+            .and_then(|_| GroupPart::of(row, found.cause));
         own.shared = own.shared.or(in_group.map(SharedCause::Schedules));
         let subject = own.subject(tenant, &row.id);
         let mut problem = self.problem(reader, (tenant, row.queue), subject, Some(&row.id), own);
         problem.shown.schedule_group = group.as_ref().map(|it| it.name.to_string());
         problem.group = group;
         if let Some(SharedCause::Parent(parent)) = &found.shared {
-            let (root, cause) = self.diagnosis(reader).root_cause(tenant, parent)?;
-            let mut subject = cause.as_ref().map_or_else(
-                || Subject::Schedule(tenant, root.clone()),
-                |it| it.subject(tenant, &root),
-            );
-            if let Some(cause) = &cause
-                && let Some((row, status)) = reader.schedule(tenant, &root)?
-                && let Some(in_group) = group_subject(reader, &row, &status, cause)?
-            {
+            let root = self.diagnosis(reader).chain_root(row, parent)?;
+            if matches!(root.subject, Subject::Group { .. }) {
                 // That problem counts only the group's own schedules.
-                (subject, problem.shown.count) = (in_group, 0);
+                problem.shown.count = 0;
             }
             // What is tolerated for the parent is tolerated for the runs that it costs the child.
             problem.shown.pending |= has_recommended_rules(reader, tenant)
                 && matches!(found.description.symptom, Symptom::Skipped(_))
-                && cause.is_some_and(|it| self.now < it.notify_at);
-            self.suspects.insert((tenant, root));
-            problem.shown.id = subject.id();
-            problem.subject = subject;
+                && root.finding.is_some_and(|it| self.now < it.notify_at);
+            self.suspects.insert((tenant, root.id));
+            problem.shown.id = root.subject.id();
+            problem.subject = root.subject;
             // After the parent's repair, it takes a moment until the child has a run.
             self.must_last(&mut problem, LASTING);
         } else {
@@ -448,7 +441,7 @@ impl Finder<'_> {
         row: &Schedule,
         status: &ScheduleStatus,
         found: Option<&Finding>,
-    ) {
+    ) -> Result<(), Fault> {
         let announced = status
             .evidence
             .as_ref()
@@ -463,9 +456,16 @@ impl Finder<'_> {
             None => announced.is_some() && status.open.is_empty(),
         };
         if is_news {
-            let tenant = self.tenant_name(row.tenant).unwrap_or_default();
-            let problem =
-                found.map(|it| (it.cause.as_str().to_owned(), text::event_detail(it, tenant)));
+            let describe = |it: &Finding| {
+                let advice = self.diagnosis(reader).advice(row, status, it);
+                advice.map(|advice| {
+                    (
+                        it.cause.as_str().to_owned(),
+                        text::event_detail(it, &advice),
+                    )
+                })
+            };
+            let problem = found.map(describe).transpose()?;
             self.changes.push(ProblemChange {
                 tenant: row.tenant,
                 schedule: row.id.clone(),
@@ -473,6 +473,7 @@ impl Finder<'_> {
                 problem,
             });
         }
+        Ok(())
     }
 
     pub(super) fn problem(
@@ -530,6 +531,13 @@ impl Finder<'_> {
         problem.is_consequence = found.is_consequence;
         problem.counted = counted;
         problem.queue = Some(queue);
+        problem.lost = LostWork {
+            has_runs: found.lost.as_ref().is_some_and(|it| it.verdict.is_ok()),
+            has_outdated: found.is_outdated,
+            has_paused: found.cause == ProblemCause::PausedItself,
+            unread_at: None,
+            queues: [queue].into(),
+        };
         problem.error_group = found.error_group;
         if found.cause == ProblemCause::Hung {
             self.obstructed.insert((tenant, queue));

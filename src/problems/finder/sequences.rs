@@ -114,12 +114,9 @@ impl Finder<'_> {
                 if self.sees_payloads(reader, tenant, hold.queue) {
                     description.error = error_line(&done.execution, &done.result);
                 }
-                match hold.error_group.filter(|_| holds.count > 1) {
-                    Some(error_group) => NextStep::ReplayHolders {
-                        queue: queue.clone(),
-                        error_group,
-                    },
-                    None => NextStep::ReplayHolder(dead_letter.clone()),
+                match self.diagnosis(reader).can_rerun(tenant) {
+                    true => NextStep::FixJob.then(NextStep::RerunOrDiscard(None)),
+                    false => NextStep::ReplayHolder(dead_letter.clone()),
                 }
             }
             _ => {
@@ -138,6 +135,7 @@ impl Finder<'_> {
         let mut problem = FoundProblem::new(tenant, subject, about, description);
         problem.next_step = next_step;
         problem.queue = Some(hold.queue);
+        problem.lost.queues.insert(hold.queue);
         problem.counted = Some(Counted::Jobs);
         problem.grew_at = Some(hold.since);
         problem.job = holds.is_one_kind.then(|| hold.kind.to_string());

@@ -1,45 +1,83 @@
 //! Renders next steps, with the commands that take them.
 
 use crate::deadlines::Expiring;
+use crate::diagnosis::LeftOut;
 use crate::facts::MissingBackup;
 use crate::symptom::{Awaited, Lack, ParentFault, Workers};
 use crate::{NextStep, Scope, Symptom};
 use punctual_base::command_job::{CRONTAB_LABEL, OWN_USER_LABEL, USER_LABEL};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_budget::Part;
-use punctual_validate::convert::filters::group_name;
-use punctual_wire::Warning;
+use punctual_state::memory::MemoryState;
 use punctual_wire::command_job::OPTIONAL_SETTINGS;
 use punctual_wire::v1::NextStepPart;
+use punctual_wire::{Concern, Warning};
 
 /// How many of a job's required labels the advice names.
 const LABELS_NAMED: usize = 5;
 /// How many outdated runs a warning names.
 const RUNS_NAMED: usize = 3;
 
-/// Renders the next step of a problem of `tenant`.
+/// The tenant in which advice acts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AdviceTenant<'a> {
+    /// Empty if the advice concerns no tenant.
+    pub name: &'a str,
+    /// Whether the cluster has other tenants. The reader's CLI may then use one of those by default.
+    pub has_others: bool,
+}
+
+impl<'a> AdviceTenant<'a> {
+    #[must_use]
+    pub fn of(state: &MemoryState, name: &'a str) -> Self {
+        let mut names = state.tenants.values().map(|it| it.id.as_str());
+        let has_others = names.any(|it| it != name && it != punctual_base::system::TENANT);
+        Self { name, has_others }
+    }
+
+    fn qualify(self, words: &str) -> String {
+        match self.name {
+            "" => words.to_owned(),
+            "default" if !self.has_others => words.to_owned(),
+            name => format!("{words} --tenant {name}"),
+        }
+    }
+}
+
+/// Renders the next step of the problem with the id `problem`.
 #[must_use]
-pub fn next_step(step: &NextStep, symptom: &Symptom, tenant: &str) -> String {
-    joined(&next_step_parts(step, symptom, tenant))
+pub fn next_step(
+    step: &NextStep,
+    symptom: &Symptom,
+    tenant: AdviceTenant<'_>,
+    problem: &str,
+) -> String {
+    joined(&next_step_parts(step, symptom, tenant, problem))
 }
 
 /// Says how to continue the sequence that a dead letter of `tenant` holds. `is_kept` is false once retention has removed it.
 #[must_use]
-pub fn continue_sequence(tenant: &str, dead_letter: &ExecutionId, is_kept: bool) -> String {
+pub fn continue_sequence(
+    tenant: AdviceTenant<'_>,
+    dead_letter: &ExecutionId,
+    is_kept: bool,
+) -> String {
     let step = match is_kept {
         true => NextStep::ReplayHolder(dead_letter.clone()),
         false => NextStep::DiscardHolders(vec![dead_letter.clone()]),
     };
-    next_step(&step, &Symptom::Failed { count: 1 }, tenant)
+    next_step(&step, &Symptom::Failed { count: 1 }, tenant, "")
 }
 
 pub(crate) fn next_step_parts(
     step: &NextStep,
     symptom: &Symptom,
-    tenant: &str,
+    tenant: AdviceTenant<'_>,
+    problem: &str,
 ) -> Vec<NextStepPart> {
     let mut advice = Advice {
         tenant,
+        problem,
         symptom,
         parts: Vec::new(),
     };
@@ -63,15 +101,9 @@ fn is_plain(name: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
 }
 
-fn in_tenant(words: &str, tenant: &str) -> String {
-    match tenant {
-        "" | "default" => words.to_owned(),
-        _ => format!("{words} --tenant {tenant}"),
-    }
-}
-
 struct Advice<'a> {
-    tenant: &'a str,
+    tenant: AdviceTenant<'a>,
+    problem: &'a str,
     symptom: &'a Symptom,
     parts: Vec<NextStepPart>,
 }
@@ -107,7 +139,7 @@ impl Advice<'_> {
         [noun, verb, name]: [&str; 3],
         flag: Option<&str>,
     ) -> &mut Self {
-        let tenant = self.tenant;
+        let tenant = self.tenant.name;
         match flag {
             Some(flag) => self
                 .run(&format!("{noun} {verb} {name} --{flag}"))
@@ -127,60 +159,69 @@ impl Advice<'_> {
 
     /// Adds a command that acts in the problem's tenant.
     fn run(&mut self, words: &str) -> &mut Self {
-        self.command("run ", &in_tenant(words, self.tenant))
+        self.command("run ", &self.tenant.qualify(words))
     }
 
     /// Adds a command that only shows more.
     fn look(&mut self, verb: &str, words: &str) -> &mut Self {
-        self.command(verb, &in_tenant(words, self.tenant))
+        self.command(verb, &self.tenant.qualify(words))
             .edit(|part| part.shows_details = true)
     }
 
-    fn trigger(&mut self, id: &ScheduleId, cancels_outdated: bool) -> &mut Self {
-        self.act(
-            "triggerSchedule",
-            ["schedule", "trigger", id.as_str()],
-            cancels_outdated.then_some("cancel-outdated"),
+    /// Problem ids are unique in the cluster, so the command names no tenant. An older CLI prints this text too.
+    fn rerun(&mut self, resumes: bool) -> &mut Self {
+        let (id, flag) = (self.problem, if resumes { " --resume" } else { "" });
+        self.command(
+            "use CLI 0.7 or later to run ",
+            &format!("problem rerun {id}{flag}"),
         )
+        .calls("rerunProblem")
+        .with("problem", id);
+        if resumes {
+            self.with("resume", "true");
+        }
+        self
+    }
+
+    fn inspect(&mut self, object: &Concern) -> &mut Self {
+        let mut words = object.suggested_command();
+        // The command names only tenants other than `default`, and only if its object belongs to one.
+        let elsewhere = Concern {
+            tenant: Some(String::new()),
+            ..object.clone()
+        };
+        if self.tenant.name == "default" && elsewhere.suggested_command() != words {
+            words = self.tenant.qualify(&words);
+        }
+        self.command("run ", &words)
+            .edit(|part| part.shows_details = true)
     }
 
     fn step(&mut self, step: &NextStep) -> &mut Self {
         use NextStep as N;
         match step {
             N::Then(steps) => self.step(&steps[0]).say(", then ").step(&steps[1]),
-            N::Rerun {
-                schedule,
-                cancels_outdated,
-                or_replay,
-            } => {
-                self.trigger(schedule, *cancels_outdated);
-                let Some(run) = or_replay else { return self };
-                self.say("; to repeat the failed run unchanged, ").act(
-                    "replayExecution",
-                    ["execution", "replay", run.as_str()],
-                    None,
-                )
-            }
-            N::ReplayHosts(run) => self.act(
+            N::Rerun { resumes } => self.rerun(*resumes),
+            N::RerunOrDiscard(None) => self.rerun(false).say("; to skip a job instead, discard its dead letter"),
+            N::RerunOrDiscard(Some(jobs)) => self.rerun(false).say("; to review the jobs first, ").inspect(jobs),
+            N::RerunExpired(step) => self
+                .step(step)
+                .say("; a worker ends this problem, so if the expired jobs are still needed, first ")
+                .rerun(false),
+            N::WaitForRerun(operation) => self
+                .say("wait for the rerun that has started; ")
+                .command("see ", &format!("operation get {operation}")),
+            N::LeaveRun(why) => self.say(&format!(
+                "wait for the next run, or acknowledge this problem (a rerun leaves the lost run out, because {})",
+                left_out(*why)
+            )),
+            N::ReplayRun { run, force } => self.act(
                 "replayExecution",
                 ["execution", "replay", run.as_str()],
-                Some("force"),
+                force.then_some("force"),
             ),
-            N::ReplayGroup {
-                group,
-                error_group,
-                resumes,
-                queue,
-            } => {
-                let queue = queue.as_ref().map(|it| format!(" --queue {it}"));
-                let all = format!("--schedule-group {group}{}", queue.unwrap_or_default());
-                if *resumes {
-                    self.run(&format!("operation start resume-schedules {all} --state failed"))
-                        .say(" and ");
-                }
-                let only = error_group.map(|it| format!(" --group {}", group_name(it)));
-                self.run(&format!("operation start replay {all}{}", only.unwrap_or_default()))
-            }
+            N::RepeatByHand => self.say("repeat the work by hand, or finish the upgrade to feature level 8, which has a command for it"),
+            N::WaitForGroup => self.say("no run is left to repeat, so wait for the open or next runs, or acknowledge this problem"),
             N::WaitForRetries => self.say("wait for the next attempts"),
             N::ForExample(step) => self.say("start with one of them: ").step(step),
             N::IfStillNeeded(step) => self.say("if the run is still needed, ").step(step),
@@ -189,10 +230,10 @@ impl Advice<'_> {
                 self.say("fix the target or the URL")
             }
             N::FixJob => self.say("fix the job"),
-            N::FixRetrying(id) => self
+            N::FixRetrying => self
                 .step(&N::FixJob)
                 .say("; if that changes its definition, ")
-                .trigger(id, true),
+                .rerun(false),
             N::RetryOvertaken(run) => self
                 .say("a later run has succeeded; wait for this one's next attempt, or ")
                 .act(
@@ -200,15 +241,8 @@ impl Advice<'_> {
                     ["execution", "retry", run.as_str()],
                     None,
                 ),
-            N::ResumeAndRerun(id) => self
-                .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
-                .say(" and ")
-                .trigger(id, false),
-            N::ReplaceOutdated(id) => self
-                .say(&format!(
-                    "the run has an earlier definition of {id}; to replace it, "
-                ))
-                .trigger(id, true),
+            N::ResumeSchedule(id) => self.act("resumeSchedule", ["schedule", "resume", id.as_str()], None),
+            N::ReplaceOutdated(step) => self.say("an open run has an earlier definition; to replace it, ").step(step),
             N::WaitForRun(_, run) if matches!(self.symptom, Symptom::Failed { count: 3.. }) => self
                 .say(&format!(
                     "fix the job; if you have, wait for the run {run}, which is running now"
@@ -234,7 +268,7 @@ impl Advice<'_> {
                 .say("make the job faster or run it less often; ")
                 .look("see ", &format!("schedule explain {id}")),
             N::ResumeOrAcknowledge(id) => self
-                .act("resumeSchedule", ["schedule", "resume", id.as_str()], None)
+                .step(&N::ResumeSchedule(id.clone()))
                 .say("; if the pause is intended, acknowledge this problem"),
             N::SuspendCronJob => self.say("suspend the CronJob if you have not, and acknowledge this problem; a trigger would repeat the work of Kubernetes"),
             N::CreateChannel(name) => self.say(&format!(
@@ -270,20 +304,27 @@ impl Advice<'_> {
             N::RunFewerJobs(step) => self
                 .say("run fewer jobs at once, or raise memory_limit; if the jobs still wait, ")
                 .step(step),
-            N::CheckLostWorker(run) => self
-                .say("check the worker's host and network; if the host will not return, ")
-                .run(&format!("execution cancel {run} --now")),
+            N::CheckLostWorker(worker) => {
+                self.say("check the worker's host and network; if the host will not return, ");
+                match is_plain(worker.as_str()) {
+                    true => self
+                        .command("run ", &format!("worker remove {worker}"))
+                        .calls("signOffWorker")
+                        .with("worker", worker.as_str()),
+                    false => self.command("find its id with ", "worker list").say(", and remove the worker"),
+                }
+                .say(", which returns its jobs to their queues")
+            }
             N::CancelIfStuck(run) => self.say("check its log; if it is stuck, ").act(
                 "cancelExecution",
                 ["execution", "cancel", run.as_str()],
                 None,
             ),
+            N::SubmitAgain => self.say("submit the job again if it is still needed"),
             N::ShowRun(run) => self.look("run ", &format!("execution get {run}")),
             N::ExplainRun(run) => self.look("run ", &format!("execution explain {run}")),
             N::ExplainSchedule(id) => self.look("run ", &format!("schedule explain {id}")),
-            N::Inspect(object) => self
-                .command("run ", &object.suggested_command())
-                .edit(|part| part.shows_details = true),
+            N::Inspect(object) => self.inspect(object),
             N::ReplayOrDiscard { may_have_expired } => {
                 self.say("replay or discard the jobs");
                 if !may_have_expired {
@@ -297,12 +338,6 @@ impl Advice<'_> {
                 .say("to continue, ")
                 .act("replayExecution", ["execution", "replay", id.as_str()], None)
                 .say(", or discard that dead letter to skip the job"),
-            N::ReplayHolders { queue, error_group } => self
-                .say("to replay the jobs with this error and continue their sequences, ")
-                .run(&format!(
-                    "operation start replay --queue {queue} --group {}",
-                    group_name(*error_group)
-                )),
             N::DiscardHolders(ids) => self
                 .say(match ids.len() {
                     1 => "retention has removed the dead letter, so it cannot be replayed; to continue without it, ",
@@ -432,6 +467,10 @@ impl Advice<'_> {
             Awaited::Slot(workers) => {
                 format!("add workers or slots to {workers}, or submit fewer jobs")
             }
+            Awaited::Turn(_) => {
+                "make the sequence's jobs faster, submit fewer, or spread them over more keys"
+                    .to_owned()
+            }
             Awaited::Limit(scope) => {
                 format!("check the running jobs, or raise the limit of {scope}")
             }
@@ -445,6 +484,21 @@ impl Advice<'_> {
             }
         };
         self.say(&text)
+    }
+}
+
+/// Says why a rerun leaves a run out. It completes "because …".
+#[must_use]
+pub const fn left_out(why: LeftOut) -> &'static str {
+    match why {
+        LeftOut::AlreadyRepeated => "it is already being repeated",
+        LeftOut::Paused => "somebody has paused its schedule",
+        LeftOut::Deleted => "its schedule has been deleted",
+        LeftOut::Moved => "its one-time schedule has been moved to another time",
+        LeftOut::Running => "a worker is running it",
+        LeftOut::AwaitsParent => "its parent has no successful run for that time",
+        LeftOut::NotKept => "the history no longer has it",
+        LeftOut::DoneElsewhere => "Kubernetes has done its work",
     }
 }
 
@@ -464,7 +518,7 @@ pub const fn remedy(part: Part) -> &'static str {
 /// The warning that names the outdated `runs` after an edit of a schedule.
 #[must_use]
 pub fn outdated_runs_warning(
-    tenant: &str,
+    tenant: AdviceTenant<'_>,
     schedule: &ScheduleId,
     runs: &[ExecutionId],
 ) -> Option<Warning> {
@@ -475,7 +529,7 @@ pub fn outdated_runs_warning(
         2..=RUNS_NAMED => (format!("the open runs {names} keep"), "them"),
         _ => (format!("the open runs {names} and more keep"), "them"),
     };
-    let cancel = in_tenant(&format!("schedule stop {schedule} --outdated"), tenant);
+    let cancel = tenant.qualify(&format!("schedule stop {schedule} --outdated"));
     Some(Warning {
         code: "outdated_run".to_owned(),
         detail: format!(

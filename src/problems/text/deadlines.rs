@@ -40,7 +40,11 @@ pub fn deadline_out(deadline: &Deadline) -> v1::Deadline {
     out.next_step = super::next_step(
         &NextStep::Renew(deadline.of.clone()),
         &Symptom::System(SystemSymptom::Deadline(deadline.clone())),
-        deadline.tenant_name().unwrap_or_default(),
+        super::AdviceTenant {
+            name: deadline.tenant_name().unwrap_or_default(),
+            has_others: true,
+        },
+        "",
     );
     out
 }

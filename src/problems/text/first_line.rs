@@ -39,7 +39,7 @@ pub fn first_line(problem: &FoundProblem, log: &str) -> String {
             ..
         } => format!("cannot start: {scope} is paused"),
         Symptom::Waiting {
-            awaited: Awaited::Slot(_),
+            awaited: Awaited::Slot(_) | Awaited::Turn(_),
             ..
         } => format!("fell behind, and {}", predicate(&it.symptom)),
         Symptom::LostContact { workers, age } if workers.host.is_some() => {

@@ -195,6 +195,11 @@ impl fmt::Display for Awaited {
             Self::Worker(workers, _) => write!(f, "a worker of {workers}"),
             Self::Slot(workers) if workers.host.is_some() => write!(f, "a free slot on {workers}"),
             Self::Slot(workers) => write!(f, "a free slot in {workers}"),
+            Self::Turn(key) => write!(
+                f,
+                "earlier jobs of the sequence {}",
+                super::groups::quoted(key)
+            ),
             Self::Limit(scope) | Self::ZeroLimit(scope) => write!(f, "a limit of {scope}"),
             Self::Resume(scope) => write!(f, "the end of the pause of {scope}"),
             Self::Deletion(scope) => write!(f, "the deletion of {scope}"),

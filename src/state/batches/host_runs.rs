@@ -120,6 +120,16 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         None => succeeded_before(context, &run)?,
         Some(_) => BTreeMap::new(),
     };
+    // The failures that a rerun only takes over must not stop its own hosts.
+    let is_failed = |it: &&Member| it.end == Some(ExecutionState::DeadLettered);
+    let kept_failures = succeeded.values().filter(is_failed).count();
+    if let Some(limit) = batch
+        .hosts
+        .as_mut()
+        .and_then(|it| it.1.max_failures.as_mut())
+    {
+        *limit = limit.saturating_add(u32::try_from(kept_failures).unwrap_or(u32::MAX));
+    }
     if context.has(feature::HOST_RUN_GUARANTEES) {
         // Keep the successes of hosts that are unknown now, because they may be back for the next replay.
         names.extend(succeeded.keys().cloned());
@@ -144,7 +154,7 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
 }
 
 /// For a replayed run, returns the hosts that already succeeded, either in the original run or in a later run for the
-/// same scheduled time.
+/// same scheduled time. It also returns the hosts that a rerun leaves out, with their outcomes.
 fn succeeded_before(
     context: &Context<'_>,
     run: &Execution,
@@ -161,6 +171,13 @@ fn succeeded_before(
                     let all = members(context, batch, None, MEMBERS_MAX)?.into_iter();
                     let good = all.filter(|member| member.end == Some(ExecutionState::Succeeded));
                     done.extend(good.map(|member| (member.name.clone(), member)));
+                }
+                for name in run.links.iter().flat_map(|it| &it.kept_hosts) {
+                    let key = keys::member(run.tenant, &former.id, name);
+                    let kept = context.get::<Member>(Family::Live, &key)?;
+                    if let Some(member) = kept.filter(|it| it.end.is_some()) {
+                        done.entry(name.clone()).or_insert(member);
+                    }
                 }
                 return Ok(done);
             }

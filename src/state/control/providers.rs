@@ -199,6 +199,7 @@ pub(super) fn put(
             traceparent: None,
             requires: None,
             seen_queue: None,
+            cancels: Vec::new(),
         }
         .try_apply(context)?;
     }

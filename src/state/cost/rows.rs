@@ -169,6 +169,9 @@ pub(super) fn of_deletion(replica: &Replica, delete: &DeleteSchedule) -> Weight 
 
 pub(super) fn of_trigger(replica: &Replica, trigger: &TriggerSchedule) -> Weight {
     with_runs(replica, &trigger.tenant, &trigger.id, |own, status| {
+        if !trigger.cancels.is_empty() {
+            return &status.open;
+        }
         let policy = trigger.overlap.unwrap_or(own.policy);
         displaced(OverlapPolicy { policy, ..own }, status, 1)
     })

@@ -294,6 +294,7 @@ fn an_after_end_rule_waits_for_everything_open() {
             traceparent: None,
             requires: None,
             seen_queue: None,
+            cancels: Vec::new(),
         },
     )));
     assert!(matches!(outcome, Outcome::Submitted { .. }), "{outcome:?}");

@@ -168,7 +168,7 @@ impl Apply for BackfillChain {
 
 /// Creates the row with which a backfilled run waits for its parent schedules. It replaces an existing row for that
 /// time whose run was skipped, or to which the first parent has not reported.
-fn wait_in_join(
+pub(crate) fn wait_in_join(
     context: &mut Context<'_>,
     schedule: &Schedule,
     (at, options): (Timestamp, BackfillOptions),

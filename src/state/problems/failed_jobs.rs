@@ -75,36 +75,47 @@ pub fn missing_channel_in(name: &str) -> Option<ChannelId> {
     ChannelId::new(name.strip_prefix(MISSING_CHANNEL)?).ok()
 }
 
-fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
+fn is_expired_job(done: &FinalExecution) -> bool {
     let job = &done.execution;
-    let is_counted = done.reason == FinalReason::StartTimeout
-        && context.has(PROBLEM_ALERTS)
+    done.reason == FinalReason::StartTimeout
         && job.occurrence.is_none()
         && job.template.kind.as_str() != punctual_model::channel::KIND
         && !job.template.labels.contains_key(UNLISTED_LABEL)
+}
+
+/// Whether `done` is a job of the sort that the row `row` counts.
+#[must_use]
+pub fn is_counted_in(row: &str, done: &FinalExecution) -> bool {
+    (is_expired_job(done) && row == name_of_expired(done.execution.queue))
+        || name_of(done, target_in(row).is_some()).is_some_and(|own| own == row)
+}
+
+fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
+    let job = &done.execution;
+    let is_counted = is_expired_job(done)
+        && context.has(PROBLEM_ALERTS)
         && blockers::of_expired(context, job).is_some_and(|it| !it.was_busy);
     is_counted.then(|| key(job.tenant, &name_of_expired(job.queue)))
 }
 
-/// The key that counts `done`, if it is a dead letter. A host's job is part of its run, and is not counted.
-fn key_of(context: &Context<'_>, done: &FinalExecution, by_target: bool) -> Option<Vec<u8>> {
+/// The name of the row that counts `done`, if it is a dead letter. A host's job is part of its run, and is not counted.
+fn name_of(done: &FinalExecution, by_target: bool) -> Option<String> {
     let job = &done.execution;
     // The test of a channel reports its failure to the person who asked for it.
     let is_test = job.template.kind.as_str() == punctual_model::channel::KIND
         && job.cause == Cause::Submitted;
-    let is_counted = !is_test
-        && done.error_group.is_some()
-        && job.host().is_none()
-        && context.has(PROBLEM_INDEX);
+    let is_counted = !is_test && done.error_group.is_some() && job.host().is_none();
     is_counted.then(|| {
         let had_schedule = job.occurrence.is_some();
         let target = http_target(&job.template, &job.template.payload)
             .filter(|_| by_target && !had_schedule);
-        key(
-            job.tenant,
-            &name(job.queue, done.error_group, had_schedule, target),
-        )
+        name(job.queue, done.error_group, had_schedule, target)
     })
+}
+
+fn key_of(context: &Context<'_>, done: &FinalExecution, by_target: bool) -> Option<Vec<u8>> {
+    let name = name_of(done, by_target).filter(|_| context.has(PROBLEM_INDEX))?;
+    Some(key(done.execution.tenant, &name))
 }
 
 pub(crate) fn increase(
@@ -152,7 +163,8 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
-/// Whether somebody has acknowledged the problem of a completed schedule.
+/// Whether somebody has acknowledged the problem of a completed schedule. This does not know the problems that schedules
+/// share, so from feature level 8 the leader decides instead.
 pub(crate) fn is_acknowledged(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -185,9 +197,6 @@ pub(crate) fn inherit(
     let Some(miss) = status.evidence.as_ref().and_then(|it| it.miss.clone()) else {
         return Ok(());
     };
-    if is_acknowledged(context, schedule, status)? {
-        return Ok(());
-    }
     let tenant = schedule.tenant;
     let row = FailedJobs {
         queue: schedule.queue,

@@ -17,6 +17,8 @@ use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::feature::SCHEDULE_GROUPS;
 use punctual_base::ids::{Kind, ScheduleId, TenantNo};
+use punctual_base::rule::When;
+use punctual_base::time::Timestamp;
 use punctual_model::execution::Execution;
 use punctual_model::problem::{
     AffectedSet, GroupProblems, MissCause, REPEATED, ScheduleEvidence, SetMember, WatchedRun,
@@ -35,6 +37,18 @@ const WATCHED: &str = "watched";
 /// An error surges when it affects this many times as many schedules as at its low point, and at least [`SURGE_MIN`].
 const SURGE_FACTOR: u64 = 20;
 const SURGE_MIN: u64 = 100;
+
+/// Whether a problem that has counted as few as `low_count` jobs or schedules is a new outage at `count`.
+#[must_use]
+pub fn is_surge(low_count: u64, count: u64) -> bool {
+    count >= low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN)
+}
+
+/// Whether a one-time schedule has got another time since its run for `nominal_at`. Its present job is meant for that time.
+#[must_use]
+pub fn is_moved(schedule: &Schedule, nominal_at: Option<Timestamp>) -> bool {
+    matches!(schedule.spec.rule.when, When::At(at) if nominal_at.is_some_and(|own| own != at))
+}
 
 /// Names the problem of a group's schedules, for [`super::problem_id`]. `cause` counts only if there is no `error`.
 #[must_use]
@@ -139,7 +153,7 @@ fn store(
         let affected = own.filter(|(name, _)| !name.starts_with(WATCHED));
         let count: u64 = affected.map(|(_, set)| set.count).sum();
         error.low_count = error.low_count.min(count);
-        if count >= error.low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN) {
+        if is_surge(error.low_count, count) {
             (error.low_count, error.surged_at) = (count, Some(now));
         }
         used.contains(&error.words)
@@ -202,7 +216,8 @@ pub(super) fn assign(
     };
     let mut row = load(context, tenant, group)?;
     let (condition, line) = condition(schedule, status, evidence);
-    let error = line.map(|it| error_shapes::classify(&mut row.errors, it));
+    let level = context.state.cluster.level();
+    let error = line.map(|it| error_shapes::classify(&mut row.errors, it, level));
     let queue = schedule.queue;
     let name = format!("{condition} {} {:x}", queue.0, error.unwrap_or_default());
     if evidence.member.as_ref().is_some_and(|it| it.set == name) {

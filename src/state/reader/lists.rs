@@ -30,6 +30,7 @@ pub use page::{EXAMINED_MAX, ListPage, PageLimits};
 pub use schedule_groups::{GroupSummary, ScheduleScope};
 pub use search::ExecutionSearch;
 pub use selector::{JobSelector, has_label};
+pub use sequences::SequenceBacklog;
 
 use std::sync::Arc;
 

@@ -216,7 +216,8 @@ impl StateReader<'_> {
         Ok(found)
     }
 
-    fn hosts_of_run(&self, tenant: TenantNo, run: &ExecutionId) -> Result<Vec<Member>, Fault> {
+    /// The hosts of a run on every host, with their outcomes.
+    pub fn hosts_of_run(&self, tenant: TenantNo, run: &ExecutionId) -> Result<Vec<Member>, Fault> {
         let range = KeyRange::prefix(&keys::member(tenant, run, ""));
         first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())
     }

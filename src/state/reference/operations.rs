@@ -232,6 +232,7 @@ impl Model {
             OperationItem::Backfill(c) => self.backfill(c),
             OperationItem::BackfillChain(_) => panic!("histories have no backfill of a chain"),
             OperationItem::Update(c) => self.update(c),
+            OperationItem::Rerun(_) => panic!("histories have no problems to rerun"),
         }
     }
 

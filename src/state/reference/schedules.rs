@@ -338,8 +338,9 @@ impl Model {
                 let resource = crate::control::schedule(&self.tenants[&name.0].id, &command.id);
                 let is_managed = self.control.resources.contains_key(&resource);
                 // The generator never acknowledges a problem that exists.
-                let has_problem =
-                    present.row.spec.group.is_some() && present.status.failures_in_row > 0;
+                let is_open = command.is_acknowledged.map(|it| !it);
+                let has_problem = present.row.spec.group.is_some()
+                    && is_open.unwrap_or(present.status.failures_in_row > 0);
                 if has_problem || (is_managed && self.cluster.has(feature::LASTING_COMPLETION)) {
                     let kept = self.schedules.get_mut(&name).expect("it is present");
                     kept.status.due_key = Some(timer(self.now, self.now.plus(Millis::days(7))));

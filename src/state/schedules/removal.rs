@@ -84,7 +84,7 @@ impl Apply for DeleteSchedule {
 /// Removes a completed schedule after its `keep_for` period. This is automatic, so it is not audited.
 ///
 /// A managed schedule stays. Otherwise an edit of its manifest would recreate it and repeat its past run. A schedule
-/// with a group stays while its failure is unacknowledged, because the group would seem to have recovered.
+/// with a group stays while its problem is unacknowledged, because the group would seem to have recovered.
 impl Apply for RemoveSchedule {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         Some(self.tenant)
@@ -105,9 +105,13 @@ impl Apply for RemoveSchedule {
         if schedule.incarnation != self.incarnation || !is_over {
             return Err(Refusal::Superseded.into());
         }
+        let is_acknowledged = match self.is_acknowledged {
+            Some(is_acknowledged) => is_acknowledged,
+            None => problems::failed_jobs::is_acknowledged(context, &schedule, &status)?,
+        };
         let has_problem = schedule.spec.group.is_some()
-            && status.failures_in_row > 0
-            && !problems::failed_jobs::is_acknowledged(context, &schedule, &status)?;
+            && (status.failures_in_row > 0 || self.is_acknowledged.is_some())
+            && !is_acknowledged;
         if has_problem
             || (context.has(feature::LASTING_COMPLETION) && is_managed(context, &schedule)?)
         {
@@ -118,7 +122,9 @@ impl Apply for RemoveSchedule {
             store_status(context, &schedule, &status)?;
             return Ok(Outcome::Done);
         }
-        problems::failed_jobs::inherit(context, &schedule, &status)?;
+        if !is_acknowledged {
+            problems::failed_jobs::inherit(context, &schedule, &status)?;
+        }
         erase(context, &schedule, status)?;
         context.feed_schedule("removed", &schedule, None);
         Ok(Outcome::Done)

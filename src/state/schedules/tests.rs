@@ -407,6 +407,7 @@ fn a_schedule_without_a_future_completes_and_is_removed_when_its_time_is_over() 
             tenant: TENANT,
             id: ScheduleId::new("s").expect("a name"),
             incarnation,
+            is_acknowledged: None,
         };
         world.one(Command::Schedule(ScheduleCommand::Remove(remove)))
     };

@@ -209,6 +209,7 @@ impl StateFixture {
             traceparent: None,
             requires: None,
             seen_queue: None,
+            cancels: Vec::new(),
         }
     }
 

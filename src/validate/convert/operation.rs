@@ -230,6 +230,7 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
         all_tenants,
         jitter_below: jitter.filter(|_| only_widen).map(|span| span.0),
         schedule_group,
+        problem: None,
     })
 }
 
@@ -327,6 +328,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> v1::Operation {
             .schedule_group
             .as_ref()
             .map(ToString::to_string),
+        problem: spec.selection.problem.as_ref().map(|it| it.id.clone()),
         new_schedule_group: spec
             .changes
             .as_ref()

@@ -83,6 +83,7 @@ REPEATS = [
     ("POST", "/v1/policies:test", False, "OTHER"),
     ("GET", "/v1/problems", False, "HEDGED"),
     ("POST", "/v1/problems/*:acknowledge", True, "OTHER"),
+    ("POST", "/v1/problems/*:rerun", True, "OTHER"),
     ("POST", "/v1/problems:acknowledge", True, "OTHER"),
     ("GET", "/v1/providers", False, "HEDGED"),
     ("GET", "/v1/providers/*/unmanaged", False, "HEDGED"),

@@ -105,6 +105,8 @@ from .calls import (
     Replay,
     ReportLeases,
     ReportResults,
+    RerunProblem,
+    RerunResult,
     Reschedule,
     ResourceHealth,
     ResourceHealthPage,
@@ -993,6 +995,26 @@ class AsyncCalls:
         return await self.call(
             "POST",
             f"/v1/problems/{_part(problem)}:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def rerun_problem(
+        self,
+        problem: str,
+        body: RerunProblem | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RerunResult:
+        """Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
+        Repeating the request is safe.
+        """
+        return await self.call(
+            "POST",
+            f"/v1/problems/{_part(problem)}:rerun",
+            body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
         )

@@ -2025,6 +2025,27 @@ LostReason = Literal[
 ]
 
 
+class LostRun(TypedDict):
+    """A run or one-off job that belongs to a problem."""
+
+    detail: str | None
+    """The reason in words."""
+    execution_id: str | None
+    """Its execution; `null` for a skipped time."""
+    nominal_at: Instant | None
+    """Its scheduled time; `null` for a one-off job or a triggered run."""
+    reason: str | None
+    """Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
+    `done_elsewhere`. More may be added.
+    """
+    replaces: bool
+    """Whether the run is still open with an earlier definition, so that repeating it cancels it."""
+    schedule: str | None
+    """Its schedule; `null` for a one-off job."""
+    tenant: str
+    """Its tenant."""
+
+
 # The desired state of one object, such as a schedule or a queue.
 Manifest = TypedDict("Manifest", {
     "class": "NotRequired[str | None]",
@@ -2335,7 +2356,7 @@ class OpenProblem(TypedDict):
     execution_id: str | None
     """The execution that shows the problem, if there is one."""
     id: str
-    """Identifies the problem in a request to acknowledge it."""
+    """Identifies the problem in a request to acknowledge it, or to repeat its lost work."""
     name: str
     """The name of the schedule, queue or other object; empty for the cluster or a whole tenant."""
     next_step: str
@@ -2397,6 +2418,7 @@ Operation = TypedDict("Operation", {
     "new_schedule_group": "NotRequired[str | None]",
     "operation": "str | None",
     "paused": "Paused | None",
+    "problem": "str | None",
     "ramp": "Span | None",
     "rate": "int",
     "reason": "str | None",
@@ -3394,6 +3416,38 @@ class ReportResults(TypedDict):
 
 # Whether a renewal or report was accepted.
 ReportStatus = Literal["ok", "lease_lost"]
+
+
+class RerunProblem(TypedDict):
+    """A request to repeat the lost work of a problem."""
+
+    rate: NotRequired[int | None]
+    """Maximum number of runs to start each second, as in a bulk operation."""
+    reason: NotRequired[str | None]
+    """A reason for the audit log, at most 1 KiB."""
+    resume: NotRequired[bool | None]
+    """Also resume the problem's schedules that paused themselves."""
+
+
+class RerunResult(TypedDict):
+    """The lost work of a problem."""
+
+    at_least: bool
+    """Whether counting stopped early. The operations still repeat all lost work."""
+    count: int
+    """The number of runs and jobs to repeat."""
+    left_out: list[LostRun]
+    """The first 1,000 of those, each with its reason."""
+    left_out_count: int
+    """The number of runs and jobs that are not repeated."""
+    operations: list[str]
+    """The ids of the bulk operations that do the work, usually one for each tenant. Empty in a dry run, and if there is
+    nothing to do.
+    """
+    resumed: int
+    """The number of schedules to resume."""
+    runs: list[LostRun]
+    """The first 1,000 of those runs and jobs."""
 
 
 class Reschedule(TypedDict):
@@ -4577,6 +4631,10 @@ class TriggerResult(TypedDict):
 class TriggerSchedule(TypedDict):
     """Request body of `:trigger`; optional."""
 
+    cancel_outdated: NotRequired[bool | None]
+    """Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
+    policy allows both, the new run waits until they have stopped. Needs feature level 8.
+    """
     command: NotRequired[Json]
     """Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
     token must be allowed to read payloads.
@@ -5732,6 +5790,26 @@ class Calls:
         return self.call(
             "POST",
             f"/v1/problems/{_part(problem)}:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def rerun_problem(
+        self,
+        problem: str,
+        body: RerunProblem | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RerunResult:
+        """Repeats a problem's lost work: the latest lost run of each schedule and host, and each lost one-off job.
+        Repeating the request is safe.
+        """
+        return self.call(
+            "POST",
+            f"/v1/problems/{_part(problem)}:rerun",
+            body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
         )

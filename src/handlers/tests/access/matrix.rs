@@ -67,6 +67,7 @@ pub(super) const MATRIX: &[(&str, &str)] = &[
     ("getOverview", "vpoa"),
     ("listProblems", "vpoa"),
     ("acknowledgeProblem", "oa"),
+    ("rerunProblem", "poa"),
     ("acknowledgeProblems", "oa"),
     ("getOwnToken", "*"),
     ("getQueue", "vpoa"),

@@ -2,8 +2,10 @@
 
 mod deadlines;
 mod groups;
+mod hidden_failures;
 mod news;
 mod one_off_jobs;
+mod reruns;
 mod rules;
 mod sequences;
 
@@ -319,7 +321,7 @@ async fn the_advice_and_an_edit_lead_to_the_present_definition() {
     let run = fixed["status"]["outdated_runs"][0].as_str().unwrap();
     assert!(fixed["status"]["warnings"].to_string().contains(run));
     let advice = site.problems().await[0]["next_step"].to_string();
-    assert!(advice.contains("trigger s --cancel-outdated"), "{advice}");
+    assert!(advice.contains("to replace it, use CLI 0.7 or later to run `punctual problem rerun "), "{advice}");
     site.post(&format!("executions/{run}:cancel")).await;
     let own = site.post("schedules/s:trigger").await;
     site.post(&format!(
@@ -332,8 +334,8 @@ async fn the_advice_and_an_edit_lead_to_the_present_definition() {
     site.post("schedules/s:trigger").await;
     site.work("fail").await;
     site.send("PATCH schedules/s", json!({"payload": 2})).await;
-    let advice = "fix the job, then run `punctual schedule trigger s --tenant a-1`";
-    assert_eq!(site.problems().await[0]["next_step"], advice);
+    site.rerun(&site.problems().await[0]).await;
+    assert_eq!(site.claim().await["payload"], 2);
 }
 
 #[tokio::test(start_paused = true)]

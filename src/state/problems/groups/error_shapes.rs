@@ -1,11 +1,13 @@
 //! Decides which errors in a schedule group are the same, although each may name another user.
 //!
-//! Invariant: shapes are stored, so the same line must give the same words on every node and in every version.
+//! Invariant: shapes are stored, so the same line must give the same words on every node and, for one feature level, in every version.
 
 use std::collections::BTreeMap;
 
 use crate::dead_letter_groups::normalize;
+use crate::problems::error_lines::statuses;
 use crate::problems::fingerprint;
+use punctual_base::feature::GROUP_ERROR_STATUSES;
 use punctual_model::problem::ErrorShape;
 
 /// Stands for all errors beyond the first [`ERRORS_MAX`] of a group.
@@ -19,20 +21,26 @@ const GAP: u64 = 1;
 /// Only a shape with this many fixed words can stand for lines that have other words in its variable places.
 const FIXED_MIN: usize = 2;
 
-/// Hashes the words of an error line. The first hash covers the error's type, and any exit status or HTTP status.
-fn words(line: &str) -> Vec<u64> {
-    let (kind, message) = line.split_once(": ").unwrap_or((line, ""));
-    let mut head = normalize(kind);
+/// The statuses that groups recognise below feature level 8. They miss one that a bracket or a full stop follows.
+fn statuses_before_level_8(line: &str) -> String {
     let plain = line.split([' ', ':', '=', ',']).filter(|it| !it.is_empty());
-    for (before, word) in plain.clone().zip(plain.skip(1)) {
+    let statuses = plain.clone().zip(plain.skip(1)).filter(|(before, word)| {
         let introduces = |it: &&str| it.eq_ignore_ascii_case(before);
-        if ["status", "http", "code", "errno"].iter().any(introduces)
+        ["status", "http", "code", "errno"].iter().any(introduces)
             && word.len() <= 3
             && word.bytes().all(|it| it.is_ascii_digit())
-        {
-            head.push_str(word);
-        }
-    }
+    });
+    statuses.map(|(_, word)| word).collect()
+}
+
+/// Hashes the words of an error line. The first hash covers the error's type, and any exit status or HTTP status.
+fn words(line: &str, level: u16) -> Vec<u64> {
+    let (kind, message) = line.split_once(": ").unwrap_or((line, ""));
+    let mut head = normalize(kind);
+    head.push_str(&match GROUP_ERROR_STATUSES.is_in(level) {
+        true => statuses(line).replace(' ', ""),
+        false => statuses_before_level_8(line),
+    });
     // A line that was cut short ends in a part of a word.
     let whole = message.strip_suffix('…').and_then(|it| it.rsplit_once(' '));
     let message = normalize(whole.map_or(message, |it| it.0));
@@ -88,8 +96,8 @@ pub fn merged_error(errors: &BTreeMap<u64, ErrorShape>, id: u64) -> u64 {
 }
 
 /// Returns the id of the error that `line` is a case of, and adds the error if it is new.
-pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str) -> u64 {
-    let words = words(line);
+pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str, level: u16) -> u64 {
+    let words = words(line, level);
     let id = fingerprint(&format!("{words:?}")).max(OTHER_ERRORS + 1);
     if errors.contains_key(&id) {
         return id;
@@ -133,9 +141,31 @@ mod tests {
     use super::*;
 
     fn errors(lines: &[&str]) -> usize {
+        errors_at(punctual_base::record::LEVEL, lines)
+    }
+
+    #[test]
+    fn a_status_before_punctuation_counts_only_from_level_8() {
+        for lines in [
+            ["Api: failed (status 502)", "Api: failed (status 403)"],
+            ["Run: exit status 123.", "Run: exit status 112."],
+        ] {
+            assert_eq!([7, 8].map(|level| errors_at(level, &lines)), [1, 2]);
+        }
+        // Other errors keep their stored hashes, and so their problems.
+        for line in [
+            "Http: status 503",
+            "Smtp: code 451, errno 2",
+            "Gone: user 17",
+        ] {
+            assert_eq!(words(line, 7), words(line, 8));
+        }
+    }
+
+    fn errors_at(level: u16, lines: &[&str]) -> usize {
         let mut errors = BTreeMap::new();
-        let ids = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it)));
-        let again = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it)));
+        let ids = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it, level)));
+        let again = Vec::from_iter(lines.iter().map(|it| classify(&mut errors, it, level)));
         let [ids, again] = [ids, again]
             .map(|all| Vec::from_iter(all.into_iter().map(|id| merged_error(&errors, id))));
         assert_eq!(ids, again, "a line keeps its error");

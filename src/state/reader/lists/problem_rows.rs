@@ -2,7 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use super::ListReader;
+use super::prefix_scan::ScanStart;
+use super::{ListPage, ListReader};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_store::keys::{self, ProblemRow};
@@ -10,6 +11,29 @@ use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, Family, KeyRange};
 
 impl ListReader {
+    /// Returns up to `max` names of one kind of row that start with `beginning`, from the position `after`. Names and
+    /// positions leave that beginning out.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`].
+    pub fn problem_names(
+        &self,
+        (tenant, kind): (TenantNo, ProblemRow),
+        beginning: &str,
+        after: Option<&[u8]>,
+        max: usize,
+    ) -> Result<ListPage<String>, Fault> {
+        let prefix = keys::problem(tenant, kind, beginning);
+        let from = ScanStart::after(after);
+        let (rows, is_last) = self.chunk(Family::Live, &prefix, from, max, |_| ())?;
+        let names = rows.iter().map(|it| String::from_utf8_lossy(&it.0));
+        Ok(ListPage {
+            items: names.map(String::from).collect(),
+            next: rows.last().filter(|_| !is_last).map(|it| it.0.clone()),
+            bytes: 0,
+        })
+    }
+
     /// Visits the name and value of each of a tenant's rows of one kind.
     ///
     /// # Errors

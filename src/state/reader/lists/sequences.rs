@@ -1,4 +1,9 @@
-//! Lists the members of a sequence in the order in which they run. A page's position is that of its last member.
+//! Lists the members of a sequence in the order in which they run. A page's position is that of its last member. It
+//! also finds the sequences in which due members wait.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
 
 use super::page::{PageBuilder, SizedItem, with_size};
 use super::prefix_scan::ScanStart;
@@ -6,12 +11,82 @@ use super::{ListPage, ListReader, PageLimits};
 use crate::history::probe;
 use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_model::execution::Execution;
 use punctual_model::retention::RetentionClass;
 use punctual_model::sequence::{Sequence, WaitingMember};
-use punctual_store::{Family, keys, value};
+use punctual_store::{Direction, Family, KeyRange, keys, value};
+
+/// Maximum number of a tenant's sequences that one search for waiting members reads.
+const SEQUENCES_EXAMINED: usize = 100_000;
+/// Maximum number of a tenant's longest sequences whose next member that search reads.
+const LONGEST_EXAMINED: usize = 100;
+
+/// A sequence whose next member is due, and waits for its turn.
+#[derive(Clone, Debug)]
+pub struct SequenceBacklog {
+    pub key: String,
+    /// The number of members behind the first.
+    pub waiting: u64,
+    /// The next member, with its queue and due time.
+    pub next: ExecutionId,
+    pub queue: QueueNo,
+    pub since: Timestamp,
+}
 
 impl ListReader {
+    /// Finds a tenant's longest sequences whose next member is due at `now`. Held sequences are left out.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn sequence_backlogs(
+        &self,
+        tenant: TenantNo,
+        now: Timestamp,
+    ) -> Result<Vec<SequenceBacklog>, Fault> {
+        let (mut longest, mut examined, mut result) = (BinaryHeap::new(), 0, Ok(()));
+        let range = KeyRange::prefix(&keys::sequence(tenant, ""));
+        let mut visit = |_: &[u8], bytes: &[u8]| {
+            result = value::decode(bytes).map(|row: Sequence| {
+                if row.waiting > 0 && row.hold.is_none() {
+                    longest.push(Reverse((row.waiting, row.key, row.next)));
+                }
+            });
+            if longest.len() > LONGEST_EXAMINED {
+                longest.pop();
+            }
+            examined += 1;
+            match result.is_ok() && examined < SEQUENCES_EXAMINED {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        };
+        self.view
+            .scan(Family::Live, &range, Direction::Forward, &mut visit)?;
+        result?;
+        let mut found = Vec::new();
+        for Reverse((waiting, key, position)) in longest {
+            let place = keys::sequence_member(tenant, &key, position);
+            let Some(member) = self.row::<WaitingMember>(Family::Live, &place)? else {
+                continue;
+            };
+            let next =
+                self.row::<Execution>(Family::Live, &keys::execution(tenant, &member.execution))?;
+            found.extend(
+                next.filter(|it| it.due_at <= now)
+                    .map(|next| SequenceBacklog {
+                        key,
+                        waiting,
+                        queue: next.queue,
+                        since: next.due_at.max(next.created_at),
+                        next: next.id,
+                    }),
+            );
+        }
+        Ok(found)
+    }
+
     /// Lists a sequence from position `after`: its first member, and then the waiting members. The first member of a held
     /// sequence is a dead letter, and is left out once it has left the history.
     ///

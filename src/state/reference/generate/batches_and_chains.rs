@@ -251,6 +251,7 @@ fn start(model: &Model, dice: &mut TestRng) -> Option<Command> {
                 traceparent: dice.maybe(|_| "00-trace".to_owned()),
                 requires: None,
                 seen_queue: None,
+                cancels: Vec::new(),
             };
             return Some(trigger.into());
         }

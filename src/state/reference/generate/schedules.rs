@@ -88,6 +88,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
                 tenant: TenantNo(target.number),
                 id: target.id,
                 incarnation: if dice.once_in(9) { known + 1 } else { known },
+                is_acknowledged: None,
             })
         }
         _ => fire(model, dice),
@@ -401,6 +402,7 @@ fn trigger(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
         requires: None,
         seen_queue: (model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4))
             .then_some(QueueNo::DEFAULT),
+        cancels: Vec::new(),
     })
 }
 

@@ -12,7 +12,7 @@ const DAY: u64 = 24 * 60;
 
 impl Site {
     /// Creates daily schedules in the group `digest`.
-    async fn add_users(&self, users: std::ops::Range<usize>, fields: &Value) {
+    pub(super) async fn add_users(&self, users: std::ops::Range<usize>, fields: &Value) {
         let item = |user: usize| {
             let mut item = json!({
                 "schedule_id": format!("u{user}"), "schedule_group": "digest", "kind": "k", "queue": "q",
@@ -27,7 +27,7 @@ impl Site {
             .await;
     }
 
-    async fn with_users(fields: Value) -> Self {
+    pub(super) async fn with_users(fields: Value) -> Self {
         let site = Self::followed(rarely()).await;
         site.add_users(0..USERS, &fields).await;
         site.pass(DAY).await;
@@ -35,7 +35,7 @@ impl Site {
     }
 
     /// Ends every ready job: with the error that `error` gives for its schedule, or else with a success.
-    async fn end_all(&self, error: impl Fn(&str) -> Option<String>) -> usize {
+    pub(super) async fn end_all(&self, error: impl Fn(&str) -> Option<String>) -> usize {
         let mut count = 0;
         loop {
             self.node.settled().await;
@@ -47,7 +47,7 @@ impl Site {
             let report = |lease: &Value| {
                 let mut item = reference(lease);
                 item["action"] = json!("complete");
-                if let Some(message) = error(lease["schedule_id"].as_str().unwrap()) {
+                if let Some(message) = error(lease["schedule_id"].as_str().unwrap_or_default()) {
                     item["action"] = json!("fail");
                     item["error"] = json!({"type": "Smtp", "message": message});
                 }
@@ -60,7 +60,7 @@ impl Site {
     }
 
     /// Each problem as `CAUSE COUNT`, after a check of the stored index.
-    async fn counts(&self) -> Vec<String> {
+    pub(super) async fn counts(&self) -> Vec<String> {
         let (causes, problems) = (self.causes().await, self.problems().await);
         let all = causes.iter().zip(&problems);
         Vec::from_iter(all.map(|(cause, it)| format!("{cause} {}", it["count"])))
@@ -105,7 +105,10 @@ async fn a_group_is_one_alert_until_one_command_has_replayed_each_latest_run() {
         "{detail}"
     );
     assert!(
-        step.contains("operation start replay --schedule-group digest --group "),
+        step.contains(&format!(
+            "`punctual problem rerun {}`",
+            problem["id"].as_str().unwrap()
+        )),
         "{step}"
     );
     assert_eq!(problem["schedule_group"], "digest");
@@ -129,7 +132,7 @@ async fn retries_failures_and_pauses_with_one_error_are_one_problem() {
     assert_eq!(site.counts().await, ["paused_itself 25"]);
     let step = site.problems().await[0]["next_step"].to_string();
     assert!(
-        step.contains("resume-schedules --schedule-group digest --state failed"),
+        step.contains("punctual problem rerun ") && step.contains(" --resume`"),
         "{step}"
     );
 

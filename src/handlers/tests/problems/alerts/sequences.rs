@@ -54,8 +54,6 @@ async fn a_held_sequence_is_a_problem_until_its_dead_letter_is_replayed() {
         r#"1 job in queue q failed and holds the sequence "account:0": Db: refused"#
     );
     let id = problem["execution_id"].as_str().unwrap();
-    let command = format!("`punctual execution replay {id} --tenant a-1`");
-    assert!(problem["next_step"].as_str().unwrap().contains(&command));
     site.expect_two_alerts().await;
     site.post(&format!("executions/{id}:replay")).await;
     site.expect_recovery().await;
@@ -67,19 +65,11 @@ async fn many_held_sequences_are_one_problem_with_one_command() {
     let problem = site.held().await;
     assert_eq!(problem["count"], 50);
     site.expect_two_alerts().await;
-    let id = problem["execution_id"].as_str().unwrap();
-    let example = site
-        .send(&format!("GET executions/{id}"), Value::Null)
-        .await;
-    let group = example["error_group"].as_str().unwrap();
-    let command =
-        format!("`punctual operation start replay --queue q --group {group} --tenant a-1`");
+    let command = format!(
+        "`punctual problem rerun {}`",
+        problem["id"].as_str().unwrap()
+    );
     assert!(problem["next_step"].as_str().unwrap().contains(&command));
-    let filter = json!({"filter": {"queue": "q", "group": group}});
-    site.send("POST dead-letters:replay", filter).await;
-    for _ in 0..5 {
-        site.pass(1).await;
-        site.node.cluster.pass(1_000).await;
-    }
+    assert_eq!(site.rerun(&problem).await["count"], 50);
     site.expect_recovery().await;
 }

@@ -1,0 +1,38 @@
+//! Declares what the leader needs to know about problems. The crate `problems` derives them, but it depends on this one.
+
+use punctual_base::fault::Fault;
+use punctual_base::time::Timestamp;
+use punctual_model::command::operations::OperationItem;
+use punctual_model::operation::Operation;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::reader::lists::{ListPage, PageLimits};
+use punctual_state::replica::Replica;
+
+/// One thing that a rerun does.
+#[derive(Debug)]
+pub enum RerunItem {
+    Repeat(OperationItem),
+    /// Resumes a schedule that paused itself. The leader must plan its next time.
+    Resume(Box<(Schedule, ScheduleStatus)>),
+}
+
+/// Both methods block on the store, and fail only if it cannot be read.
+pub trait ProblemLookup: Sync {
+    /// Finds the next page of the lost work that `rerun` repeats.
+    fn lost_work(
+        &self,
+        replica: &Replica,
+        now: Timestamp,
+        rerun: &Operation,
+        size: PageLimits,
+    ) -> Result<ListPage<RerunItem>, Fault>;
+
+    /// Whether somebody has acknowledged the schedule's problem. Returns `None` if the schedule has no problem.
+    fn is_acknowledged(
+        &self,
+        replica: &Replica,
+        now: Timestamp,
+        schedule: &Schedule,
+        status: &ScheduleStatus,
+    ) -> Result<Option<bool>, Fault>;
+}

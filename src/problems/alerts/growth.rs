@@ -1,0 +1,36 @@
+//! Notices when a problem that a channel knows becomes an outage, because its count multiplies. Schedule groups have the
+//! same rule, and store their counts.
+
+use std::collections::BTreeMap;
+
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
+use punctual_state::problems::groups::is_surge;
+
+/// The growth of each problem that a channel with the recommended rules follows, by that channel's tenant and problem id.
+pub type Growths = BTreeMap<(TenantNo, String), Growth>;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Growth {
+    /// The lowest count since `surged_at`.
+    low_count: u64,
+    pub(super) first_seen: Timestamp,
+    pub(super) surged_at: Option<Timestamp>,
+}
+
+impl Growth {
+    pub(super) const fn new(count: u64, now: Timestamp) -> Self {
+        Self {
+            low_count: count,
+            first_seen: now,
+            surged_at: None,
+        }
+    }
+
+    pub(super) fn sample(&mut self, count: u64, now: Timestamp) {
+        self.low_count = self.low_count.min(count);
+        if is_surge(self.low_count, count) {
+            (self.low_count, self.surged_at) = (count, Some(now));
+        }
+    }
+}

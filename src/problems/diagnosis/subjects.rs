@@ -1,0 +1,151 @@
+//! Decides which problem a schedule's finding belongs to. The list of problems, reruns and the removal of completed
+//! schedules all ask here.
+
+use super::{Diagnosis, Finding, SharedCause};
+use crate::symptom::Title;
+use crate::text::{self, AdviceTenant};
+use crate::{Subject, Symptom, stored_error};
+use punctual_base::fault::Fault;
+use punctual_base::ids::ScheduleId;
+use punctual_model::problem::{GroupProblems, ProblemCause};
+use punctual_model::schedule::{Schedule, ScheduleStatus};
+use punctual_state::http_target::http_target;
+use punctual_state::problems::ProblemRow;
+use punctual_state::problems::groups::merged_error;
+
+/// The schedule upstream whose problem has stopped a chained schedule.
+pub(crate) struct ChainRoot {
+    pub(crate) id: ScheduleId,
+    pub(crate) finding: Option<Finding>,
+    pub(crate) subject: Subject,
+}
+
+impl Diagnosis<'_> {
+    /// The subject of the problem that a finding of the schedule `row` belongs to.
+    pub fn subject_of(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: &Finding,
+    ) -> Result<Subject, Fault> {
+        if let Some(SharedCause::Parent(parent)) = &found.shared {
+            return Ok(self.chain_root(row, parent)?.subject);
+        }
+        let in_group = self.group_subject(row, status, found)?;
+        Ok(in_group.unwrap_or_else(|| found.subject(row.tenant, &row.id)))
+    }
+
+    /// Renders the next step of a schedule's finding.
+    pub fn advice(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: &Finding,
+    ) -> Result<String, Fault> {
+        let problem = self.subject_of(row, status, found)?.id();
+        let name = self
+            .reader
+            .tenants
+            .get(&row.tenant)
+            .map_or("", |it| it.id.as_str());
+        let tenant = AdviceTenant::of(self.reader, name);
+        Ok(text::next_step(
+            &found.next_step,
+            &found.description.symptom,
+            tenant,
+            &problem,
+        ))
+    }
+
+    pub(crate) fn chain_root(
+        &self,
+        child: &Schedule,
+        parent: &ScheduleId,
+    ) -> Result<ChainRoot, Fault> {
+        let tenant = child.tenant;
+        let (id, finding) = self.root_cause(tenant, parent)?;
+        let subject = match (&finding, self.reader.schedule(tenant, &id)?) {
+            (Some(found), Some((row, status))) => self.subject_of(&row, &status, found)?,
+            _ => Subject::Schedule(tenant, id.clone()),
+        };
+        Ok(ChainRoot {
+            id,
+            finding,
+            subject,
+        })
+    }
+
+    /// The subject that replaces a schedule's own if it has a group.
+    pub(crate) fn group_subject(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: &Finding,
+    ) -> Result<Option<Subject>, Fault> {
+        let Some(group) = row.spec.group.clone().filter(|_| found.shared.is_none()) else {
+            return Ok(None);
+        };
+        let stored: Option<GroupProblems> =
+            self.reader
+                .problem_row(row.tenant, ProblemRow::Group, group.as_str())?;
+        let errors = stored.unwrap_or_default().errors;
+        let member = status.evidence.as_ref().and_then(|it| it.member.as_ref());
+        Ok(Some(Subject::Group {
+            tenant: row.tenant,
+            group,
+            error: member.and_then(|it| Some(merged_error(&errors, it.error?))),
+            cause: found.cause,
+        }))
+    }
+
+    /// Names the target of a failing HTTP job. A target that accepts no connections is one cause for all its schedules,
+    /// except those of a group, each of which may call another host.
+    pub(crate) fn with_target(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        mut found: Finding,
+    ) -> Result<Finding, Fault> {
+        let is_failure = matches!(found.cause, ProblemCause::Failed | ProblemCause::Retrying);
+        if !is_failure || found.description.error.is_empty() || !row.spec.template.is_http_job() {
+            return Ok(found);
+        }
+        let job = &row.spec.template;
+        let called = self.called_target(row, status, &found)?;
+        let Some(target) = called.or_else(|| http_target(job, &job.payload)) else {
+            return Ok(found);
+        };
+        if stored_error::is_connection_failure(&found.description.error) && row.spec.group.is_none()
+        {
+            found.description.symptom = Symptom::Unreachable;
+            found.description.host = None;
+            found.shared = Some(SharedCause::Schedules(Subject::Target(
+                row.tenant,
+                target.clone(),
+            )));
+            found.title = Some(Title::Name(target.clone()));
+        }
+        found.description.target = Some(target);
+        Ok(found)
+    }
+
+    /// The host that the failed run of an edited schedule called. Correcting the URL must not change the problem's id,
+    /// because the advice names that id.
+    fn called_target(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: &Finding,
+    ) -> Result<Option<String>, Fault> {
+        let Some(id) = found.execution.as_ref().filter(|_| row.generation > 1) else {
+            return Ok(None);
+        };
+        if let Some(run) = self.reader.open_execution(row.tenant, id)? {
+            return Ok(http_target(&run.template, &self.reader.payload(&run)?));
+        }
+        let job = self
+            .missed_run(row, status, Some(id))?
+            .map(|it| it.execution.template);
+        Ok(job.and_then(|it| http_target(&it, &it.payload)))
+    }
+}

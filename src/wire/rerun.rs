@@ -1,0 +1,68 @@
+//! Defines the API types for repeating the lost work of a problem.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Instant;
+
+/// A request to repeat the lost work of a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RerunProblem {
+    /// Also resume the problem's schedules that paused themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resume: Option<bool>,
+    /// Maximum number of runs to start each second, as in a bulk operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u32>,
+    /// A reason for the audit log, at most 1 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// The lost work of a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RerunResult {
+    /// The number of runs and jobs to repeat.
+    pub count: u64,
+    /// Whether counting stopped early. The operations still repeat all lost work.
+    pub at_least: bool,
+    /// The first 1,000 of those runs and jobs.
+    pub runs: Vec<LostRun>,
+    /// The number of schedules to resume.
+    pub resumed: u64,
+    /// The number of runs and jobs that are not repeated.
+    pub left_out_count: u64,
+    /// The first 1,000 of those, each with its reason.
+    pub left_out: Vec<LostRun>,
+    /// The ids of the bulk operations that do the work, usually one for each tenant. Empty in a dry run, and if there is
+    /// nothing to do.
+    pub operations: Vec<String>,
+}
+
+/// A run or one-off job that belongs to a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LostRun {
+    /// Its tenant.
+    pub tenant: String,
+    /// Its schedule; `null` for a one-off job.
+    pub schedule: Option<String>,
+    /// Its execution; `null` for a skipped time.
+    pub execution_id: Option<String>,
+    /// Its scheduled time; `null` for a one-off job or a triggered run.
+    pub nominal_at: Option<Instant>,
+    /// Whether the run is still open with an earlier definition, so that repeating it cancels it.
+    pub replaces: bool,
+    /// Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
+    /// `done_elsewhere`. More may be added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The reason in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
