@@ -185,6 +185,14 @@ fn the_readme_works_on_a_terminal_without_a_stray_line() {
     }
 }
 
+/// A node answers 503 until it has elected itself. Without `--fail`, curl prints that body before it retries.
+#[test]
+fn the_readme_retries_its_first_request_silently() {
+    let page = read("README.md");
+    let first = page.lines().find(|line| line.starts_with("curl "));
+    assert!(first.is_some_and(|line| line.contains("--fail --retry")));
+}
+
 #[test]
 fn the_first_schedule_tutorial_works() {
     let output = run("docs/tutorials/first-schedule.md");
