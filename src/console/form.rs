@@ -148,6 +148,8 @@ struct FormPage<'a> {
     preview: Option<RulePreview>,
     /// The channels that the tenant's own settings notify about this schedule.
     tenant_channels: Vec<String>,
+    /// Whether choosing one of those channels sends it a second message.
+    repeats_alerts: bool,
     may_add_host: bool,
     is_channel: bool,
     /// The name of the channel that this form has saved, and what is wrong with it.
@@ -439,7 +441,7 @@ impl<'a> ActionContext<'a> {
             "deleteSchedule" => self.visitor.try_get(&self.target.path, &[]).await,
             _ => None,
         };
-        let tenant_channels = self.tenant_channels().await.unwrap_or_default();
+        let (tenant_channels, repeats_alerts) = self.tenant_channels().await.unwrap_or_default();
         let deletion_warning = deleted.as_ref().and_then(declared::deletion_warning);
         render(&FormPage {
             f,
@@ -466,6 +468,7 @@ impl<'a> ActionContext<'a> {
             rule,
             preview,
             tenant_channels,
+            repeats_alerts,
             may_add_host: self.visitor.may("createInvitation"),
             is_channel: self.is_channel(),
             saved: sent.and_then(|sent| sent.get(saved)).unwrap_or_default(),

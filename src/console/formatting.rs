@@ -76,6 +76,17 @@ pub(crate) fn local(text: &str) -> String {
     }
 }
 
+/// Shortens a name to what two lines of a list can show. It keeps both ends, where similar names usually differ.
+pub(crate) fn short_name(name: &str) -> String {
+    const HALF: usize = 20;
+    let letters = Vec::from_iter(name.chars());
+    if letters.len() <= 2 * HALF {
+        return name.to_owned();
+    }
+    let (start, end) = (&letters[..HALF - 1], &letters[letters.len() - HALF..]);
+    start.iter().chain(&['…']).chain(end).collect()
+}
+
 /// Splits advice into text and `punctual` commands, alternately. Other backticks stay, because they can be part of a name.
 pub(crate) fn split_commands(mut text: &str) -> Vec<&str> {
     let mut parts = Vec::new();

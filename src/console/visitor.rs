@@ -283,7 +283,12 @@ impl RequestContext {
                 address.trim_end_matches('?'),
                 self.has_token(),
             );
-            self.commands.lock().push_str(&lines);
+            let mut commands = self.commands.lock();
+            for line in lines.split_inclusive('\n') {
+                if !commands.contains(line) {
+                    commands.push_str(line);
+                }
+            }
         }
         let stale = [query, &[("consistency", "stale")]].concat();
         let is_content = is_read && self.allows_stale_reads.load(Ordering::Relaxed);

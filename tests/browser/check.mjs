@@ -11,6 +11,7 @@ import { dailyWork } from './daily.mjs';
 import { scheduleForm } from './forms.mjs';
 import { addHost } from './hosts.mjs';
 import { startIncident } from './incident.mjs';
+import { longText } from './long-text.mjs';
 import { onCall } from './on-call.mjs';
 import { people } from './people.mjs';
 import { plansAndDrift } from './plans.mjs';
@@ -69,8 +70,10 @@ async function violationsIn(page, title, name, { viewport, colorScheme = 'light'
     assert.equal(scrolling, 0, `${title} has a list that scrolls sideways on a phone`);
   }
   if (viewport === desktop) {
-    const tall = await page.locator(':is(.schedules, .runs) tbody tr').evaluateAll(rows => rows.filter(it => it.offsetHeight > 60).map(it => it.innerText));
+    const tall = await page.locator('.wide:not(.matrix) tbody tr:not(:has(dl))').evaluateAll(rows => rows.filter(it => it.offsetHeight > 60).map(it => it.innerText));
     assert.deepEqual(tall, [], `${title} has rows of more than two lines`);
+    const scrolling = await page.locator('.wide:has(tbody .actions)').evaluateAll(lists => lists.filter(it => it.scrollWidth > it.clientWidth).length);
+    assert.equal(scrolling, 0, `${title} has buttons that cover a column`);
   }
   const violations = await page.evaluate(async runOnly => {
     const options = { runOnly, resultTypes: ['violations'] };
@@ -286,6 +289,7 @@ await looksRight({
   'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...teamPages,
 }, { team: views.light }, token);
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
+await longText({ base, headers, punctual, visitor, inspect });
 
 // The leader dies, and then its successor: the page that is open on the third node says so, and recovers by itself.
 const watching = await visitor();

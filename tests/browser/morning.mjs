@@ -42,7 +42,7 @@ async function isAccessible() {
 
 if (pictures) {
   const failed = (await api('GET', `${T}/dead-letters`)).items[0].execution_id;
-  await picture('overview', '/', { width: 1120, height: 772 });
+  await picture('overview', '/', { width: 1120, height: 734 });
   await picture('phone', '/', { width: 390, height: 1000 });
   await picture('executions', '/executions', { colorScheme: 'dark' });
   await picture('execution', `/t/default/executions/${failed}`);
@@ -68,7 +68,7 @@ await page.getByLabel('Host').fill('db1');
 await page.getByLabel('More filters').check();
 await page.getByLabel('Command contains').fill('restic');
 await click('button', 'Filter');
-assert.deepEqual(await page.locator('tbody td:first-child > a').allInnerTexts(), ['offsite-copy']);
+assert.deepEqual(await page.locator('tbody td:first-child > .fit > a').allInnerTexts(), ['offsite-copy']);
 assert.equal(await page.locator('.filter [name]:visible').count(), 4, 'a filter that is in use is not folded away');
 
 await page.goto(base);
@@ -79,9 +79,9 @@ await page.goto(base);
 await click('link', 'Stop', page.locator('#running'));
 await click('button', 'Stop the job');
 await page.locator('#running', { hasText: /search-index.*stopping/ }).waitFor();
-await click('link', 'Run now', page.locator('.needs li', { hasText: 'invoices' }));
-await click('button', 'Run now');
-await says('The execution was created');
+await click('link', 'Rerun', page.locator('.needs li', { hasText: 'invoices' }));
+await click('button', 'Rerun');
+await says('The rerun has started');
 
 await page.goto(`${base}/do/patchSchedule?tenant=default&schedule=invoices`);
 await page.getByLabel('Shell command').fill('send-invoices --relay backup');
@@ -91,7 +91,7 @@ assert.equal((await api('GET', `${T}/schedules/invoices`)).status.open.total, 0)
 await api('POST', `${T}/schedules/invoices:trigger`, {});
 await api('PATCH', `${T}/schedules/invoices`, { command: { shell: 'send-invoices --relay other' } });
 await page.goto(`${base}/do/triggerSchedule?tenant=default&schedule=invoices&outdated=cancel`);
-await says('first cancels 1 unfinished run');
+await says('This cancels 1 unfinished run');
 await click('button', 'Run now');
 await says('The execution was created');
 

@@ -12,7 +12,7 @@ const WRITER: &[&str] = &["operator", "producer"];
 impl Browser {
     /// Reloads a page until it contains `text`.
     #[track_caller]
-    fn waits_for(&self, path: &str, text: &str) {
+    pub(super) fn waits_for(&self, path: &str, text: &str) {
         let began = Instant::now();
         loop {
             let page = self.get(path).body;

@@ -9,7 +9,7 @@ use crate::output::Output;
 use crate::suggestion::{self, option};
 use punctual_base::time::{Millis, duration};
 use punctual_client::{Answer, Call, Client, Method};
-use punctual_wire::{Mute, MuteStatus, Notify, Span, Unmute};
+use punctual_wire::{Mute, MuteStatus, Notify, Span, Unmute, Warning};
 
 const HEADING: &str = "Notifications";
 
@@ -70,29 +70,80 @@ async fn tenant_settings(tenant: &str, client: &Client) -> Option<Notify> {
 
 /// Warns if a schedule's settings report failures to a channel that also gets the tenant's problems. The two are different
 /// events, so the channel gets both.
-pub(crate) async fn warn_of_repeated_alerts(settings: &Notify, client: &Client, output: &Output) {
-    let is_failure =
-        |event: &String| ["failed", "dead_lettered", "problem"].contains(&event.as_str());
+pub(crate) async fn warn_of_repeated_alerts(
+    settings: &Notify,
+    is_patch: bool,
+    client: &Client,
+    output: &Output,
+) {
     let reports_failures = settings
         .events()
-        .is_none_or(|all| all.iter().any(is_failure));
-    if output.is_json() || !reports_failures || settings.channels().next().is_none() {
+        .is_none_or(|all| all.iter().any(|it| is_failure(it)));
+    if !reports_failures || settings.channels().next().is_none() {
         return;
     }
     let of_tenant = tenant_settings(client.tenant(), client)
         .await
         .unwrap_or_default();
-    if !of_tenant.on.iter().flatten().any(|it| it == "problems") {
+    let covered: Vec<_> = settings
+        .channels()
+        .filter(|name| of_tenant.channels().any(|it| it == *name))
+        .collect();
+    if covered.is_empty() || !of_tenant.on.iter().flatten().any(|it| it == "problems") {
         return;
     }
-    for channel in settings.channels() {
-        if of_tenant.channels().any(|it| it == channel) {
-            output.note(&format!(
-                "warning: the tenant's alerts already go to {channel}, so one failure can send it two messages; leave out \
-                 --notify-channel {channel}"
-            ));
+    output.warning(&Warning {
+        code: "repeated_alerts".to_owned(),
+        detail: format!(
+            "the tenant's alerts already go to {}, so one failure can send two messages there{}",
+            covered.join(", "),
+            advice(settings, &covered, is_patch).unwrap_or_default()
+        ),
+    });
+}
+
+/// Whether the tenant's problems report the same failures as this event.
+fn is_failure(event: &str) -> bool {
+    ["failed", "dead_lettered", "problem"].contains(&event)
+}
+
+/// Says how to stop repeating the tenant's alerts to the `covered` channels. All destinations share one list of events, so
+/// the result is `None` if every change would also lose a message.
+fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String> {
+    let events = settings.events().unwrap_or_default();
+    let has_other_events = events.iter().any(|it| !is_failure(it) && it != "recovered");
+    let has_other_destinations =
+        settings.channels().count() > covered.len() || settings.http.is_some();
+    let channels = covered.iter().map(|it| option("--notify-channel", it));
+    let on = |event: &String| option("--notify-on", event);
+    // The server rejects a number of failures without an event that it applies to.
+    let count = settings
+        .after_failures()
+        .filter(|count| *count > 1 && events.iter().all(|it| it != "attempt_failed"))
+        .map(|it| option("--notify-after-failures", &it.to_string()));
+    let flags: String = match (has_other_events, has_other_destinations) {
+        (true, true) => return None,
+        (true, false) => {
+            let failures = events.iter().filter(|it| is_failure(it));
+            failures.map(on).chain(count).collect()
         }
-    }
+        (false, true) => channels.collect(),
+        // `schedule set` keeps the settings that it is not given.
+        (false, false) if is_patch => {
+            return Some("; remove the schedule's own with --unset notify".to_owned());
+        }
+        (false, false) => {
+            let queue = settings.queue.as_deref().filter(|it| *it != "default");
+            let queue = queue.map(|it| option("--notify-queue", it));
+            // The server fills in the default events, so the user may not have typed them.
+            let events = match events.is_empty() || events == ["failed", "recovered"] {
+                true => " and any --notify-on".to_owned(),
+                false => events.iter().map(on).collect(),
+            };
+            channels.chain(count).chain(queue).chain([events]).collect()
+        }
+    };
+    Some(format!("; leave out{flags}"))
 }
 
 /// Prints a hint if neither these settings nor the tenant's would report a dead worker.

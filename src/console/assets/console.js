@@ -47,6 +47,12 @@ async function news() {
 }
 if (every) setTimeout(news, every);
 
+// A list's cell shows its whole text under the pointer if it is cut off.
+addEventListener('mouseover', ({ target }) => {
+  const cell = target.closest?.('td :is(.fit, .clamp)');
+  if (cell && !cell.closest('td[title]')) cell.title = cell.scrollHeight > cell.clientHeight + 1 ? cell.textContent : '';
+});
+
 // A form is sent once, however often it is clicked.
 addEventListener('submit', event => {
   if (event.target.method !== 'post') return;

@@ -12,6 +12,13 @@ use crate::actions::{FieldKind, FormField};
 use crate::formatting::encoded;
 use crate::json_pointers::{at, event_list};
 
+/// The ASCII spellings of the accented letters of European languages, for suggested names.
+#[rustfmt::skip]
+const SPELLINGS: [(&str, &str); 18] = [
+    ("äæ", "ae"), ("öøœ", "oe"), ("ü", "ue"), ("ß", "ss"), ("àáâãåăą", "a"), ("çćč", "c"), ("ďđð", "d"), ("èéêëęě", "e"),
+    ("ğ", "g"), ("ìíîïı", "i"), ("ł", "l"), ("ñńň", "n"), ("òóôõő", "o"), ("ř", "r"), ("śšşș", "s"), ("ťț", "t"),
+    ("ùúûůű", "u"), ("źżž", "z"),
+];
 /// The notification events that have a checkbox.
 const EVENTS: [&str; 8] = [
     "problem",
@@ -231,11 +238,15 @@ impl ActionContext<'_> {
     }
 }
 
-/// Joins the words of `text` with hyphens, in lower case. Returns `None` if a letter has no place in a name.
+/// Joins the words of `text` with hyphens, in lower case. Returns `None` if a letter has no ASCII spelling.
 fn valid_name(text: &str) -> Option<String> {
+    let mut text = text.to_lowercase();
+    for (letters, ascii) in SPELLINGS {
+        text = text.replace(|c| letters.contains(c), ascii);
+    }
     let words = text.split(|c: char| !c.is_alphanumeric() && !['.', '_'].contains(&c));
     let name = Vec::from_iter(words.filter(|it| !it.is_empty())).join("-");
-    let name = name.trim_start_matches(['.', '_', '-']).to_lowercase();
+    let name = name.trim_start_matches(['.', '_', '-']).to_owned();
     ScheduleId::new(&name).is_ok().then_some(name)
 }
 
@@ -277,7 +288,9 @@ mod tests {
         for (text, name) in [
             ("Nightly report", Some("nightly-report")),
             ("_DB: dump (v2.1)", Some("db-dump-v2.1")),
-            ("Übersicht", None),
+            ("Büro Bericht", Some("buero-bericht")),
+            ("Été à Łódź", Some("ete-a-lodz")),
+            ("Отчёт 1", None),
             ("?!", None),
         ] {
             assert_eq!(valid_name(text).as_deref(), name);

@@ -159,8 +159,9 @@ impl ActionContext<'_> {
         DryRunPreview::read(&reply).ok().filter(|it| it.needs_host)
     }
 
-    /// The channels that the tenant's own settings notify about a failure of any schedule.
-    pub(super) async fn tenant_channels(&self) -> Option<Vec<String>> {
+    /// The channels that the tenant's own settings notify about a failure of any schedule, and whether they report it as a
+    /// problem. That is another event than a schedule's `failed`, so a channel that has both gets two messages.
+    pub(super) async fn tenant_channels(&self) -> Option<(Vec<String>, bool)> {
         let tenant = self.visitor.param("tenant")?;
         if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {
             return None;
@@ -171,6 +172,8 @@ impl ActionContext<'_> {
         let covers = stored
             .events()
             .is_none_or(|all| all.iter().any(is_covering));
-        covers.then(|| stored.channels().map(str::to_owned).collect())
+        let mut events = stored.on.iter().flatten();
+        let has_problems = events.any(|it| it == "problems" || it == "problem");
+        covers.then(|| (stored.channels().map(str::to_owned).collect(), has_problems))
     }
 }

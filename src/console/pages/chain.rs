@@ -39,6 +39,13 @@ pub(super) struct ChainDiagram {
 }
 
 impl ChainDiagram {
+    /// Why `name` was skipped in the run that is shown. A schedule's history has no record of that for a manual run.
+    pub(super) fn why_skipped(&self, name: &str) -> Option<String> {
+        let mut all = self.columns.iter().flatten();
+        let own = all.find(|it| it.schedule_id == name)?;
+        (own.state.as_deref() == Some("skipped")).then(|| note(own))
+    }
+
     /// Reads the chain for the run that the URL selects. Returns `None` if the schedule is not in a chain.
     pub(super) async fn read(visitor: &RequestContext, tenant: &str, name: &str) -> Option<Self> {
         let path = |name: &str, rest: &str| {

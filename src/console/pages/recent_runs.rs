@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use punctual_wire::v1::{Execution, OccurrenceRecord};
-use punctual_wire::{ExecutionState, Instant, Json, Page};
+use punctual_wire::{Batch, BatchMember, ExecutionState, Instant, Json, Page};
 
 use super::of_tenant;
 use crate::formatting::encoded;
@@ -13,6 +13,8 @@ use crate::visitor::{PageError, RequestContext};
 
 /// Number of recent runs on a schedule's page.
 const HISTORY: &str = "10";
+/// Number of unfinished hosts that are checked to find out whether a run on every host is running.
+const OPEN_HOSTS: &str = "10";
 
 /// A run, or consecutive skipped runs. The details are empty if the execution is no longer stored.
 #[derive(Default)]
@@ -24,6 +26,8 @@ pub(super) struct RecentRun {
     pub(super) attempts: u32,
     /// The latest error, unless a later attempt succeeded.
     pub(super) error: Option<ErrorLine>,
+    /// In a run on every host: the first host that failed, to which `error` belongs.
+    pub(super) failed_host: Option<String>,
 }
 
 impl RecentRun {
@@ -35,9 +39,7 @@ impl RecentRun {
         let Some(id) = &run.record.execution_id else {
             return run;
         };
-        let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
-        let found: Option<Execution> = visitor.look_up(&path, &[("view", "basic")]).await;
-        let Some(execution) = found else {
+        let Some(execution) = look_up(visitor, tenant, id).await else {
             return run;
         };
         run.attempts = execution.attempts_started;
@@ -48,11 +50,66 @@ impl RecentRun {
             _ => run.duration_ms = duration_ms(&execution),
         }
         if execution.state != ExecutionState::Succeeded {
-            let mut errors = execution.attempts.iter().rev();
-            run.error = errors.find_map(|it| ErrorLine::of(&it.error));
+            run.error = latest_error(&execution);
+            if execution.each.is_some() && execution.started_at.is_some() {
+                run.add_hosts(visitor, tenant, &execution).await;
+            }
         }
         run
     }
+
+    /// A run on every host has no attempts of its own: it waits while each host runs a job of its batch.
+    async fn add_hosts(&mut self, visitor: &RequestContext, tenant: &str, run: &Execution) {
+        let batch = &run.execution_id;
+        if run.finished_at.is_none() && runs_on_a_host(visitor, tenant, batch).await {
+            self.running_since = run.started_at;
+            self.record.state = Some(ExecutionState::Leased);
+        }
+        let Some(failed) = members(visitor, tenant, batch, "failed", "1").await.pop() else {
+            return;
+        };
+        if let Some(id) = &failed.execution_id {
+            let job = look_up(visitor, tenant, id).await;
+            self.error = job.as_ref().and_then(latest_error);
+            self.failed_host = failed.host;
+        }
+    }
+}
+
+async fn look_up(visitor: &RequestContext, tenant: &str, id: &str) -> Option<Execution> {
+    let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
+    visitor.look_up(&path, &[("view", "basic")]).await
+}
+
+fn latest_error(execution: &Execution) -> Option<ErrorLine> {
+    let mut attempts = execution.attempts.iter().rev();
+    attempts.find_map(|it| ErrorLine::of(&it.error))
+}
+
+/// The first `count` members of a batch that are in `state`.
+async fn members(
+    visitor: &RequestContext,
+    tenant: &str,
+    batch: &str,
+    state: &str,
+    count: &str,
+) -> Vec<BatchMember> {
+    let path = of_tenant(tenant, &format!("batches/{}/members", encoded(batch)));
+    let query = [("state", state), ("page_size", count)];
+    let found: Option<Page<BatchMember>> = visitor.look_up(&path, &query).await;
+    found.map(|page| page.items).unwrap_or_default()
+}
+
+/// Whether a host is running its job of `batch`. An open member can also be waiting for a host that is offline.
+async fn runs_on_a_host(visitor: &RequestContext, tenant: &str, batch: &str) -> bool {
+    let open = members(visitor, tenant, batch, "open", OPEN_HOSTS).await;
+    for id in open.into_iter().filter_map(|it| it.execution_id) {
+        let job = look_up(visitor, tenant, &id).await;
+        if job.is_some_and(|it| it.state == ExecutionState::Leased) {
+            return true;
+        }
+    }
+    false
 }
 
 /// The latest runs of the schedule at the API path `schedule`, newest first.
@@ -81,4 +138,23 @@ pub(super) async fn is_running(visitor: &RequestContext, tenant: &str, schedule:
     let path = of_tenant(tenant, "executions");
     let found: Option<Page<Json>> = visitor.look_up(&path, &query).await;
     found.is_some_and(|page| !page.items.is_empty())
+}
+
+/// Like [`is_running`], for a schedule that runs on every host. Its list of executions leaves out the hosts' jobs.
+pub(super) async fn is_running_on_a_host(
+    visitor: &RequestContext,
+    tenant: &str,
+    schedule: &str,
+) -> bool {
+    let query = [
+        ("schedule", schedule),
+        ("state", "running"),
+        ("page_size", "1"),
+    ];
+    let path = of_tenant(tenant, "batches");
+    let found: Option<Page<Batch>> = visitor.look_up(&path, &query).await;
+    match found.and_then(|mut page| page.items.pop()) {
+        Some(batch) => runs_on_a_host(visitor, tenant, &batch.batch_id).await,
+        None => false,
+    }
 }

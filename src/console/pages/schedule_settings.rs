@@ -6,7 +6,7 @@ use punctual_base::ids::QueueId;
 use punctual_base::{command_job, http_job};
 use punctual_validate::defaults;
 use punctual_wire::v1::{Schedule, ScheduleStatus};
-use punctual_wire::{Json, Overlap};
+use punctual_wire::{CommandJob, Json, Overlap};
 use serde_json::json;
 
 use crate::formatting::Prose;
@@ -83,6 +83,31 @@ pub(super) fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         .collect()
 }
 
+/// The [`settings`], followed by those of the schedule's command. Variables are only named, because values can be long.
+pub(super) fn with_command(schedule: &Schedule) -> Vec<(&'static str, String)> {
+    let is_command = schedule.kind.as_deref() == Some(command_job::KIND);
+    let payload = super::schedules::payload_of(schedule).filter(|_| is_command);
+    let mut all = settings(schedule);
+    let Some(command) = payload.and_then(|it| it.parse::<CommandJob>().ok()) else {
+        return all;
+    };
+    let names = |map: BTreeMap<String, String>| Vec::from_iter(map.into_keys()).join(", ");
+    let codes = |codes: Vec<u32>| Vec::from_iter(codes.iter().map(u32::to_string)).join(", ");
+    let mail = command.mail_only_on_failure.filter(|it| *it);
+    let rows = [
+        ("user", command.user),
+        ("directory", command.directory),
+        ("success codes", command.success_codes.map(codes)),
+        ("variables", command.env.map(names)),
+        ("secrets", command.secrets.map(names)),
+        ("standard input", command.stdin.map(|_| "set".to_owned())),
+        ("mail", mail.map(|_| "only on failure".to_owned())),
+    ];
+    let set = |(name, text): (_, Option<String>)| Some((name, text.filter(|it| !it.is_empty())?));
+    all.extend(rows.into_iter().filter_map(set));
+    all
+}
+
 /// The lines of the [`settings`] that differ from the defaults. `status` is the schedule's own.
 pub(super) fn changed(schedule: &Schedule, status: &ScheduleStatus) -> Vec<(&'static str, String)> {
     let usual = settings(&with_defaults(schedule, status));
@@ -94,7 +119,7 @@ pub(super) fn changed(schedule: &Schedule, status: &ScheduleStatus) -> Vec<(&'st
         let text = Vec::from_iter(lines).join("\n");
         (!text.is_empty()).then_some((name, text))
     };
-    let all = settings(schedule).into_iter();
+    let all = with_command(schedule).into_iter();
     all.filter_map(differing).collect()
 }
 

@@ -107,7 +107,10 @@ impl ScheduleRow {
     /// Finds out whether a job is running. The badge says so unless it has something more important to say.
     async fn check_running(&mut self, visitor: &RequestContext, tenant: &str) {
         self.is_running = self.status.open.total > 0
-            && recent_runs::is_running(visitor, tenant, &self.name).await;
+            && match self.schedule.each {
+                Some(_) => recent_runs::is_running_on_a_host(visitor, tenant, &self.name).await,
+                None => recent_runs::is_running(visitor, tenant, &self.name).await,
+            };
         if self.is_running && self.mark.class == "ok" {
             self.mark = StatusBadge::of(ExecutionState::Leased);
         }
@@ -220,7 +223,10 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     if !groups.is_empty() {
         query.push(("grouped", "false"));
     }
+    // The footer starts with the command for the list itself.
+    let earlier = std::mem::take(&mut *visitor.commands.lock());
     let (mut found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
+    visitor.commands.lock().push_str(&earlier);
     found.is_filtered &= groups.is_empty();
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
@@ -374,6 +380,12 @@ struct SchedulePage<'a> {
     actions: Vec<Button>,
 }
 
+impl SchedulePage<'_> {
+    fn why_skipped(&self) -> Option<String> {
+        self.chain.as_ref()?.why_skipped(&self.row.name)
+    }
+}
+
 /// Returns the schedule's payload, HTTP request or command.
 pub(super) fn payload_of(schedule: &Schedule) -> Option<Json> {
     let call = schedule.http.as_ref();
@@ -391,7 +403,7 @@ pub(super) async fn one(
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
     let schedule: Schedule = visitor.get(&path, &[]).await?;
     let payload = payload_of(&schedule);
-    let settings = schedule_settings::settings(&schedule);
+    let settings = schedule_settings::with_command(&schedule);
     let (description, changes, coming) = match &schedule.after_schedules {
         Some(parents) => (
             format!("Runs {}", words::after(parents, schedule.run_if)),

@@ -197,7 +197,7 @@ pub(super) async fn put(
         .put_schedule(&put.schedule, &body, &condition, put.dry_run)
         .await?;
     show_written(before.as_ref(), &answer, put.dry_run, output);
-    hint_at_new_settings(before.as_ref(), &answer.value, client, output).await;
+    hint_at_new_settings(before.as_ref(), &answer.value, false, client, output).await;
     Ok(())
 }
 
@@ -249,19 +249,20 @@ pub(super) async fn set(
         .await
         .map_err(|error| missing(&set.schedule, error))?;
     show_written(before.as_ref(), &answer, set.dry_run, output);
-    hint_at_new_settings(before.as_ref(), &answer.value, client, output).await;
+    hint_at_new_settings(before.as_ref(), &answer.value, true, client, output).await;
     Ok(())
 }
 
 async fn hint_at_new_settings(
     before: Option<&Answer<Schedule>>,
     after: &Schedule,
+    is_patch: bool,
     client: &Client,
     output: &Output,
 ) {
     if before.is_none_or(|it| it.value.notify != after.notify) {
         if let Some(settings) = &after.notify {
-            crate::flags::notify::warn_of_repeated_alerts(settings, client, output).await;
+            crate::flags::notify::warn_of_repeated_alerts(settings, is_patch, client, output).await;
         }
         crate::flags::notify::hint_at_problems(
             after.notify.as_ref(),
