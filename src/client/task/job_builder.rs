@@ -317,7 +317,11 @@ async fn limit_key(client: &Client, key: &str, slots: u32) -> Result<(), Error> 
     if client.key_limits.0.lock().get(key) == Some(&slots) {
         return Ok(());
     }
-    let stored = client.get_key(key).await?.value;
+    let stored = match client.get_key(key).await {
+        // A key exists only while it has limits or jobs.
+        Err(Error::Problem(problem)) if problem.code == "key_not_found" => KeyLimits::default(),
+        answer => answer?.value,
+    };
     if stored.max_leased != Some(slots) {
         // Keep the stored rate limit, which an operator may have set, because the request replaces all limits.
         let limits = KeyLimits {
