@@ -97,6 +97,12 @@ impl<'t> ItemParser<'t> {
     }
 
     fn question(self) -> Result<CronItem, RuleError> {
+        // EventBridge's day of week stands where six Unix fields have the month, so `*` would shift every field.
+        if self.field == CronField::Month {
+            return Err(self.error(
+                "? is only for day of month and day of week: set the dialect to eventbridge if the fields run from minute to year, or else write *",
+            ));
+        }
         if !matches!(self.field, CronField::DayOfMonth | CronField::DayOfWeek) {
             return Err(self.error("? is only for day of month and day of week: write *"));
         }

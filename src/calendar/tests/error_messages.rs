@@ -119,6 +119,16 @@ fn each_fix_for_an_ambiguous_weekday_fires_on_the_day_that_the_error_names() {
 }
 
 #[test]
+fn an_eventbridge_rule_without_its_dialect_is_told_to_set_it() {
+    let mut spec = cron("0 12 * * ? *", "UTC");
+    let errors = compile(&spec).unwrap_err();
+    assert!(errors[0].detail.contains("set the dialect to eventbridge"));
+    spec.dialect = Dialect::EventBridge;
+    let next = times(&compile(&spec).unwrap(), at("2027-01-06T13:00:00Z"), 1);
+    assert_eq!(next, ["2027-01-07T12:00:00Z"]);
+}
+
+#[test]
 fn everything_wrong_is_reported_at_once() {
     let mut spec = cron("60 24 32 13 8", "Europe/Berlinn");
     spec.jitter = Millis::days(8);
