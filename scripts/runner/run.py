@@ -24,6 +24,8 @@ LISTS = {"quick": QUICK, "extended": EXTENDED, "slow": SLOW, "release": RELEASE}
 SKIPPED_EXIT_CODE = 77
 CLEANUP_SECONDS_MAX = 10
 FAILED_LINES_MAX = 30
+# A check has hung once it has taken this much longer than ten times its expected duration.
+HANG_SECONDS = float(os.environ.get("CHECK_HANG_SECONDS", "1800"))
 # The summary lines of Cargo, nextest, pytest, unittest and Node.js. Go and some checks print no count.
 TEST_COUNT = re.compile(
     r"^(?:test result: \w+\. (\d+) passed| +Summary \[.*?\] (\d+) tests? run|(\d+) passed.* in [\d.]+s|Ran (\d+) tests? in|ℹ tests (\d+))",  # noqa: E501, RUF001
@@ -49,6 +51,20 @@ def say(text: str) -> None:
 
 def file_of(check: Check, folder: Path, suffix: str) -> Path:
     return folder / f"{check.name}{'.release' if check.section == RELEASE else ''}.{suffix}"
+
+
+def inputs_of(check: Check) -> str:
+    """What must be unchanged for an earlier pass to count."""
+    return f"{check.command}\n{os.environ.get('PUNCTUAL_BIN', '')}"
+
+
+def descendants(root: int) -> list[int]:
+    listed = subprocess.run(["ps", "-e", "-o", "pid=,ppid="], capture_output=True, text=True).stdout
+    rows = [tuple(map(int, line.split())) for line in listed.splitlines()]
+    found = [root]
+    for parent in found:
+        found.extend(pid for pid, own_parent in rows if own_parent == parent)
+    return found[1:]
 
 
 class Running:
@@ -89,10 +105,15 @@ class Running:
     def stop(self) -> None:
         """Ends all processes, after their scripts have had time to stop their servers and remove their files."""
         deadline = time.monotonic() + CLEANUP_SECONDS_MAX
+        # A signal to the group misses the processes that have started their own.
+        others = descendants(self.process.pid) if self.process.poll() is None else []
         self.send(signal.SIGTERM)
         while (self.process.poll() is None or self.send(0)) and time.monotonic() < deadline:
             time.sleep(0.05)
         self.send(signal.SIGKILL)
+        for pid in others:
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
 
     def result(self) -> Result | None:
         """Returns None while the check runs."""
@@ -101,7 +122,7 @@ class Running:
         if pid:
             code = self.process.returncode = -os.WTERMSIG(status) if os.WIFSIGNALED(status) else os.WEXITSTATUS(status)
             error = f"killed by signal {-code}" if code < 0 else f"exit code {code}"
-        elif self.check.section in (QUICK, EXTENDED) and seconds > 1800 + 10 * self.check.seconds:
+        elif self.check.section != BUILDS and seconds > HANG_SECONDS + 10 * self.check.seconds:
             code, error = 1, "stopped, because it seems to hang"
         else:
             return None
@@ -149,13 +170,15 @@ class Run:
                     self.record(result)
         for one in self.running:
             one.stop()
+            output = one.log.read_text(errors="replace")
+            self.results.append(Result(one.check, "failed", ["interrupted"], time.monotonic() - one.started, output=output))
         self.running.clear()
 
     def record(self, result: Result) -> None:
         self.results.append(result)
         say(f"{result.check.name} {result.outcome} after {result.seconds:.0f} s")
         if result.outcome == "passed":
-            file_of(result.check, self.folder, "passed").write_text(self.commit)
+            file_of(result.check, self.folder, "passed").write_text(f"{self.commit}\n{inputs_of(result.check)}")
 
     def build_and_run(self, build: Check, checks: list[Check]) -> None:
         self.run([build], build.name)
@@ -176,7 +199,7 @@ def by_build(rows: list[Check], chosen: list[Check]) -> dict[Check, list[Check]]
     return groups
 
 
-def report(results: list[Result], folder: Path) -> None:
+def report(results: list[Result], folder: Path, shadowed: set[Check]) -> None:
     for result in results:
         # The output of later checks has buried that of a failed one.
         if result.outcome == "failed" and result.output:
@@ -185,7 +208,8 @@ def report(results: list[Result], folder: Path) -> None:
     say("results")
     print(f"{'':7} {'duration':>9} {'CPU time':>9}  check")
     for result in sorted(results, key=lambda one: (["passed", "skipped", "failed"].index(one.outcome), -one.seconds)):
-        print(f"{result.outcome:7} {result.seconds:7.0f} s {result.cpu_seconds:7.0f} s  {result.check.name}")
+        build = " (test build)" if result.check in shadowed else ""
+        print(f"{result.outcome:7} {result.seconds:7.0f} s {result.cpu_seconds:7.0f} s  {result.check.name}{build}")
         for note in result.notes:
             print(f"{'':31}{note}")
     output = re.sub(r"\033\[[0-9;]*m", "", "\n".join(result.output for result in results))
@@ -193,7 +217,7 @@ def report(results: list[Result], folder: Path) -> None:
         print(f"These checks ran at least {count} tests.")
 
 
-def conclude(results: list[Result], again: str) -> int:
+def conclude(results: list[Result], again: str, shadowed: set[Check]) -> int:
     """Prints the last lines, and returns the exit code."""
     passed, skipped, failed = ([one for one in results if one.outcome == word] for word in ("passed", "skipped", "failed"))
     if outer_list := os.environ.get("PUNCTUAL_SKIPPED"):
@@ -203,8 +227,9 @@ def conclude(results: list[Result], again: str) -> int:
     if skipped and os.environ.get("CI") == "true":
         print("CI must run every check, so the skipped checks count as failed.")
         failed, skipped = failed + skipped, []
-    if failed:
-        print(f"To run the failed checks again: {again} {' '.join(dict.fromkeys(one.check.name for one in failed))}")
+    for command, is_shadowed in ((again, False), ("scripts/test", True)):
+        if names := [one.check.name for one in failed if (one.check in shadowed) == is_shadowed]:
+            print(f"To run the failed checks again: {command} {' '.join(names)}")
     print(f"{len(passed)} passed, {len(failed)} failed" + (f", {len(skipped)} skipped" if skipped else ""))
     return 1 if failed else 0
 
@@ -227,8 +252,9 @@ def main() -> int:
     to_run = []
     for check in dict.fromkeys(chosen):
         mark = file_of(check, run.folder, "passed")
-        if options.resume and mark.exists():
-            run.results.append(Result(check, "passed", [f"in an earlier run, at {mark.read_text()}"]))
+        commit, _, inputs = (mark.read_text() if options.resume and mark.exists() else "").partition("\n")
+        if inputs == inputs_of(check):
+            run.results.append(Result(check, "passed", [f"in an earlier run, at {commit}"]))
         else:
             mark.unlink(missing_ok=True)
             to_run.append(check)
@@ -248,7 +274,9 @@ def main() -> int:
     ended = {result.check for result in run.results}
     run.results += [Result(check, "failed", ["interrupted"]) for check in to_run if check not in ended]
 
-    report(run.results, run.folder)
+    # In scripts/acceptance, the names of these checks select their full sizes.
+    shadowed = {check for check in chosen if table.find(rows, check.name, options.prefer_release) != check}
+    report(run.results, run.folder, shadowed)
     left_out = [f"[{section}]" for section in BUILD_OF if any(one.section == section and one not in chosen for one in rows)]
     if left_out:
         print(f"Not run: the other checks of scripts/checks.txt, in {', '.join(left_out)}.")
@@ -256,7 +284,7 @@ def main() -> int:
     is_optimised = any(
         check.section == QUICK for build in groups if build.name == "optimised_build" for check in groups[build]
     )
-    code = conclude(run.results, f"OPTIMISE_TESTS=1 {options.again}" if is_optimised else options.again)
+    code = conclude(run.results, f"OPTIMISE_TESTS=1 {options.again}" if is_optimised else options.again, shadowed)
     return 128 + run.stop_signal if run.stop_signal else code
 
 

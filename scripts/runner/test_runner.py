@@ -127,6 +127,28 @@ class Commands(unittest.TestCase):
         self.expect("acceptance bad", 1, "1 passed, 1 failed")
         self.expect("acceptance --resume", 1, "3 passed, 1 failed")
 
+    def test_a_pass_does_not_count_for_another_command_or_server(self):
+        self.write({RELEASE: ["one true", "two true"]})
+        self.expect("acceptance", 0, "3 passed, 0 failed", PUNCTUAL_BIN="/bin/true")
+        self.write({RELEASE: ["one true", "two false"]})
+        self.expect("acceptance --resume", 1, "2 passed, 1 failed", PUNCTUAL_BIN="/bin/true")
+        self.assertEqual(self.ran(), "release_build two")
+        self.expect("acceptance one --resume", 0, "2 passed, 0 failed", PUNCTUAL_BIN="/bin/false")
+        self.assertEqual(self.ran(), "release_build one")
+
+    def test_the_advice_repeats_the_failed_one_of_two_checks_with_one_name(self):
+        self.write({SLOW: ["year false"], RELEASE: ["year true"]})
+        output = self.expect("acceptance", 1, "3 passed, 1 failed")
+        self.assertRegex(output, r"failed .* year \(test build\)")
+        self.expect(re.search(r"again: scripts/(.*)", output)[1], 1, "1 passed, 1 failed")
+
+    def test_a_hung_check_fails_with_its_output_and_its_detached_processes_end(self):
+        self.write({RELEASE: ["hangs echo last words; setsid sleep 600 & echo $! >pid; touch cleaned; wait"]})
+        process = self.start("acceptance", CHECK_HANG_SECONDS="10")
+        output = self.finish(process, 1, "1 passed, 1 failed")
+        self.assertRegex(output, r"(?s)last words.*seems to hang")
+        self.assert_cleaned_up(self.wait_for_pid())
+
     def test_a_killed_check_fails_and_leaves_no_process(self):
         self.write({QUICK: ["next true", f"killed {WAITS}"]})
         process, pid = self.start("test"), self.wait_for_pid()
