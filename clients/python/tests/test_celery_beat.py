@@ -178,7 +178,8 @@ def test_a_firing_passes_apply_entry_and_keeps_its_errors(site, monkeypatch):
     with running(site):
         for name in ("bad", "good"):
             site.client.trigger_schedule(site.tenant, f"{site.tenant}.{name}", {})
-        until(lambda: [job["state"] for job in site.jobs()] == ["dead_lettered", "succeeded"])
+        # Both jobs can be created in the same millisecond, so their order is unknown.
+        until(lambda: sorted(job["state"] for job in site.jobs()) == ["dead_lettered", "succeeded"])
     assert seen == [{"own": "1"}] * 2
 
 
