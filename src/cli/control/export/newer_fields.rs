@@ -88,6 +88,10 @@ impl NewerFields {
             let count = unknown.len();
             let removed = unknown_in(&error).filter(|it| remove(&mut known, it).is_some());
             unknown.extend(removed.map(names_in));
+            // The rest can be invalid without them, as a rule is without its new kind.
+            if unknown.len() == count && count > 0 && name.kind != ResourceKind::Channel {
+                break known.to_string();
+            }
             if unknown.len() == count {
                 return Err(Failure::other(format!(
                     "{name} cannot be exported as a manifest: {}; if the server is newer than this program, upgrade punctual",
@@ -173,7 +177,7 @@ mod tests {
         let mut sent = json!({
             "rule": {"cron": "0 1 * * *", "a/b": 1},
             "retry": {"later": {"deep": true}},
-            "prefers": [{"labels": {"disk": "ssd"}, "wait": "5s", "later": 1}],
+            "prefers": {"labels": {"disk": "ssd"}, "wait": "5s", "later": 1},
         });
         (0..50).for_each(|number| sent[format!("later_{number}")] = json!(number));
         let mut newer = NewerFields::default();
@@ -184,6 +188,14 @@ mod tests {
             "{warnings:?}"
         );
         assert_eq!(warnings[20..], ["warning: 33 more fields are unknown"]);
+    }
+
+    #[test]
+    fn a_schedule_with_a_new_kind_of_rule_is_exported_as_it_is() {
+        let sent = json!({"rule": {"solar": "sunset"}, "queue": "lights"});
+        let mut newer = NewerFields::default();
+        assert_eq!(exported(&mut newer, ResourceKind::Schedule, &sent), sent);
+        assert!(newer.warnings()[0].contains("`rule.solar`"));
     }
 
     #[test]
