@@ -86,6 +86,7 @@ service:
 tls:
   # A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. If set, the API accepts only HTTPS.
   # The certificate must name NAME.NAMESPACE.svc and *.NAME-peers.NAMESPACE.svc.cluster.local.
+  # Add localhost to use `kubectl port-forward` without a warning.
   secretName: ""
   # Also use the certificate for mutual TLS between nodes. It then needs serverAuth and clientAuth.
   # To change this in a running cluster, see docs/guides/kubernetes.md.

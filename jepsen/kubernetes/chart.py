@@ -98,6 +98,8 @@ def tls(it: Installation) -> None:
     assert printed.replace(f" -n {it.name}", "").strip().endswith(restart)
     finish_as_told(it, printed, "peer TLS is turned on")
     it.keeps_running_jobs()
+    printed = it.upgrade("--set tls.secretName=other-tls --dry-run=server")
+    assert "the Secret other-tls does not exist" in printed and "delete pod" not in printed, printed
     create_tls_secret(it, "other-tls")
     finish_as_told(it, it.upgrade("--set tls.secretName=other-tls"), "the certificate authority")
     it.keeps_running_jobs()

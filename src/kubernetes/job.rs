@@ -195,7 +195,8 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
         for container in containers.into_iter().flatten().filter(|it| it.is_object()) {
             let mut variables = array(&container["env"]).to_vec();
             if variables.iter().all(|it| it["name"] != name) {
-                variables.push(json!({"name": name, "value": value}));
+                // Kubernetes expands `$(NAME)` only in the variables that follow.
+                variables.insert(0, json!({"name": name, "value": value}));
                 container["env"] = json!(variables);
             }
         }

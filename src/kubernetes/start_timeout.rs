@@ -102,6 +102,7 @@ impl<'a> StartTimeout<'a> {
         if waited >= USUAL_START.min(limit)
             && !std::mem::replace(&mut self.has_explained, true)
             && let Some(reason) = self.reason(object, pending).await
+            && pending.is_none_or(|pod| pod.waits_for.as_ref() != Some(&reason))
         {
             self.log
                 .note(&format!("{no_pod} has started yet: {reason}"));
@@ -176,7 +177,11 @@ impl<'a> StartTimeout<'a> {
             .list(&path, ("fieldSelector", &selector), keep)
             .await;
         let event = events.unwrap_or_default().into_iter().max();
-        let reasons = Vec::from_iter(waits_for.into_iter().chain(event.map(|(_, it)| it)));
+        // An event often repeats the pod's message under another reason.
+        let message = waits_for.as_ref().and_then(|it| it.split_once(": "));
+        let is_new = |event: &String| message.is_none_or(|(_, message)| !event.ends_with(message));
+        let event = event.map(|(_, it)| it).filter(is_new);
+        let reasons = Vec::from_iter(waits_for.into_iter().chain(event));
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }

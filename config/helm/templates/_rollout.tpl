@@ -21,15 +21,29 @@ rolling restart stops at the first pod. Empty if there is no such change, or if 
 {{- end -}}
 {{- end -}}
 
-{{/* Takes (list $ SECRET SECRET KEY PATTERN). Not empty if two different Secrets share no match of PATTERN under KEY. */}}
+{{/* Takes (list $ SECRET SECRET KEY PATTERN). Not empty if two different Secrets have matches of PATTERN under KEY, but
+share none. */}}
 {{- define "punctual.haveNothingInCommon" -}}
 {{- $names := slice . 1 3 | compact | uniq -}}
 {{- if eq (len $names) 2 -}}
   {{- $all := list -}}
+  {{- $bothHaveOne := true -}}
   {{- range $name := $names -}}
     {{- $text := lookup "v1" "Secret" (first $).Release.Namespace $name | dig "data" (index $ 3) "" | b64dec -}}
+    {{- $bothHaveOne = and $bothHaveOne (regexMatch (last $) $text) -}}
     {{- $all = concat $all (regexFindAll (last $) $text -1 | uniq) -}}
   {{- end -}}
-  {{- if eq (len $all) (len (uniq $all)) }}true{{ end -}}
+  {{- if and $bothHaveOne (eq (len $all) (len (uniq $all))) }}true{{ end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Names a Secret that the running nodes would need after this upgrade, but that does not exist. */}}
+{{- define "punctual.missingSecret" -}}
+{{- $missing := list -}}
+{{- if and .Release.IsUpgrade (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "punctual.name" .)) -}}
+  {{- range $name := list .Values.existingSecret .Values.tls.secretName | compact -}}
+    {{- if not (lookup "v1" "Secret" $.Release.Namespace $name) }}{{ $missing = append $missing $name }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- first $missing | default "" -}}
 {{- end -}}

@@ -54,11 +54,13 @@ pub(crate) async fn run(
                 "warning: without --payloads, {name} cannot read commands and logs, or add channels; to allow that, run `{revoke}` and invite again"
             ));
         }
+        let link = it.link.as_deref().unwrap_or(&it.secret);
+        let or_join = if port_forward::is_for_pod(link) { "" } else { " or with `punctual join`" };
         output.note(&format!(
-            "Send this link to {name} alone. It works once, until {}, in a browser or with `punctual join`:",
+            "Send this link to {name} alone. It works once, until {}, in a browser{or_join}:",
             format_time(it.invitation.expires_at)
         ));
-        port_forward::print_link(it.link.as_deref().unwrap_or(&it.secret), output);
+        port_forward::print_link(link, output);
     });
     Ok(())
 }

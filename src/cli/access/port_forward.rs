@@ -13,6 +13,11 @@ pub(super) fn print_link(link: &str, output: &Output) {
     }
 }
 
+/// Whether only a browser can use the link, because `punctual join` would store the pods' addresses.
+pub(super) fn is_for_pod(link: &str) -> bool {
+    through_port_forward(link).is_some()
+}
+
 /// Returns the link to print and the note, if the host has the form `POD.NAME-peers.NAMESPACE.svc.DOMAIN`.
 fn through_port_forward(link: &str) -> Option<(String, String)> {
     let (scheme, rest) = link.split_once("://")?;
@@ -31,7 +36,7 @@ fn through_port_forward(link: &str) -> Option<(String, String)> {
         // The certificate names the pod, which some networks can reach.
         _ => (
             link.to_owned(),
-            "Outside Kubernetes, change the link's host to localhost, and open it while this command runs",
+            "Outside Kubernetes, change the link's host to localhost (the browser warns unless the certificate names it), and open it while this command runs",
         ),
     };
     let note = format!(

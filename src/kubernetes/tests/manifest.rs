@@ -116,7 +116,7 @@ async fn each_container_gets_the_scheduled_time_unless_it_sets_the_variable() {
     let pod = json!({"initContainers": [{}], "containers": [{"env": [other]}, {"env": [variable("own")]}]});
     let scheduled = json!({
         "initContainers": [{"env": [variable(DUE_AT)]}],
-        "containers": [{"env": [other, variable(DUE_AT)]}, {"env": [variable("own")]}],
+        "containers": [{"env": [variable(DUE_AT), other]}, {"env": [variable("own")]}],
     });
     for (lease, expected) in [
         (json!({}), &scheduled),

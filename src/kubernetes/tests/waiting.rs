@@ -123,3 +123,18 @@ async fn a_run_that_lacked_capacity_names_the_annotation() {
         failure(outcome).ends_with("annotate the CronJob with punctual/wait-for-capacity=true")
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_error_that_the_pod_and_its_event_both_report_is_noted_once() {
+    let (cluster, message) = (Cluster::new(), "secret \"missing\" not found");
+    let (runner, attempt) = (cluster.runner(), TestAttempt::new(&json!({})));
+    let mut run = pin!(runner.run_attempt(&attempt));
+    let state = json!({"waiting": {"reason": "CreateContainerConfigError", "message": message}});
+    cluster.set_pod(pod("Pending", 0, &state));
+    cluster.merge(
+        EVENT,
+        &json!({"reason": "Failed", "message": format!("Error: {message}")}),
+    );
+    assert_eq!(advance(&mut run, 120).await, None);
+    assert_eq!(attempt.output().matches(message).count(), 1);
+}
