@@ -362,6 +362,9 @@ fn the_troubleshooting_commands_work() {
     assert!(commands.len() > 25, "{commands:?}");
     for command in commands {
         let id = match command.split(' ').nth(2) {
+            Some("rerun") => {
+                "$(punctual problem list | grep -om1 'rerun [0-9a-f]*' | cut -c7-) --dry-run"
+            }
             _ if command.contains(" schedule ") => "billing",
             Some("retry") => "later",
             Some("discard") => "other",

@@ -198,7 +198,7 @@ pub const SEQUENCES: Feature = Feature(7);
 
 /// One bulk operation can repeat the lost work of a problem.
 pub const PROBLEM_RERUNS: Feature = Feature(8);
-/// The errors of a schedule group differ by every exit status and HTTP status that tells other jobs' errors apart.
-pub const GROUP_ERROR_STATUSES: Feature = Feature(8);
+/// Schedules, groups and one-off jobs find the same statuses in their errors, also after the word `error`.
+pub const ERROR_STATUSES: Feature = Feature(8);
 /// The command that removes a completed schedule says whether the schedule's problem is acknowledged.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);

@@ -390,6 +390,7 @@ fields! {
     ReportItem { retry_in_ms: BACKOFF_MS, delay_ms: RELEASE_DELAY_MS, reason: REASON_BYTES, }
     ReportLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     Reschedule { delay: DELAY_MS, }
+    RerunProblem { rate: OPERATION_RATE, }
     ResumeSchedule { catch_up_max: RESUME_CATCH_UP, }
     RetryPolicy {
         max_attempts: MAX_ATTEMPTS,

@@ -47,12 +47,12 @@ pub(crate) struct FailedJob {
 }
 
 /// Marks a one-off job by its program or kind, and by the part of its error that can differ within its problem.
-fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool) -> u64 {
+fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool, level: u16) -> u64 {
     let variant = match has_mixed_errors {
         // The program is unknown once the dead letter has expired. That must not look like another job.
         _ if name == command_job::KIND => String::new(),
-        true => stored_error::pattern(error),
-        false => stored_error::statuses(error),
+        true => stored_error::pattern(error, level),
+        false => stored_error::statuses(error, level),
     };
     job_mark(format!("{name} {variant}").trim_end())
 }
@@ -77,7 +77,10 @@ fn error_mark(problem: &FoundProblem) -> Option<u64> {
         },
         Symptom::LostContact { .. } | Symptom::MissedHost(_) => "no worker".to_owned(),
         _ if it.error.is_empty() => return None,
-        _ => stored_error::pattern(it.failed_host.as_ref().map_or(&it.error, |it| &it.error)),
+        _ => stored_error::pattern(
+            it.failed_host.as_ref().map_or(&it.error, |it| &it.error),
+            problem.level,
+        ),
     };
     Some(fingerprint(&format!("error {error}")))
 }
@@ -132,7 +135,12 @@ impl Case {
     /// The case of the one-off job that describes `problem`.
     pub(crate) fn of_one_off(problem: &FoundProblem, kind: &str, has_mixed_errors: bool) -> Self {
         let name = problem.job.as_deref().unwrap_or(kind);
-        let mark = one_off_mark(name, &problem.description.error, has_mixed_errors);
+        let mark = one_off_mark(
+            name,
+            &problem.description.error,
+            has_mixed_errors,
+            problem.level,
+        );
         Self {
             job: mark,
             error: Some(mark),
@@ -180,7 +188,7 @@ impl Case {
         recent.sort_by_key(|it| Reverse(it.ended_at));
         recent.retain(|it| {
             let name = it.program.as_ref().unwrap_or(&it.kind);
-            marks.insert(one_off_mark(name, &it.error, is_mixed))
+            marks.insert(one_off_mark(name, &it.error, is_mixed, problem.level))
         });
         let is_unseen =
             |kind: &&String| **kind != jobs.job && recent.iter().all(|it| it.kind != **kind);

@@ -249,13 +249,9 @@ fn below_level_8_no_command_is_advised_for_a_run_that_a_replay_cannot_repeat() {
             "cancelled",
             "if the run is still needed,",
         ),
-        (MissCause::Misfire, "misfire", "wait for the next run, or"),
-        (MissCause::Paused, "paused", "wait for the next run, or"),
-        (
-            MissCause::Parent(parent),
-            "parent",
-            "check p, then wait for the next run, or",
-        ),
+        (MissCause::Misfire, "misfire", ""),
+        (MissCause::Paused, "paused", ""),
+        (MissCause::Parent(parent), "parent", "check p, then"),
     ] {
         let mut status = ScheduleStatus::new(NOW);
         status.evidence = Some(Box::new(ScheduleEvidence {
@@ -274,7 +270,9 @@ fn below_level_8_no_command_is_advised_for_a_run_that_a_replay_cannot_repeat() {
                 text::AdviceTenant::default(),
                 "7f"
             ),
-            format!("{advice} repeat the work by hand, or finish the upgrade to feature level 8, which has a command for it")
+            format!(
+                "{advice} repeat the work by hand, or finish the upgrade to feature level 8, which has a command for it"
+            ).trim_start()
         );
     }
 }

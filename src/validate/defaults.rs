@@ -202,6 +202,7 @@ fn requests() -> Vec<(&'static str, Value)> {
         ),
         ("ReleaseItem", json!({"delay_ms": RELEASE_DELAY_MS})),
         ("ReportItem", json!({"retryable": RETRYABLE})),
+        ("RerunProblem", json!({"rate": OPERATION_RATE})),
         ("ResumeSchedule", resume),
         ("RetryPreview", json!({"count": DELAYS})),
         ("RevokeItem", json!({"tenant": tenant.as_str()})),

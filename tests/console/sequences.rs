@@ -41,7 +41,7 @@ fn a_held_sequence_is_listed_in_order_and_continues_when_its_dead_letter_is_disc
     }
     team.shows(
         "/problems",
-        &["/do/replayExecution?", "state=dead_lettered"],
+        &["/do/rerunProblem?", "state=dead_lettered"],
         &[],
     );
     let page = team.get(list).body;

@@ -46,11 +46,12 @@ def corrected_after_reading(scene: Scene, subject: Subject) -> None:
 
 
 def moved_member(scene: Scene, subject: Subject) -> None:
-    """One of the group's failed reminders gets a new date, so its new text must not be sent today."""
+    """One of the group's failed reminders is moved to noon. Its new text must be sent only then, which ends its problem."""
     subject(scene)
     work_at(scene, 0)
-    scene.call("PATCH", "schedules/dee", once(scene.at(20 * 24)) | {"payload": "for the new date"})
+    scene.call("PATCH", "schedules/dee", once(scene.at(12)) | {"payload": "for noon"})
     scene.expected.remove(run_of(scene, "dee"))
+    scene.expected.append(run_of(scene, "dee", payload="for noon", time=scene.at(12)))
     scene.victims.clear()
 
 

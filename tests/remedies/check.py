@@ -16,8 +16,8 @@ from scene import PATIENCE, Json, Scene, Work
 from subjects import bystanders
 
 CANARY = "rerun_takes_other_problems"
-# With the planted bug, these rows rerun a bystander.
-CANARY_ROWS = ["failed_recurring", "failed_group"]
+# With the planted bug, this row reruns a bystander of its group.
+CANARY_ROW = "failed_group"
 COMMANDS_MAX = 20
 # How often the operator comes back after half an hour. A waiting run needs two such pauses to fail three times.
 RETURNS_MAX = 4
@@ -113,16 +113,12 @@ class Trial:
         scene.tick(7 * 3600)
         scene.work()
 
-    def comparable(self, works: list[Work]) -> Counter[Work]:
-        # No released command runs a corrected or skipped job for its scheduled time, and a trigger has none.
-        return Counter(work._replace(time=None) if self.is_old else work for work in works)
-
     def missing(self) -> list[Work]:
-        return list((self.comparable(self.scene.expected) - self.comparable(self.scene.ledger)).elements())
+        return list((Counter(self.scene.expected) - Counter(self.scene.ledger)).elements())
 
     def judge(self) -> None:
         scene, faults = self.scene, []
-        if extra := list((self.comparable(scene.ledger) - self.comparable(scene.expected)).elements()):
+        if extra := list((Counter(scene.ledger) - Counter(scene.expected)).elements()):
             faults.append(f"wrong or repeated work was done: {extra}")
         left = [f"{it['detail']}; {it['next_step']}" for it in self.problems()]
         if self.is_old:
@@ -134,15 +130,15 @@ class Trial:
             faults += [f"this work is lost: {self.missing()}"] * bool(self.missing())
             faults += [f"a problem is left: {it}" for it in left]
             faults += [f"it is not true that {what}" for what, check in scene.outcomes.items() if not check()]
-            if not any(words.startswith(self.row.command) for words in self.commands):
-                faults.append(f"`{self.row.command}` was not advised")
+        wanted = self.row.level_7_command if self.is_old else self.row.command
+        if wanted and not any(words.startswith(wanted) for words in self.commands):
+            faults.append(f"`{wanted}` was not advised")
         after = self.snapshot()
         # The row's own jobs may still count in a problem that it shares with a bystander.
-        shared = "problem" if self.row.beside and self.missing() else "none"
-        changed = {key: (was, after.get(key)) for key, was in self.before.items() if after.get(key) != was}
-        faults += [
-            f"the {key} changed from {was} to {now}" for key, (was, now) in changed.items() if not key.startswith(shared)
-        ]
+        may_share = bool(self.row.beside and self.missing())
+        for key, was in self.before.items():
+            if after.get(key) != was and not (may_share and key.startswith("problem")):
+                faults.append(f"the {key} changed from {was} to {after.get(key)}")
         if faults:
             raise WrongRemedyError("\n".join(faults))
 
@@ -168,7 +164,7 @@ def main() -> int:
             parser.error(f"no row's name starts with {start}; the rows are {', '.join(ROWS)}")
     names = [name for name in ROWS if name.startswith(tuple(options.rows) or "")]
     if options.planted:
-        names = names if options.rows else CANARY_ROWS
+        names = names if options.rows else [CANARY_ROW]
         trials = [Trial(name, "cli", is_planted) for name in names for is_planted in (False, True)]
     else:
         trials = [Trial(name, way) for name in names for way in ["cli", "console"] + ["level 7"] * ROWS[name].at_level_7]

@@ -15,6 +15,7 @@ class Row(NamedTuple):
     command: str = "problem rerun"
     # Whether the row also runs at feature level 7, which has no `problem rerun`.
     at_level_7: bool = False
+    level_7_command: str = ""
     # The subject's tenant, the tenant with its namesakes, and the operator's PUNCTUAL_TENANT.
     tenant: str = "default"
     neighbour: str = "staging"
@@ -34,7 +35,7 @@ ROWS = {
     "failed_one_off_with_acknowledged_error": Row(c.failed, s.one_off, beside=s.acknowledged_same_error),
     "failed_triggered": Row(c.failed, s.triggered, at_level_7=True),
     "failed_one_time": Row(c.failed, s.one_time, at_level_7=True),
-    "failed_recurring": Row(c.failed, at_level_7=True),
+    "failed_recurring": Row(c.failed, at_level_7=True, level_7_command="execution replay"),
     "failed_group": Row(c.failed, s.group, at_level_7=True),
     "failed_group_with_moved_member": Row(c.moved_member, s.group, at_level_7=True),
     "failed_chain_parent": Row(c.failed, s.chain_parent),
@@ -70,6 +71,8 @@ ROWS = {
     "hung_recurring": Row(c.hung, s.recurring, "execution cancel"),
     "hung_group": Row(c.hung, s.group, "execution cancel"),
     "hung_chain_child": Row(c.hung, s.chain_child, "execution cancel"),
+    "hung_chain_parent": Row(c.hung, s.chain_parent, "execution cancel"),
+    "hung_every_host": Row(c.hung, s.every_host, "execution cancel"),
     "hung_other_reader": Row(c.hung, s.recurring, "execution cancel", **OTHER_READER),
     "expired_one_off": Row(c.expired_without_worker, s.one_off),
     "expired_triggered": Row(c.expired, s.triggered),
@@ -82,6 +85,7 @@ ROWS = {
     "quota_recurring": Row(c.quota),
     "quota_group": Row(c.quota, s.group),
     "quota_chain_parent": Row(c.quota, s.chain_parent),
+    "quota_every_host": Row(c.quota, s.every_host),
     "misfire_one_time": Row(c.misfire, s.one_time),
     "misfire_recurring": Row(c.misfire, at_level_7=True),
     "misfire_group": Row(c.misfire, s.group),
@@ -90,14 +94,17 @@ ROWS = {
     "tenant_pause_one_time": Row(TENANT_PAUSE, s.one_time, "tenant resume"),
     "tenant_pause_recurring": Row(TENANT_PAUSE, s.recurring, "tenant resume"),
     "tenant_pause_group": Row(TENANT_PAUSE, s.group, "tenant resume", **OTHER_TENANT),
+    "tenant_pause_chain_parent": Row(TENANT_PAUSE, s.chain_parent, "tenant resume"),
     "cancelled_one_time": Row(c.cancelled, s.one_time, at_level_7=True),
     "cancelled_recurring": Row(c.cancelled),
     "cancelled_group": Row(c.cancelled, s.group),
     "cancelled_chain_parent": Row(c.cancelled, s.chain_parent),
     "cancelled_chain_child": Row(c.cancelled, s.chain_child),
+    "cancelled_every_host": Row(c.cancelled, s.every_host),
     "paused_itself_one_time": Row(c.paused_itself, s.one_time),
-    "paused_itself_recurring": Row(c.paused_itself, at_level_7=True),
+    "paused_itself_recurring": Row(c.paused_itself, at_level_7=True, level_7_command="schedule resume"),
     "paused_itself_group": Row(c.paused_itself, s.group),
+    "paused_itself_chain_parent": Row(c.paused_itself, s.chain_parent),
     "paused_itself_chain_child": Row(c.paused_itself, s.chain_child),
     "paused_itself_every_host": Row(c.paused_itself, s.every_host),
     "missed_host": Row(c.missed_host, s.every_host, at_level_7=True),
@@ -107,7 +114,9 @@ ROWS = {
     "lost_worker_recurring": Row(c.lost_worker, s.recurring, "worker remove"),
     "lost_worker_chain_child": Row(c.lost_worker, s.chain_child, "worker remove"),
     "lost_worker_sequence": Row(c.lost_worker, s.sequence, "worker remove"),
-    "held_sequence": Row(c.failed, s.sequence, "execution replay", beside=s.superseded_event),
+    "held_sequence": Row(
+        c.failed, s.sequence, beside=s.superseded_event, at_level_7=True, level_7_command="execution replay"
+    ),
     "held_sequences": Row(c.failed, s.sequences, beside=s.superseded_event, at_level_7=True),
     "held_sequences_other_tenant": Row(c.failed, s.sequences, **OTHER_TENANT),
     "held_by_removed_dead_letters": Row(c.removed_holders, s.sequences, "execution discard"),
@@ -115,6 +124,7 @@ ROWS = {
     "unreachable_recurring": Row(c.unreachable),
     "unreachable_group": Row(c.unreachable, s.group),
     "resume_cluster": Row(c.pause("cluster pause"), s.one_off, "cluster resume"),
+    "resume_cluster_after_skips": Row(c.pause("cluster pause"), s.recurring, "cluster resume"),
     "resume_tenant": Row(TENANT_PAUSE, s.one_off, "tenant resume", **OTHER_READER),
     "resume_queue": Row(c.pause("queue pause {queue}"), s.one_off, "queue resume"),
     "resume_kind": Row(c.pause("kind pause pay"), s.one_off, "kind resume"),

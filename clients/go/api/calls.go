@@ -2535,7 +2535,7 @@ const LostReasonUnknown LostReason = "unknown"
 // LostRun: A run or one-off job that belongs to a problem.
 type LostRun struct {
 	// The reason in words.
-	Detail *string `json:"detail"`
+	Detail *string `json:"detail,omitempty"`
 
 	// Its execution; `null` for a skipped time.
 	ExecutionID *string `json:"execution_id"`
@@ -2545,7 +2545,7 @@ type LostRun struct {
 
 	// Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
 	// `done_elsewhere`. More may be added.
-	Reason *string `json:"reason"`
+	Reason *string `json:"reason,omitempty"`
 
 	// Whether the run is still open with an earlier definition, so that repeating it cancels it.
 	Replaces bool `json:"replaces"`
@@ -3077,7 +3077,7 @@ type Operation struct {
 	Paused *Paused `json:"paused"`
 
 	// The id of the problem whose lost work the operation repeats. It then matches nothing else.
-	Problem *string `json:"problem"`
+	Problem *string `json:"problem,omitempty"`
 
 	// Time over which the operation ramps up to `rate`; `null`: no ramp.
 	Ramp *Span `json:"ramp"`

@@ -2039,7 +2039,7 @@ export type LostReason =
 /** A run or one-off job that belongs to a problem. */
 export interface LostRun {
   /** The reason in words. */
-  detail: string | null;
+  detail?: string | null;
   /** Its execution; `null` for a skipped time. */
   execution_id: string | null;
   /** Its scheduled time; `null` for a one-off job or a triggered run. */
@@ -2048,7 +2048,7 @@ export interface LostRun {
    * Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
    * `done_elsewhere`. More may be added.
    */
-  reason: string | null;
+  reason?: string | null;
   /** Whether the run is still open with an earlier definition, so that repeating it cancels it. */
   replaces: boolean;
   /** Its schedule; `null` for a one-off job. */
@@ -2459,7 +2459,7 @@ export interface Operation {
   /** Who paused the operation, when and why. If it paused itself, `by` is `operation`. */
   paused: Paused | null;
   /** The id of the problem whose lost work the operation repeats. It then matches nothing else. */
-  problem: string | null;
+  problem?: string | null;
   /** Time over which the operation ramps up to `rate`; `null`: no ramp. */
   ramp: Span | null;
   /** Maximum number of items processed per second. */

@@ -76,6 +76,12 @@ async fn a_plan_names_only_the_schedules_that_it_saves() {
     assert!(!has_hint(&plan(&admin, &first).await));
     let planned = plan(&admin, &[old, new]).await;
     let mut warnings = planned["warnings"].as_array().unwrap().iter();
-    let hint = warnings.find(|it| it["code"] == "short_history").unwrap().to_string();
-    assert!(hint.contains("default/new: by default") && !hint.contains("default/old"), "{hint}");
+    let hint = warnings
+        .find(|it| it["code"] == "short_history")
+        .unwrap()
+        .to_string();
+    assert!(
+        hint.contains("default/new: by default") && !hint.contains("default/old"),
+        "{hint}"
+    );
 }

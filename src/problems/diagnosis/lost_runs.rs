@@ -115,6 +115,8 @@ impl Diagnosis<'_> {
         miss: &Miss,
         host: Option<&str>,
     ) -> Result<(Lost, NextStep), Fault> {
+        let scheduled = self.scheduled_before_other_job(row, status, miss)?;
+        let miss = scheduled.as_ref().unwrap_or(miss);
         let done = self.missed_run(row, status, miss.execution.as_ref())?;
         let is_trigger = |it: &RecentOutcome| {
             Some(&it.execution) == miss.execution.as_ref() && it.nominal_at.is_none()
@@ -194,6 +196,44 @@ impl Diagnosis<'_> {
             bytes: done.map_or(0, |it| it.execution.template.payload.len()),
         };
         Ok((lost, step))
+    }
+
+    /// If `miss` is a trigger with its own payload, finds the scheduled run that was lost before it. Such a trigger is
+    /// another job, so its success would end the problem without doing that run's work.
+    fn scheduled_before_other_job(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        miss: &Miss,
+    ) -> Result<Option<Miss>, Fault> {
+        let since_success = status
+            .recent
+            .iter()
+            .rev()
+            .take_while(|it| it.state != ExecutionState::Succeeded);
+        let mut lost = since_success.filter(|it| it.state != ExecutionState::Cancelled);
+        let scheduled = lost.find_map(|it| Some((it.nominal_at?, &it.execution)));
+        let Some((due_at, id)) = scheduled.filter(|it| Some(it.1) != miss.execution.as_ref())
+        else {
+            return Ok(None);
+        };
+        let done = self.missed_run(row, status, miss.execution.as_ref())?;
+        let run = done.as_ref().map(|it| &it.execution);
+        let Some((run, of)) =
+            run.and_then(|it| Some((it, it.run_of().filter(|of| of.nominal_at.is_none())?)))
+        else {
+            return Ok(None);
+        };
+        let former = match of.generation < row.generation {
+            true => self.reader.former_schedule(row, of.generation)?,
+            false => None,
+        };
+        let defined = &former.as_ref().unwrap_or(row).spec.template.payload;
+        Ok((*defined != run.template.payload).then(|| Miss {
+            due_at,
+            execution: Some(id.clone()),
+            ..miss.clone()
+        }))
     }
 
     /// Whether a chained schedule's run for that time waits to be started.

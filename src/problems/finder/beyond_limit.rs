@@ -73,7 +73,7 @@ impl Finder<'_> {
         let sample = |queue, error: &str, since| Sample {
             name: name.to_owned(),
             queue,
-            error: fingerprint(&stored_error::pattern(error)),
+            error: fingerprint(&stored_error::pattern(error, reader.cluster.level())),
             since,
         };
         if kind != ProblemRow::Schedule {

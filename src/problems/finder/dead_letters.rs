@@ -265,6 +265,7 @@ impl Finder<'_> {
         );
         problem.queue = Some(jobs.queue);
         problem.lost.queues.insert(jobs.queue);
+        problem.level = memory.cluster.level();
         problem.title = Some(Title::Name(target_in(name).unwrap_or(&jobs.job).to_owned()));
         problem.next_step = match jobs.error_group {
             Some(_) => problem

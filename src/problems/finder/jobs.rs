@@ -535,9 +535,10 @@ impl Finder<'_> {
             has_runs: found.lost.as_ref().is_some_and(|it| it.verdict.is_ok()),
             has_outdated: found.is_outdated,
             has_paused: found.cause == ProblemCause::PausedItself,
-            unread_at: None,
             queues: [queue].into(),
+            ..LostWork::default()
         };
+        problem.level = reader.cluster.level();
         problem.error_group = found.error_group;
         if found.cause == ProblemCause::Hung {
             self.obstructed.insert((tenant, queue));

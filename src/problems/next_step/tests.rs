@@ -1,3 +1,5 @@
+//! Ties each kind of advice to its rows in the table of remedies.
+
 use super::*;
 use crate::symptom::Workers;
 

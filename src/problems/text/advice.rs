@@ -496,7 +496,7 @@ pub const fn left_out(why: LeftOut) -> &'static str {
         LeftOut::Deleted => "its schedule has been deleted",
         LeftOut::Moved => "its one-time schedule has been moved to another time",
         LeftOut::Running => "a worker is running it",
-        LeftOut::AwaitsParent => "its parent has no successful run for that time",
+        LeftOut::AwaitsParent => "it starts by itself once its parent has succeeded for that time",
         LeftOut::NotKept => "the history no longer has it",
         LeftOut::DoneElsewhere => "Kubernetes has done its work",
     }
@@ -533,7 +533,7 @@ pub fn outdated_runs_warning(
     Some(Warning {
         code: "outdated_run".to_owned(),
         detail: format!(
-            "{subject} the earlier definition; to cancel {object}, run `punctual {cancel}`"
+            "{subject} the earlier definition; if that becomes a problem, its next step replaces {object}; to give up that work instead, run `punctual {cancel}`"
         ),
     })
 }

@@ -115,6 +115,13 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
             .filter_map(|host| host.known_at(context.now));
         names.extend(known.filter(takes_job).map(|host| host.name));
     }
+    if let Some(former) = repeated_by_rerun(context, &run)? {
+        // A host that has joined since has lost nothing.
+        for name in std::mem::take(&mut names) {
+            let member = keys::member(run.tenant, &former.id, &name);
+            names.extend(context.txn.get(Family::Live, &member)?.map(|_| name));
+        }
+    }
     // The first step copies all earlier successes, so that a run that is cancelled halfway forgets none.
     let mut succeeded = match after {
         None => succeeded_before(context, &run)?,
@@ -151,6 +158,18 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         last => (BatchTask::ListHosts, last),
     });
     Ok(())
+}
+
+/// The hosts' batch of the run that a problem's rerun repeats as `run`. `None` if that run had no hosts.
+fn repeated_by_rerun(context: &Context<'_>, run: &Execution) -> Result<Option<JobBatch>, Fault> {
+    let operation = run
+        .operation
+        .and_then(|id| context.state.operations.get(&id));
+    let is_rerun = operation.is_some_and(|it| it.spec.selection.problem.is_some());
+    let Some(id) = run.replay_of.as_ref().filter(|_| is_rerun) else {
+        return Ok(None);
+    };
+    Ok(find(&context.txn, run.tenant, id)?.filter(|it| it.counts.total() > 0))
 }
 
 /// For a replayed run, returns the hosts that already succeeded, either in the original run or in a later run for the

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::{Map, Value};
+
 use super::submit::submitted;
 use super::{NewExecution, check_quota, insert};
 use crate::apply::{Apply, ApplyResult};
@@ -19,7 +21,7 @@ use crate::problems::groups::is_paused_by_user;
 use crate::{cancel, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
-use punctual_base::limits::CHAIN_REACH;
+use punctual_base::limits::{CHAIN_REACH, PAYLOAD_BYTES};
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
 use punctual_model::chain::{BackfillOptions, ChainRun};
@@ -223,12 +225,43 @@ fn keep_overrides(
     };
     let payload = body.map_or_else(|| run.template.payload.clone(), |it| it.into_owned());
     if defined.as_ref().is_none_or(|it| it.payload != payload) {
-        template.payload = payload;
+        let former = defined.as_ref().filter(|_| schedule.spec.has_command_field);
+        let merged = former.and_then(|it| with_variables(&template.payload, &it.payload, &payload));
+        template.payload = merged.unwrap_or(payload);
     }
     if defined.is_none_or(|it| it.requires != run.template.requires) {
         template.requires.clone_from(&run.template.requires);
     }
     Ok(())
+}
+
+/// Gives the `present` command the environment variables in which `triggered` differs from the `former` command. Returns
+/// `None` if they differ in anything else. Keeping the whole triggered command would leave out the fix of its command line.
+fn with_variables(present: &[u8], former: &[u8], triggered: &[u8]) -> Option<Vec<u8>> {
+    let split = |payload| {
+        let mut command: Map<String, Value> = serde_json::from_slice(payload).ok()?;
+        let env = command
+            .remove("env")
+            .map(serde_json::from_value)
+            .transpose()
+            .ok()?;
+        Some((command, env.unwrap_or_else(Map::new)))
+    };
+    let (mut command, mut env) = split(present)?;
+    let ((former, before), (triggered, after)) = (split(former)?, split(triggered)?);
+    if former != triggered {
+        return None;
+    }
+    env.retain(|name, _| after.contains_key(name) || !before.contains_key(name));
+    env.extend(
+        after
+            .into_iter()
+            .filter(|(name, value)| before.get(name) != Some(value)),
+    );
+    command.insert("env".to_owned(), env.into());
+    serde_json::to_vec(&command)
+        .ok()
+        .filter(|it| it.len() <= PAYLOAD_BYTES.longest())
 }
 
 /// Creates the run, and writes the schedule's status. If the run must wait, `place` is its position among the waiting runs.

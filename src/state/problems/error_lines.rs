@@ -5,6 +5,7 @@
 
 use serde::Deserialize;
 
+use punctual_base::feature::ERROR_STATUSES;
 use punctual_base::terminal;
 use punctual_model::execution::{AttemptOutcome, Execution};
 
@@ -40,16 +41,23 @@ pub fn error_line(execution: &Execution, result: &[u8]) -> String {
 
 /// The exit statuses, HTTP statuses and error codes in an error. Unlike other numbers, they tell causes apart.
 #[must_use]
-pub fn statuses(line: &str) -> String {
+pub fn statuses(line: &str, level: u16) -> String {
     const INTRODUCTIONS: [&str; 4] = ["status", "http", "code", "errno"];
     const LONGEST: usize = 3;
     // The address in a URL is no status.
     let words = line.split_whitespace().filter(|it| !it.contains("://"));
     let words = words.flat_map(|word| word.split(|it: char| !it.is_alphanumeric()));
-    let mut is_introduced = false;
+    let mut previous = "";
     let statuses = words.filter(|it| !it.is_empty()).filter(|word| {
-        let introduces = INTRODUCTIONS.iter().any(|it| it.eq_ignore_ascii_case(word));
-        std::mem::replace(&mut is_introduced, introduces)
+        let before = std::mem::replace(&mut previous, word);
+        let is_introduced = INTRODUCTIONS
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(before));
+        // curl, wget and Python's libraries write `error: 403`. Other numbers in that place are usually keys or ids.
+        let is_http_error = ERROR_STATUSES.is_in(level)
+            && before.to_ascii_lowercase().ends_with("error")
+            && matches!(word.parse(), Ok(400..600_u16));
+        (is_introduced || is_http_error)
             && word.len() <= LONGEST
             && word.bytes().all(|it| it.is_ascii_digit())
     });
@@ -59,9 +67,34 @@ pub fn statuses(line: &str) -> String {
 /// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. The [`statuses`]
 /// stay.
 #[must_use]
-pub fn pattern(line: &str) -> String {
-    let statuses = statuses(line);
+pub fn pattern(line: &str, level: u16) -> String {
+    let statuses = statuses(line, level);
     let words = line.split_whitespace();
     let words = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
     Vec::from_iter(words.chain(statuses.split_whitespace())).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_after_the_word_error_counts_only_from_level_8() {
+        for (line, before, since) in [
+            (
+                "curl: (22) The requested URL returned error: 403",
+                "",
+                "403",
+            ),
+            ("HTTPError: 502 Server Error: Bad Gateway", "", "502"),
+            ("KeyError: 17", "", ""),
+            ("HTTP 502", "502", "502"),
+        ] {
+            assert_eq!(
+                [statuses(line, 7), statuses(line, 8)],
+                [before, since],
+                "{line}"
+            );
+        }
+    }
 }

@@ -2028,13 +2028,13 @@ LostReason = Literal[
 class LostRun(TypedDict):
     """A run or one-off job that belongs to a problem."""
 
-    detail: str | None
+    detail: NotRequired[str | None]
     """The reason in words."""
     execution_id: str | None
     """Its execution; `null` for a skipped time."""
     nominal_at: Instant | None
     """Its scheduled time; `null` for a one-off job or a triggered run."""
-    reason: str | None
+    reason: NotRequired[str | None]
     """Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
     `done_elsewhere`. More may be added.
     """
@@ -2418,7 +2418,7 @@ Operation = TypedDict("Operation", {
     "new_schedule_group": "NotRequired[str | None]",
     "operation": "str | None",
     "paused": "Paused | None",
-    "problem": "str | None",
+    "problem": "NotRequired[str | None]",
     "ramp": "Span | None",
     "rate": "int",
     "reason": "str | None",

@@ -7,7 +7,7 @@ use crate::flags::http_job::show_warnings;
 use crate::flags::rules_and_times::format_time;
 use crate::limits::operation::report_early_refusals;
 use crate::output::Output;
-use punctual_client::Client;
+use punctual_client::{Client, Error};
 use punctual_wire::v1::{LostRun, RerunProblem, RerunResult};
 
 /// Number of runs that each list shows, except in a dry run.
@@ -34,9 +34,17 @@ pub(crate) struct RerunArgs {
 pub(super) async fn run(args: RerunArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let mut body = RerunProblem::default();
     (body.resume, body.rate, body.reason) = (args.resume.then_some(true), args.rate, args.reason);
-    let answer = client
+    let answer = match client
         .rerun_problem(&args.problem, &body, args.dry_run)
-        .await?;
+        .await
+    {
+        Err(Error::Problem(it)) if it.code == "route_not_found" => {
+            return Err(Failure::other(
+                "the server is too old for a rerun; upgrade it to 0.7 or later",
+            ));
+        }
+        answer => answer?,
+    };
     output.response(&answer, |it| {
         print(it, args.dry_run, client.tenant(), output)
     });
@@ -96,6 +104,7 @@ fn describe(run: &LostRun, tenant: &str) -> String {
     ];
     let name = Vec::from_iter(parts.into_iter().flatten()).join(", ");
     match &run.detail {
+        Some(why) if name.is_empty() => format!("a run: {why}"),
         Some(why) => format!("{name}: {why}"),
         None if run.replaces => {
             format!("{name}: replaces this open run, which has an earlier definition")

@@ -60,6 +60,8 @@ const UNSEEN: &[&str] = &[
     "listAuditChain",
     // It has times only on a node with a backup schedule, and then the same as the backup status.
     "confirmBackupsOff",
+    // It has only scheduled times, which a correction does not move.
+    "rerunProblem",
 ];
 
 /// The times in one response, each with its JSON pointer.

@@ -34,6 +34,7 @@ pub(super) const SAMPLES: &[(&str, &str, &str, &str)] = &[
         "",
     ),
     ("CreateBatch", "/v1/tenants/default/batches", "{}", ""),
+    ("RerunProblem", "/v1/problems/1:rerun", "{}", ""),
     ("CreatePlan", "/v1/plans", "{}", ""),
     (
         "ProviderSpec",

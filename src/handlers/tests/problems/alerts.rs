@@ -321,7 +321,10 @@ async fn the_advice_and_an_edit_lead_to_the_present_definition() {
     let run = fixed["status"]["outdated_runs"][0].as_str().unwrap();
     assert!(fixed["status"]["warnings"].to_string().contains(run));
     let advice = site.problems().await[0]["next_step"].to_string();
-    assert!(advice.contains("to replace it, use CLI 0.7 or later to run `punctual problem rerun "), "{advice}");
+    assert!(
+        advice.contains("to replace it, use CLI 0.7 or later to run `punctual problem rerun "),
+        "{advice}"
+    );
     site.post(&format!("executions/{run}:cancel")).await;
     let own = site.post("schedules/s:trigger").await;
     site.post(&format!(

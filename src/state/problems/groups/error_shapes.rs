@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::dead_letter_groups::normalize;
 use crate::problems::error_lines::statuses;
 use crate::problems::fingerprint;
-use punctual_base::feature::GROUP_ERROR_STATUSES;
+use punctual_base::feature::ERROR_STATUSES;
 use punctual_model::problem::ErrorShape;
 
 /// Stands for all errors beyond the first [`ERRORS_MAX`] of a group.
@@ -37,8 +37,8 @@ fn statuses_before_level_8(line: &str) -> String {
 fn words(line: &str, level: u16) -> Vec<u64> {
     let (kind, message) = line.split_once(": ").unwrap_or((line, ""));
     let mut head = normalize(kind);
-    head.push_str(&match GROUP_ERROR_STATUSES.is_in(level) {
-        true => statuses(line).replace(' ', ""),
+    head.push_str(&match ERROR_STATUSES.is_in(level) {
+        true => statuses(line, level).replace(' ', ""),
         false => statuses_before_level_8(line),
     });
     // A line that was cut short ends in a part of a word.

@@ -28,6 +28,11 @@ async fn another_status_is_another_error_for_schedules_groups_and_one_off_jobs()
             "server returned status 403",
             1,
         ),
+        (
+            "The requested URL returned error: 502",
+            "The requested URL returned error: 403",
+            1,
+        ),
         ("exit code 1", "exit code 137", 1),
         (
             "HTTP/1.1 returned status=502",

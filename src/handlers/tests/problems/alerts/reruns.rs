@@ -61,7 +61,7 @@ async fn a_rerun_repeats_its_own_problem_once_and_leaves_the_others() {
     site.let_operations_run(2).await;
     assert_eq!(site.claim().await, Value::Null);
 
-    site.post(&path(&problem)).await;
+    assert_eq!(site.post(&path(&problem)).await["runs"], preview["runs"]);
     site.rerun(&problem).await;
     let again = site.rerun(&problem).await;
     assert_eq!(again["count"], 0);
@@ -75,6 +75,78 @@ async fn a_rerun_repeats_its_own_problem_once_and_leaves_the_others() {
     site.end("w", &leases, "complete", json!({})).await;
     assert_eq!(site.counts().await, ["failed 1"]);
     assert_eq!(site.rerun(&problem).await["count"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_trigger_displaces_the_lost_scheduled_run_only_if_it_was_the_same_job() {
+    for (trigger, expected) in [
+        (json!({"payload": "debug"}), &["fixed", "debug"][..]),
+        (json!({}), &["fixed"]),
+    ] {
+        let site = Site::with(json!({"payload": "broken"})).await;
+        site.pass(40).await;
+        site.work("fail").await;
+        site.send("POST schedules/s:trigger", trigger).await;
+        site.work("fail").await;
+        site.put("s", json!({"payload": "fixed"})).await;
+        for payload in expected {
+            let problem = site.problems().await.remove(0);
+            site.rerun(&problem).await;
+            site.rerun(&problem).await;
+            let leases = site.claim_as("q", "w", json!({})).await;
+            assert_eq!(each(&leases, "payload"), [*payload]);
+            site.end("w", &leases, "complete", json!({})).await;
+        }
+        assert_eq!(site.causes().await, NONE);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_triggered_command_keeps_its_variables_and_gets_the_corrected_command_line() {
+    let site = Site::with(rarely()).await;
+    let command = |line| json!({"kind": null, "queue": null, "command": {"shell": line, "host": "h", "env": {"A": line}}});
+    let claim = async || {
+        site.claim_as(
+            "cron-h",
+            "h",
+            json!({"user": "*", "command-user": "optional"}),
+        )
+        .await
+    };
+    site.put("c", command("broken")).await;
+    site.send(
+        "POST schedules/c:trigger",
+        json!({"command": {"env": {"B": "own"}}}),
+    )
+    .await;
+    site.end("h", &claim().await, "fail", json!({})).await;
+    site.put("c", command("fixed")).await;
+    site.rerun(&site.problem_of("c").await).await;
+    let expected = json!({"shell": "fixed", "env": {"A": "fixed", "B": "own"}});
+    assert_eq!(claim().await[0]["payload"], expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rerun_leaves_out_a_host_that_has_joined_since() {
+    let site = Site::with(json!({"each": "host"})).await;
+    let claim = async |host: &str| {
+        site.let_operations_run(1).await;
+        site.claim_as("q", host, json!({"host": host})).await
+    };
+    claim("a").await;
+    site.let_operations_run(5).await;
+    site.pass(40).await;
+    let leases = claim("a").await;
+    assert_eq!(leases.len(), 1);
+    site.end("a", &leases, "fail", json!({})).await;
+    claim("new").await;
+    site.let_operations_run(5).await;
+    site.rerun(&site.problems().await[0]).await;
+    assert_eq!(claim("new").await.len(), 0);
+    site.end("a", &claim("a").await, "complete", json!({}))
+        .await;
+    site.let_operations_run(1).await;
+    assert_eq!(site.causes().await, NONE);
 }
 
 #[tokio::test(start_paused = true)]
