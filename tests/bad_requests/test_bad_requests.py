@@ -71,7 +71,9 @@ class BadRequests(unittest.TestCase):
         )
         log = stack.enter_context(self.log.open("w"))
         command = [os.path.abspath(os.environ["PUNCTUAL_BIN"]), "serve", "--config", "node.toml"]
-        self.node = stack.enter_context(subprocess.Popen(command, cwd=root, stdout=log, stderr=log))
+        # Test builds use mimalloc, which returns freed memory after a delay. Their peak would depend on the machine's speed.
+        environment = {**os.environ, "MIMALLOC_PURGE_DELAY": "0"}
+        self.node = stack.enter_context(subprocess.Popen(command, cwd=root, env=environment, stdout=log, stderr=log))
         stack.callback(self.node.kill)
         self.file_kib = 0
         self.wait_until_serving()
