@@ -40,6 +40,7 @@ mod failure_detector;
 mod invite;
 mod join;
 mod leader_loss;
+mod link_speed;
 mod log;
 mod lost_entries;
 mod message;

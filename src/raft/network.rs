@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! 1. Every request gets a response or an error within its deadline. A snapshot has a deadline for each chunk.
+//!    The sizes and deadlines of appends and chunks [follow the link's speed](super::link_speed).
 //! 2. Heartbeats, entries and snapshots never share a connection.
 
 use std::future::Future;
@@ -24,6 +25,7 @@ use openraft::raft::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeAddress;
+use super::link_speed::LinkSpeeds;
 use super::lost_entries::unreadable;
 use super::message::{Reply, Request};
 use super::reachability::ReachabilityTracker;
@@ -39,6 +41,7 @@ use super::types::{
     to_vote,
 };
 use punctual_base::fault::Fault;
+use punctual_base::width::{to_u64, to_usize};
 
 type RpcFailure<R> = RPCError<TypeConfig<R>>;
 
@@ -65,6 +68,7 @@ pub(super) struct NetworkFactory<R> {
     transport: Arc<dyn PeerTransport>,
     settings: RaftSettings,
     reach: Arc<ReachabilityTracker>,
+    speeds: Arc<LinkSpeeds>,
     stop: StopHandle,
     beating: Arc<()>,
     pub(super) transfers: Arc<SnapshotTransfers>,
@@ -80,6 +84,7 @@ impl<R> NetworkFactory<R> {
     ) -> Self {
         Self {
             transport,
+            speeds: Arc::new(LinkSpeeds::new(&settings)),
             settings,
             reach: Arc::default(),
             stop,
@@ -102,6 +107,7 @@ impl<R> NetworkFactory<R> {
             transport: Arc::clone(&self.transport),
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
+            speeds: Arc::clone(&self.speeds),
             stop: self.stop.clone(),
             transfers: Arc::clone(&self.transfers),
             gate: Arc::clone(&self.gate),
@@ -136,6 +142,7 @@ pub(super) struct PeerClient<R> {
     transport: Arc<dyn PeerTransport>,
     settings: RaftSettings,
     reach: Arc<ReachabilityTracker>,
+    speeds: Arc<LinkSpeeds>,
     stop: StopHandle,
     transfers: Arc<SnapshotTransfers>,
     gate: Arc<SendGate>,
@@ -181,10 +188,7 @@ impl<R: NodeRuntime> PeerClient<R> {
                 "this node cannot lead".into(),
             )));
         }
-        let answer =
-            self.transport
-                .call(self.to, &self.address, priority, request.encode(), within);
-        let answer = answer.await;
+        let answer = self.send(priority, request.encode(), within).await;
         self.reach.note(self.to, &answer);
         let bytes = answer.map_err(|e| failure(&e))?;
         let reply =
@@ -193,6 +197,31 @@ impl<R: NodeRuntime> PeerClient<R> {
             true => Ok(reply),
             false => Err(unexpected_reply(&reply)),
         }
+    }
+
+    /// Sends a request. Entries and snapshots get the extra time that their link needs, and measure its speed.
+    async fn send(
+        &self,
+        kind: ConnectionKind,
+        request: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let (to, address) = (self.to, &self.address);
+        if kind == ConnectionKind::Control {
+            return self
+                .transport
+                .call(to, address, kind, request, within)
+                .await;
+        }
+        let (bytes, began) = (to_u64(request.len()), tokio::time::Instant::now());
+        let within = within + self.speeds.extension(to, bytes);
+        let answer = self
+            .transport
+            .call(to, address, kind, request, within)
+            .await;
+        self.speeds
+            .note(to, bytes, began.elapsed(), answer.as_ref().err());
+        answer
     }
 
     async fn ask_vote(
@@ -281,10 +310,11 @@ impl<R: NodeRuntime> PeerClient<R> {
             Reply::Installed(vote) => return Ok(from_vote(&vote)),
             other => return Err(unexpected_reply(&other)),
         };
-        let piece = self.settings.snapshot_piece_bytes;
         for (number, file) in checkpoint.files().iter().enumerate() {
             let mut offset = 0u64;
             while offset < file.len {
+                let piece = to_usize(self.speeds.piece_bytes(self.to));
+                let piece = piece.min(self.settings.snapshot_piece_bytes);
                 let bytes = R::blocking(|| checkpoint.read(&file.name, offset, piece));
                 let bytes = self.readable(bytes)?;
                 let sent = bytes.len() as u64;
@@ -318,12 +348,24 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig<R>>, RpcFailure<R>> {
-        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
+        // If only the first entries fit, openraft takes the response as a partial success, and asks again for the rest.
+        let mut space = self.speeds.piece_bytes(self.to);
+        let (prev, mut last) = (rpc.prev_log_id, rpc.prev_log_id);
+        let mut records = Vec::with_capacity(rpc.entries.len());
+        for entry in rpc.entries {
+            let (id, record) = (entry.log_id, to_record(entry));
+            if record.weight() > space && !records.is_empty() {
+                break;
+            }
+            space = space.saturating_sub(record.weight());
+            last = Some(id);
+            records.push(record);
+        }
         let request = Request::Append {
             vote: to_vote(&rpc.vote),
             prev: rpc.prev_log_id.as_ref().map(to_position),
             commit: rpc.leader_commit.as_ref().map(to_position),
-            records: rpc.entries.into_iter().map(to_record).collect(),
+            records,
         };
         let within = match self.kind {
             // A missed deadline closes the connection, and so fails the votes and polls that share it.

@@ -17,14 +17,16 @@ pub struct RaftSettings {
     /// replaced.
     pub election_max_ms: u64,
     /// Timeout for sending log entries to a follower. It is generous, because a timeout caused by a slow disk makes the
-    /// leader send them again.
+    /// leader send them again. A slow link extends it.
     pub append_ms: u64,
     /// Idle timeout of a snapshot transfer.
     pub snapshot_idle_ms: u64,
     /// Deadline of the final step of a snapshot transfer (sync, install).
     pub snapshot_install_ms: u64,
-    /// Size of one snapshot chunk.
+    /// Maximum size of one snapshot chunk.
     pub snapshot_piece_bytes: usize,
+    /// Size of an append or a snapshot chunk until the link's speed is known.
+    pub first_piece_bytes: u64,
     /// A snapshot is built after this many bytes of log since the last one.
     pub snapshot_log_bytes: u64,
     /// A snapshot is also built after this interval, if anything was applied since the last one.
@@ -66,6 +68,7 @@ impl Default for RaftSettings {
             snapshot_idle_ms: 10_000,
             snapshot_install_ms: 120_000,
             snapshot_piece_bytes: 1024 * 1024,
+            first_piece_bytes: 32 * 1024,
             snapshot_log_bytes: 512 * 1024 * 1024,
             snapshot_interval_ms: 600_000,
             log_tail_bytes: 1024 * 1024 * 1024,
@@ -99,9 +102,12 @@ impl RaftSettings {
                 "heartbeat_ms must be above 0 and below half of election_min_ms",
             ));
         }
-        if self.append_entries_max == 0 || self.snapshot_piece_bytes == 0 {
+        if self.append_entries_max == 0
+            || self.snapshot_piece_bytes == 0
+            || self.first_piece_bytes == 0
+        {
             return Err(Fault::invariant(
-                "append_entries_max and snapshot_piece_bytes must be above 0",
+                "append_entries_max, snapshot_piece_bytes and first_piece_bytes must be above 0",
             ));
         }
         Ok(())

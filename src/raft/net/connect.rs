@@ -65,10 +65,12 @@ struct LinkState {
     not_before: Option<Instant>,
 }
 
+/// An unanswered request, with its size and deadline.
+type PendingRequest = (oneshot::Sender<Bytes>, usize, Instant);
+
 struct Connection {
     queue: mpsc::Sender<Frame>,
-    /// The unanswered requests, with their sizes.
-    pending: Mutex<BTreeMap<u64, (oneshot::Sender<Bytes>, usize)>>,
+    pending: Mutex<BTreeMap<u64, PendingRequest>>,
     next: AtomicU64,
     /// When the last frame arrived. If none arrives before a request times out, the connection is closed.
     heard: Mutex<Instant>,
@@ -398,7 +400,9 @@ impl Connection {
         let call = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         let heard = *self.heard.lock();
-        self.pending.lock().insert(call, (answer, body.len()));
+        self.pending
+            .lock()
+            .insert(call, (answer, body.len(), until));
         let is_ping = body.is_empty();
         if !is_ping {
             *self.used.lock() = Instant::now();
@@ -500,7 +504,7 @@ async fn read_responses(
                 *connection.heard.lock() = Instant::now();
                 connection.receiving_bytes.store(0, Ordering::Relaxed);
                 let waiting = connection.pending.lock().remove(&frame.request_id);
-                if let Some((waiting, _)) = waiting {
+                if let Some((waiting, ..)) = waiting {
                     let _caller_gone = waiting.send(frame.body);
                 }
             }

@@ -13,7 +13,7 @@ use super::super::transport::ConnectionKind;
 
 /// Size of the frame's kind and request id, which lie between its length field and its body.
 const HEADER_BYTES: usize = 9;
-/// Timeout for receiving one frame, and for a write that makes no progress.
+/// Timeout for reading or writing a frame without any progress.
 pub(super) const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The listener closes a connection that is idle for this long. The connecting side stops using it earlier.
 pub(super) const IDLE: Duration = Duration::from_secs(300);
@@ -92,13 +92,19 @@ impl FrameHeader {
         })
     }
 
-    /// Reads the frame's body.
+    /// Reads the frame's body, however long that takes while bytes keep arriving.
     pub(super) async fn with_body<S>(self, stream: &mut S) -> io::Result<Frame>
     where
         S: AsyncRead + Unpin,
     {
         let mut body = vec![0; self.len];
-        stream.read_exact(&mut body).await?;
+        let mut filled = 0;
+        while let Some(rest) = body.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+            match timeout(FRAME_TIMEOUT, stream.read(rest)).await?? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => filled += count,
+            }
+        }
         Ok(Frame {
             kind: self.kind,
             request_id: self.request_id,

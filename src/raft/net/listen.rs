@@ -209,8 +209,7 @@ where
             taken.push(Arc::clone(left).acquire_many_owned(kib).await.ok()?);
         }
     }
-    let frame = timeout(FRAME_TIMEOUT, head.with_body(reader)).await;
-    Some((frame.ok()?.ok()?, taken))
+    Some((head.with_body(reader).await.ok()?, taken))
 }
 
 /// Waits for the next frame's first byte. Returns `false` if the connection closes, or is idle for [`IDLE`] with no
@@ -307,6 +306,21 @@ mod tests {
         );
         assert!(begun.elapsed() >= FRAME_TIMEOUT && begun.elapsed() < FRAME_TIMEOUT * 2);
         assert_eq!(slots[0].available_permits(), 2_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frame_may_take_long_while_its_bytes_keep_arriving() {
+        let (mut peer, mut here) = tokio::io::duplex(1_024);
+        let mut frame = 409_u32.to_le_bytes().to_vec();
+        frame.resize(413, 0);
+        let trickle = async {
+            for part in frame.chunks(100) {
+                peer.write_all(part).await.expect("room for it");
+                sleep(FRAME_TIMEOUT / 2).await;
+            }
+        };
+        let (read, ()) = tokio::join!(next(&mut here, ConnectionKind::Log, &[]), trickle);
+        assert_eq!(read.expect("a frame").0.body.len(), 400);
     }
 
     #[tokio::test]

@@ -24,6 +24,9 @@ const QUIET: Duration = Duration::from_millis(250);
 const QUIET_WHILE_IDLE: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
+/// A ping waits behind the append that was sent before it. The append's deadline allows for the link's speed, so the
+/// connection is doubted only this long before that deadline.
+const BEFORE_DEADLINE: Duration = Duration::from_millis(1_250);
 /// Handshake timeout of the second connection.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 
@@ -56,16 +59,17 @@ pub(super) async fn watch(
             }
             continue;
         }
+        let trusted_until = trusted_until(&open, kind);
         let looks_dead = async {
             sleep(PATIENCE).await;
-            sleep(transfer_time(&open)).await;
+            sleep_until(trusted_until.max(Instant::now() + transfer_time(&open))).await;
             if let Some(transport) = transport.upgrade().filter(|_| *open.heard.lock() == heard) {
                 try_second_connection(&transport, to, kind, &address).await;
             }
         };
         tokio::select! {
             biased;
-            () = ping(Arc::clone(&open)) => {}
+            () = ping(Arc::clone(&open), trusted_until) => {}
             () = looks_dead => {}
         }
         pong = Some(*open.heard.lock());
@@ -81,10 +85,18 @@ pub(super) async fn watch(
 }
 
 /// Every release answers an empty request with an error, without doing any work.
-async fn ping(connection: Arc<Connection>) {
+async fn ping(connection: Arc<Connection>, expected: Instant) {
     let _recorded_by_the_reader = connection
-        .call(Bytes::new(), Instant::now() + FRAME_TIMEOUT)
+        .call(Bytes::new(), expected + FRAME_TIMEOUT)
         .await;
+}
+
+/// The time until which a slow link explains why a connection is silent.
+fn trusted_until(connection: &Connection, kind: ConnectionKind) -> Instant {
+    let pending = connection.pending.lock();
+    let appends = pending.values().filter(|_| kind == ConnectionKind::Log);
+    let times = appends.filter_map(|(.., deadline)| deadline.checked_sub(BEFORE_DEADLINE));
+    times.fold(Instant::now(), Instant::max)
 }
 
 /// How long the messages ahead of a ping take at a megabyte per second.
@@ -93,7 +105,7 @@ fn transfer_time(connection: &Connection) -> Duration {
         .pending
         .lock()
         .values()
-        .map(|(_, bytes)| bytes)
+        .map(|(_, bytes, _)| bytes)
         .sum();
     Duration::from_micros(width::to_u64(
         sending + connection.receiving_bytes.load(Ordering::Relaxed),
@@ -115,7 +127,8 @@ async fn try_second_connection(
         return;
     }
     if let Ok(Ok(stream)) = timeout(HANDSHAKE, transport.greet(socket, to, kind, address)).await {
-        ping(Connection::start(stream, kind, transport.runtime(kind))).await;
+        let second = Connection::start(stream, kind, transport.runtime(kind));
+        ping(second, Instant::now()).await;
     }
     sleep(PATIENCE).await;
 }
@@ -176,6 +189,25 @@ mod tests {
         assert_eq!(pings(&[]).await, [1_000, 2_000, 3_000, 4_000, 5_000]);
         let expected = [250, 500, 750, 1_000, 2_000, 3_000, 4_000, 5_000];
         assert_eq!(pings(&[0]).await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_log_connection_is_kept_until_shortly_before_its_deadline() {
+        let rt = TokioRuntime::new(tokio::runtime::Handle::current(), Arc::new(SystemClock));
+        for (deadline_ms, expected_ms) in [(1_500, 500), (60_000, 58_750)] {
+            let (near, _far) = tokio::io::duplex(1_024);
+            let (kind, start) = (ConnectionKind::Log, Instant::now());
+            let connection = Connection::start(stream_of(near), kind, &rt);
+            let weak = Arc::downgrade(&connection);
+            let until = start + Duration::from_millis(deadline_ms);
+            let (answer, ()) = tokio::join!(
+                Arc::clone(&connection).call("entries".into(), until),
+                watch(weak, Weak::new(), 2, kind, String::new())
+            );
+            assert!(answer.is_err());
+            let closed_ms = start.elapsed().as_millis();
+            assert!(closed_ms.abs_diff(expected_ms) < 5, "{closed_ms}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
