@@ -81,6 +81,7 @@ fn cluster_facts(api: &Api) -> ClusterFacts {
                 .last_log
                 .unwrap_or(0)
                 .saturating_sub(member.replicated_index.unwrap_or(0)),
+            replicated_index: member.replicated_index,
             warnings: api.problems.nodes.of(member.node, fault.is_some()),
         });
     }

@@ -92,6 +92,8 @@ pub struct NodeFacts {
     pub id: u64,
     pub fault: Option<MemberFault>,
     pub missing_entries: u64,
+    /// The last log entry that the node is known to have.
+    pub replicated_index: Option<u64>,
     /// The node's reports about its disk and certificates.
     pub warnings: Vec<(ProblemCause, String)>,
 }

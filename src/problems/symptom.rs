@@ -152,6 +152,11 @@ pub enum SystemSymptom {
         node: u64,
         entries: u64,
     },
+    /// The node responds, but its log has stopped growing.
+    NodeLogStandsStill {
+        node: u64,
+        entries: u64,
+    },
     /// A node's report about itself. It arrives as text, because the node may run another release.
     NodeWarning(String),
     Deadline(Deadline),

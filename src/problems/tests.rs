@@ -186,6 +186,28 @@ fn values_below_their_thresholds_are_no_problem() {
 }
 
 #[test]
+fn a_log_that_stands_still_for_a_minute_is_a_problem() {
+    let store = empty_store();
+    let stuck = cluster(|_, it| (it.missing_entries, it.replicated_index) = (3, Some(7)));
+    let moving = cluster(|_, it| (it.missing_entries, it.replicated_index) = (3, Some(8)));
+    let idle = cluster(|_, it| it.replicated_index = Some(7));
+    let mut first = Finder::new(&store, &Admin, NOW, JobFacts::default());
+    assert!(first.parts(&stuck).unwrap().is_empty());
+    let causes = |seconds, facts| {
+        let seen = JobFacts {
+            first_seen: first.timed.iter().map(|key| (key.clone(), NOW)).collect(),
+            ..JobFacts::default()
+        };
+        let found = Finder::new(&store, &Admin, NOW.plus(Millis::secs(seconds)), seen).all(facts);
+        Vec::from_iter(found.unwrap().into_iter().map(|it| it.shown.cause))
+    };
+    assert_eq!(causes(60, &stuck), ["behind"]);
+    for (seconds, facts) in [(59, &stuck), (60, &moving), (60, &idle)] {
+        assert!(causes(seconds, facts).is_empty());
+    }
+}
+
+#[test]
 fn the_other_subjects_keep_their_ids() {
     let tenant = TenantNo(7);
     for (subject, key) in [

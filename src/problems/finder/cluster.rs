@@ -117,6 +117,9 @@ impl Finder<'_> {
         for (cause, text) in &facts.warnings {
             self.add_of_cluster(Some(node), *cause, SystemSymptom::NodeWarning(text.clone()));
         }
+        // Each entry that the node stores changes the key, and so restarts the time.
+        let position = format!("log of {node} at {:?}", facts.replicated_index);
+        let stands_still = entries > 0 && !self.is_recent((NO_TENANT, position), LASTING);
         if let Some(fault) = facts.fault {
             self.add_of_cluster(
                 Some(node),
@@ -128,6 +131,12 @@ impl Finder<'_> {
                 Some(node),
                 ProblemCause::Behind,
                 SystemSymptom::NodeBehind { node, entries },
+            );
+        } else if stands_still {
+            self.add_of_cluster(
+                Some(node),
+                ProblemCause::Behind,
+                SystemSymptom::NodeLogStandsStill { node, entries },
             );
         }
     }

@@ -54,6 +54,9 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
             format!("Node {node} cannot connect to the leader, so it cannot serve requests")
         }
         S::NodeBehind { node, entries } => format!("Node {node} is {entries} log entries behind"),
+        S::NodeLogStandsStill { node, entries } => format!(
+            "Node {node} responds, but has stored no log entry for over a minute and is {entries} behind. Unless it is receiving a snapshot, check its disk and its link to the leader"
+        ),
         S::NodeWarning(text) => text.clone(),
         S::Deadline(deadline) => super::deadline_detail(deadline),
         S::NoMemoryForDefinitions { is_of_tenant: true } => {
