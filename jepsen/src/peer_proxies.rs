@@ -1,4 +1,4 @@
-//! Lets tests cut or delay traffic between nodes, with a TCP proxy in front of each node's peer listener.
+//! Lets tests cut, delay or throttle traffic between nodes, with a TCP proxy in front of each node's peer listener.
 //!
 //! The proxy reads the connecting node's id from the handshake (eight bytes at offset nine). Cutting `a → b` holds back
 //! all bytes from node a to node b, whichever node opened the connection. As with dropped packets, connections stay
@@ -19,6 +19,8 @@ use crate::spawn;
 const HEAD: usize = 17;
 /// Offset of the connecting node's id in the handshake.
 const CALLER: usize = 9;
+/// A node that has replaced a lost disk keeps its configured id modulo this number.
+const NODE_IDS: u64 = 10_000_000;
 
 /// A fault on the traffic from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,8 @@ enum LinkFault {
     Cut,
     NoNewConnections,
     Delayed(Duration),
+    /// Bytes per second, on each connection.
+    Limited(u64),
 }
 
 type LinkFaults = BTreeMap<(u64, u64), LinkFault>;
@@ -90,7 +94,14 @@ impl PeerProxies {
         });
     }
 
-    /// Removes all cuts and delays.
+    /// Limits the speed of each connection from node `from` to node `to`.
+    pub fn limit(&self, from: u64, to: u64, bytes_per_second: u64) {
+        self.rules.send_modify(|rules| {
+            rules.insert((from, to), LinkFault::Limited(bytes_per_second));
+        });
+    }
+
+    /// Removes all cuts, delays and limits.
     pub fn heal(&self) {
         self.rules.send_modify(LinkFaults::clear);
     }
@@ -109,7 +120,7 @@ async fn pass(
     let Some(Ok(from)) = head.get(CALLER..).map(<[u8; 8]>::try_from) else {
         return;
     };
-    let from = u64::from_le_bytes(from);
+    let from = u64::from_le_bytes(from) % NODE_IDS;
     if rules.borrow().get(&(from, to)) == Some(&LinkFault::NoNewConnections) {
         return;
     }
@@ -119,7 +130,9 @@ async fn pass(
     if caller.set_nodelay(true).is_err() || callee.set_nodelay(true).is_err() {
         return;
     }
-    if !let_through(from, to, &mut rules.clone()).await || callee.write_all(&head).await.is_err() {
+    if !let_through(from, to, HEAD, &mut rules.clone()).await
+        || callee.write_all(&head).await.is_err()
+    {
         return;
     }
     let (caller_reads, caller_writes) = caller.into_split();
@@ -141,7 +154,7 @@ async fn pump(
     let mut buffer = vec![0; 64 * 1024];
     loop {
         let read = reads.read(&mut buffer).await.unwrap_or(0);
-        if !let_through(from, to, &mut rules).await {
+        if !let_through(from, to, read, &mut rules).await {
             return;
         }
         let bytes = buffer.get(..read).unwrap_or_default();
@@ -153,14 +166,23 @@ async fn pump(
     }
 }
 
-/// Waits while the link is cut or delayed. Returns `false` if the test is over.
-async fn let_through(from: u64, to: u64, rules: &mut watch::Receiver<LinkFaults>) -> bool {
+/// Waits while the link is cut, delayed or busy. Returns `false` if the test is over.
+async fn let_through(
+    from: u64,
+    to: u64,
+    bytes: usize,
+    rules: &mut watch::Receiver<LinkFaults>,
+) -> bool {
     loop {
         let way = rules.borrow_and_update().get(&(from, to)).copied();
         match way {
             None | Some(LinkFault::NoNewConnections) => return true,
             Some(LinkFault::Delayed(by)) => {
                 tokio::time::sleep(by).await;
+                return true;
+            }
+            Some(LinkFault::Limited(rate)) => {
+                tokio::time::sleep(Duration::from_micros(bytes as u64 * 1_000_000 / rate)).await;
                 return true;
             }
             Some(LinkFault::Cut) => {}

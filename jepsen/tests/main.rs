@@ -25,6 +25,7 @@ mod power_cut;
 mod providers;
 mod retries_and_bursts;
 mod settings_in_git;
+mod slow_links;
 mod snapshots;
 mod suspended;
 mod three_nodes;

@@ -176,6 +176,32 @@ fn a_majority_serves_during_lasting_faults() {
     }
 }
 
+/// Runs the scenario with further seeds, until each of the counters `wanted` has counted something.
+fn assert_covers(fault: FaultScenario, wanted: &[&str]) {
+    let overrides = Overrides {
+        scenario: Some(fault),
+        ..Overrides::default()
+    };
+    let mut missing = wanted.to_vec();
+    for seed in 0..40 {
+        let report = run_seed(Seed(seed), &overrides, &|seed, options| {
+            WorkloadKind::Scheduler.make(seed, options)
+        });
+        assert_eq!(report.violations, [""; 0], "seed {seed}");
+        missing.retain(|name| report.counters.get(name) == 0);
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("nothing was counted under {missing:?}");
+}
+
+#[test]
+fn a_follower_behind_a_narrow_link_catches_up() {
+    let ways = ["caught_up_by_log", "caught_up_by_snapshot"];
+    assert_covers(FaultScenario::NarrowLink, &ways);
+}
+
 #[test]
 fn chains_batches_and_hosts_keep_their_invariants() {
     let report = run_seed(Seed(1), &Overrides::default(), &|seed, options| {

@@ -1,4 +1,5 @@
-// detour DELAY_MS LOSS_PERCENT: a network device that gives packets back late (half to all of the delay, so out of order) or never.
+// detour DELAY_MS LOSS_PERCENT BYTES_PER_MS: a network device that gives packets back late (half to all of the delay, so out of order) or never.
+// Unless BYTES_PER_MS is 0, packets also queue for a link of that speed, and are dropped if the queue is full.
 // netem does the same, but kernels of containers and small virtual machines often lack it.
 // Prints a line when the device is there. Ends with its input, and prints how many packets came.
 #include <fcntl.h>
@@ -11,7 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { HELD_MAX = 4096 };
+enum { HELD_MAX = 4096, QUEUE_MS = 200 };
 static struct { long due, size; char bytes[1500]; } held[HELD_MAX + 1];
 
 static long now(void) {
@@ -23,8 +24,9 @@ static long now(void) {
 int main(int count, char **words) {
   struct ifreq wanted = {.ifr_name = "detour", .ifr_flags = IFF_TUN | IFF_NO_PI};
   int device = open("/dev/net/tun", O_RDWR);
-  if (count != 3 || ioctl(device, TUNSETIFF, &wanted)) return 1;
-  long delay = atol(words[1]), loss = atol(words[2]), came = 0, holding = 0;
+  if (count != 4 || ioctl(device, TUNSETIFF, &wanted)) return 1;
+  long delay = atol(words[1]), loss = atol(words[2]), rate = atol(words[3]), came = 0, holding = 0;
+  double free_at = 0;
   puts("");
   fflush(stdout);
   struct pollfd inputs[] = {{0, POLLIN}, {device, POLLIN}};
@@ -32,13 +34,20 @@ int main(int count, char **words) {
     if (inputs[1].revents && (held[holding].size = read(device, held[holding].bytes, 1500)) > 0) {
       came++;
       held[holding].due = now() + delay - rand() % (delay / 2 + 1);
+      if (rate) {
+        if (free_at < now()) free_at = now();
+        if (free_at > now() + QUEUE_MS) goto deliver;
+        held[holding].due = free_at += (double)held[holding].size / rate;
+      }
       if (rand() % 100 >= loss && holding < HELD_MAX) holding++;
     }
-    for (long i = holding - 1, time = now(); i >= 0; i--) {
-      if (held[i].due > time) continue;
-      (void)!write(device, held[i].bytes, held[i].size);
-      held[i] = held[--holding];
+  deliver:;
+    long kept = 0;
+    for (long i = 0, time = now(); i < holding; i++) {
+      if (held[i].due <= time) (void)!write(device, held[i].bytes, held[i].size);
+      else held[kept++] = held[i];
     }
+    holding = kept;
   }
   printf("%ld", came);
 }

@@ -55,6 +55,13 @@ pub fn isolate(with_mounts: bool) {
 /// A one-way link, as the indexes of the sending and receiving nodes.
 pub(super) type DirectedLink = (usize, usize);
 
+#[derive(Clone, Copy)]
+pub(super) enum Degradation {
+    DelayMs(u64),
+    LossPercent(u64),
+    BytesPerMs(u64),
+}
+
 pub(super) enum Network {
     Namespaces {
         holders: Vec<Child>,
@@ -165,7 +172,12 @@ impl Network {
         Ok(format!("{subnet}.3"))
     }
 
-    async fn divert(&self, ways: &[DirectedLink], action: &str, ms: i64) -> ChaosResult {
+    async fn divert(
+        &self,
+        ways: &[DirectedLink],
+        action: &str,
+        during: impl Future<Output = ()>,
+    ) -> ChaosResult {
         let script = |verb: &str| {
             let rule = |(a, b): &DirectedLink| {
                 format!(
@@ -180,14 +192,14 @@ impl Network {
             )
         };
         shell(&script("add")).await?;
-        sleep_ms(ms).await;
+        during.await;
         shell(&script("del")).await.map(drop)
     }
 
     /// Silently blocks all traffic on the given links for `ms` milliseconds.
     pub(super) async fn cut(&self, ways: &[DirectedLink], ms: i64) -> ChaosResult {
         let Self::Proxy { links, ids } = self else {
-            return self.divert(ways, "blackhole", ms).await;
+            return self.divert(ways, "blackhole", sleep_ms(ms)).await;
         };
         for (from, to) in ways {
             links.cut_one_way(ids.borrow()[*from], ids.borrow()[*to]);
@@ -197,26 +209,30 @@ impl Network {
         Ok(())
     }
 
-    /// Adds delay and packet loss to the given links for `ms` milliseconds. Returns whether any traffic was affected,
-    /// or `None` if this environment does not support the fault.
+    /// Degrades the given links until `during` ends. Returns whether any traffic was affected, or `None` if this
+    /// environment does not support the fault.
     pub(super) async fn degrade(
         &self,
         ways: &[DirectedLink],
-        delay_ms: u64,
-        loss_percent: u64,
-        ms: i64,
+        how: Degradation,
+        during: impl Future<Output = ()>,
     ) -> ChaosResult<Option<bool>> {
+        let [delay_ms, loss_percent, bytes_per_ms] = match how {
+            Degradation::DelayMs(ms) => [ms, 0, 0],
+            Degradation::LossPercent(percent) => [0, percent, 0],
+            Degradation::BytesPerMs(rate) => [0, 0, rate],
+        };
         match self {
             Self::Proxy { .. } if loss_percent > 0 => Ok(None),
             Self::Proxy { links, ids } => {
                 for (a, b) in ways {
-                    links.delay(
-                        ids.borrow()[*a],
-                        ids.borrow()[*b],
-                        Duration::from_millis(delay_ms),
-                    );
+                    let (from, to) = (ids.borrow()[*a], ids.borrow()[*b]);
+                    match bytes_per_ms {
+                        0 => links.delay(from, to, Duration::from_millis(delay_ms)),
+                        rate => links.limit(from, to, rate * 1_000),
+                    }
                 }
-                sleep_ms(ms).await;
+                during.await;
                 links.heal();
                 Ok(Some(true))
             }
@@ -224,12 +240,12 @@ impl Network {
                 if !detour.exists() {
                     compile(include_str!("detour.c"), detour, &[]).await?;
                 }
-                let words = [delay_ms, loss_percent].map(|n| n.to_string());
+                let words = [delay_ms, loss_percent, bytes_per_ms].map(|n| n.to_string());
                 let Ok(mut device) = spawn_helper(Command::new(detour).args(words)).await else {
                     return Ok(None);
                 };
                 shell("ip link set detour up; ip route add default dev detour table 7").await?;
-                self.divert(ways, "table 7", ms).await?;
+                self.divert(ways, "table 7", during).await?;
                 drop(device.stdin.take());
                 let came = String::from_utf8(device.wait_with_output().await?.stdout)?;
                 Ok(Some(came.parse::<u64>()? > 0))

@@ -24,7 +24,7 @@ use super::{ChaosResult, JsonFields, require};
 /// `moves`, which need more CPU than six parallel runs leave.
 const CI: [&str; 6] = [
     "--workload register,set,audit --nemesis partition,one-way,bridge,ring,pause,kill --nodes 5",
-    "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss",
+    "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss,bandwidth",
     "--workload queue,idempotency,feed --nemesis power-cut,disk-full,disk-slow,disk-fail,disk-corrupt",
     "--workload failover,limits,retries --nemesis membership,snapshot,descriptors,transfer",
     "--workload upgrade,targets,noisy --nemesis restart,partition,delay --proxy",

@@ -105,6 +105,7 @@ fn inject(world: &World, event: FaultEvent) -> bool {
         | FaultEvent::Isolate { target, .. }
         | FaultEvent::OneWay { target, .. }
         | FaultEvent::SlowLinks { target, .. }
+        | FaultEvent::NarrowLink { target, .. }
         | FaultEvent::SlowDisk { target, .. }
         | FaultEvent::DiskError { target }
         | FaultEvent::ClockJump { target, .. }
@@ -156,6 +157,17 @@ fn inject_on_node(world: &World, node: u64, event: FaultEvent) {
         } => {
             slow_links(world, node, delay_ms);
             after(world, for_ms, |w| w.inner.network.heal());
+        }
+        FaultEvent::NarrowLink {
+            bytes_per_second,
+            for_ms,
+            ..
+        } => {
+            let (network, end) = (
+                &world.inner.network,
+                Instant::now() + Duration::from_millis(for_ms),
+            );
+            network.limit_bandwidth(node, bytes_per_second, end);
         }
         FaultEvent::SlowDisk {
             sync_ms, for_ms, ..

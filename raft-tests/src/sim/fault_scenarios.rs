@@ -4,6 +4,7 @@
 //! which replaces the random faults. The seed still decides the target, the timing and all other details.
 
 mod lasting_faults;
+mod narrow_link;
 mod unknown_nodes;
 
 pub(super) use unknown_nodes::send_forged_request;
@@ -65,6 +66,8 @@ pub enum FaultScenario {
     ClosedPort,
     /// All disks are slow, which must cause no election. Then the leader's disk hangs, which must cause one.
     HungDisk,
+    /// A follower returns behind a link that carries only two or three times the load. It must catch up.
+    NarrowLink,
 }
 
 /// Picks a fault scenario for one in five of the runs that have enough nodes and time.
@@ -83,6 +86,7 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
         Some(
             FaultScenario::PartialPartition | FaultScenario::ClosedPort | FaultScenario::HungDisk,
         ) => options.raft = punctual_raft::RaftSettings::default(),
+        Some(FaultScenario::NarrowLink) => options.raft = narrow_link::settings(),
         Some(FaultScenario::Upgrade) => options.raft.supported_level = FIRST_LEVEL,
         _ => {}
     }
@@ -130,7 +134,10 @@ pub(super) async fn inject(world: &World, fault: FaultScenario) {
         }
         FaultScenario::VanishedLeader => return cut_leaders_off(world).await,
         FaultScenario::UnwitnessedCopy => return restore_while_peers_are_down(world, node).await,
-        FaultScenario::PartialPartition | FaultScenario::ClosedPort | FaultScenario::HungDisk => {
+        FaultScenario::PartialPartition
+        | FaultScenario::ClosedPort
+        | FaultScenario::HungDisk
+        | FaultScenario::NarrowLink => {
             return lasting_faults::inject(world, fault, &mut rng).await;
         }
         FaultScenario::WipedDisk => wipe(world, node).await,

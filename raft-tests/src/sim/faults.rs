@@ -44,6 +44,12 @@ pub enum FaultEvent {
         delay_ms: u64,
         for_ms: u64,
     },
+    /// The bandwidth into the node is limited.
+    NarrowLink {
+        target: FaultTarget,
+        bytes_per_second: u64,
+        for_ms: u64,
+    },
     /// Syncs become slow.
     SlowDisk {
         target: FaultTarget,
@@ -80,6 +86,7 @@ impl FaultEvent {
             Self::OneWay { .. } => "one_way",
             Self::Split { .. } => "split",
             Self::SlowLinks { .. } => "slow_links",
+            Self::NarrowLink { .. } => "narrow_link",
             Self::SlowDisk { .. } => "slow_disk",
             Self::DiskError { .. } => "disk_error",
             Self::ClockJump { .. } => "clock_jump",
@@ -113,7 +120,7 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
     let lease = options.raft.election_max_ms;
     let short = options.raft.election_min_ms;
     let for_ms = rng.random_range(lease / 2..lease * 4);
-    match rng.random_range(0..100) {
+    match rng.random_range(0..105) {
         0..=17 => FaultEvent::Crash {
             target: target(rng),
             down_ms: rng.random_range(1..lease * 4),
@@ -166,6 +173,11 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
         92..=94 => FaultEvent::Transfer,
         95..=96 => FaultEvent::Replace {
             target: target(rng),
+        },
+        97..=101 => FaultEvent::NarrowLink {
+            target: target(rng),
+            bytes_per_second: 1 << rng.random_range(9..15),
+            for_ms: 2 * for_ms,
         },
         _ => FaultEvent::Pause {
             target: target(rng),

@@ -1,4 +1,4 @@
-//! Simulates the network between nodes, with delays, message loss, slow links, and one-way or two-way partitions.
+//! Simulates the network between nodes, with delays, message loss, limited bandwidth, and one-way or two-way partitions.
 //!
 //! Invariants:
 //! 1. Messages on the same connection from one node to another arrive in the order they were sent.
@@ -46,6 +46,14 @@ pub enum PeerExitDetection {
     FalsePositives,
 }
 
+/// The limited bandwidth into one node. All messages to the node share one queue.
+struct Bottleneck {
+    bytes_per_second: u64,
+    /// When the last queued message will have passed.
+    free_at: Instant,
+    ends_at: Instant,
+}
+
 struct NetworkState {
     rng: SmallRng,
     ends: PeerExitDetection,
@@ -53,6 +61,8 @@ struct NetworkState {
     links: BTreeMap<(u64, u64), LinkQuality>,
     handlers: BTreeMap<u64, (Arc<HandshakeEndpoint>, Arc<dyn PeerHandler>)>,
     last_arrival: BTreeMap<(u64, u64, ConnectionKind), Instant>,
+    bottlenecks: BTreeMap<u64, Bottleneck>,
+    bytes_sent_to: BTreeMap<u64, u64>,
     /// A node that receives responses, but no requests.
     closed_port: Option<u64>,
     sent: u64,
@@ -82,6 +92,8 @@ impl SimNetwork {
                 links: BTreeMap::new(),
                 handlers: BTreeMap::new(),
                 last_arrival: BTreeMap::new(),
+                bottlenecks: BTreeMap::new(),
+                bytes_sent_to: BTreeMap::new(),
                 closed_port: None,
                 sent: 0,
                 lost: 0,
@@ -108,6 +120,22 @@ impl SimNetwork {
         self.inner.lock().links.insert((from, to), quality);
     }
 
+    /// Limits the bandwidth into `node` until `ends_at`. A message uses the link even if its sender has given up.
+    pub fn limit_bandwidth(&self, node: u64, bytes_per_second: u64, ends_at: Instant) {
+        let bottleneck = Bottleneck {
+            bytes_per_second,
+            free_at: Instant::now(),
+            ends_at,
+        };
+        self.inner.lock().bottlenecks.insert(node, bottleneck);
+    }
+
+    /// The total size of the messages that were sent to `node`.
+    #[must_use]
+    pub fn bytes_sent_to(&self, node: u64) -> u64 {
+        *self.inner.lock().bytes_sent_to.get(&node).unwrap_or(&0)
+    }
+
     /// Restores every link to its usual quality.
     pub fn heal(&self) {
         self.inner.lock().links.clear();
@@ -120,6 +148,7 @@ impl SimNetwork {
             inner.ends = PeerExitDetection::Accurate;
         }
         inner.links.clear();
+        inner.bottlenecks.clear();
         inner.usual.loss_permille = 0;
         inner.closed_port = None;
     }
@@ -160,7 +189,13 @@ impl SimNetwork {
     }
 
     /// When a message sent now arrives; `None` if it never does.
-    fn arrival(&self, from: u64, to: u64, priority: ConnectionKind) -> Option<Instant> {
+    fn arrival(
+        &self,
+        from: u64,
+        to: u64,
+        priority: ConnectionKind,
+        bytes: usize,
+    ) -> Option<Instant> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         inner.sent += 1;
@@ -172,7 +207,13 @@ impl SimNetwork {
             inner.lost += 1;
             return None;
         }
-        let now = Instant::now();
+        let mut now = Instant::now();
+        *inner.bytes_sent_to.entry(to).or_default() += bytes as u64;
+        if let Some(link) = inner.bottlenecks.get_mut(&to).filter(|it| now < it.ends_at) {
+            let needs = Duration::from_micros(bytes as u64 * 1_000_000 / link.bytes_per_second);
+            link.free_at = (link.free_at.max(now) + needs).min(link.ends_at);
+            now = link.free_at;
+        }
         let before = inner.last_arrival.get(&(from, to, priority)).copied();
         let at = (now + delay).max(before.unwrap_or(now));
         inner.last_arrival.insert((from, to, priority), at);
@@ -200,7 +241,7 @@ impl SimNetwork {
             // Detection takes three messages: the connection closes, the peer reconnects, and the connection is
             // refused.
             for (sender, receiver) in [(to, from), (from, to), (to, from)] {
-                let Some(at) = self.arrival(sender, receiver, ConnectionKind::Control) else {
+                let Some(at) = self.arrival(sender, receiver, ConnectionKind::Control, 0) else {
                     return std::future::pending().await;
                 };
                 tokio::time::sleep_until(at).await;
@@ -258,7 +299,7 @@ async fn deliver(
     mut reply: oneshot::Sender<DeliveryOutcome>,
 ) {
     let from = caller.scope.node;
-    let Some(at) = network.arrival(from, to, priority) else {
+    let Some(at) = network.arrival(from, to, priority, request.len()) else {
         return reply.closed().await;
     };
     tokio::time::sleep_until(at).await;
@@ -268,7 +309,7 @@ async fn deliver(
     let host = network.handler(to);
     let Some((host, handler)) = host.filter(|(host, _)| caller.connect(host, meant)) else {
         // Either the handshake failed, or the process is down and its machine refuses the connection.
-        if network.arrival(to, from, priority).is_some() {
+        if network.arrival(to, from, priority, 0).is_some() {
             let _caller_gone = reply.send(DeliveryOutcome::Refused);
         }
         return;
@@ -287,7 +328,7 @@ async fn deliver(
         answer = done => answer,
         () = reply.closed() => {
             // The caller disconnected. The handler is aborted only if the network delivers the disconnect.
-            if priority == ConnectionKind::Forward && network.arrival(from, to, priority).is_some() {
+            if priority == ConnectionKind::Forward && network.arrival(from, to, priority, 0).is_some() {
                 work.abort();
             }
             return;
@@ -297,7 +338,7 @@ async fn deliver(
     let Ok(answer) = answer else {
         return reply.closed().await;
     };
-    let Some(at) = network.arrival(to, from, priority) else {
+    let Some(at) = network.arrival(to, from, priority, answer.len()) else {
         return reply.closed().await;
     };
     tokio::time::sleep_until(at).await;

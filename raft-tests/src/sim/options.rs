@@ -92,6 +92,7 @@ impl Options {
             snapshot_idle_ms: 2_000,
             snapshot_install_ms: 4_000,
             snapshot_piece_bytes: 1 << rng.random_range(9..14),
+            first_piece_bytes: 1 << seed.stream("pieces", 0).random_range(8..16),
             snapshot_log_bytes: if small { 4_000 } else { 40_000 },
             snapshot_interval_ms: rng.random_range(3_000..20_000),
             log_tail_bytes: if small { 2_000 } else { 20_000 },

@@ -40,19 +40,24 @@ impl ActiveFault<'_> {
         ))
     }
 
+    /// Submits jobs of 240 kB each that never become due.
+    pub(super) async fn store_ballast(&mut self, count: usize) -> ChaosResult {
+        for _ in 0..count {
+            let payload = format!("{:016x}", self.rng.draw()).repeat(15_000);
+            let body =
+                json!({"kind": "ballast", "queue": "ballast", "delay": "300d", "payload": payload});
+            let request = Request::post("/v1/tenants/default/executions", body);
+            self.run.servers.retry(&request).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn snapshot(&mut self) -> ChaosResult<FaultOutcome> {
         let (node, servers) = (self.victim()?, &self.run.servers);
         let before = node.snapshots_received();
         node.stop(SIGKILL).await?;
         // Write more data than the log retains, so that the stopped node needs a snapshot.
-        for _ in 0..10 {
-            let payload = format!("{:016x}", self.rng.draw()).repeat(15_000);
-            let body =
-                json!({"kind": "ballast", "queue": "ballast", "delay": "300d", "payload": payload});
-            servers
-                .retry(&Request::post("/v1/tenants/default/executions", body))
-                .await?;
-        }
+        self.store_ballast(10).await?;
         for other in &self.order[1..] {
             let _judged_below = servers
                 .at(*other, &Request::post("/v1/cluster:snapshot", Value::Null))

@@ -51,6 +51,8 @@ pub enum Nemesis {
     Flap,
     /// Packets come up to 400 ms late, and out of order
     Delay,
+    /// A node falls behind, and must catch up at 1 Mbit/s
+    Bandwidth,
     /// 10 to 50 % of a node's packets are lost; needs namespaces
     Loss,
     /// A node's wall clock jumps by up to an hour, or back and forth ten times a second
@@ -241,6 +243,7 @@ impl<'a> ActiveFault<'a> {
             N::Descriptors => self.descriptors().await,
             N::Partition | N::OneWay | N::Bridge | N::Ring | N::Flap => self.cut(nemesis).await,
             N::Delay | N::Loss => self.degrade(nemesis == N::Loss).await,
+            N::Bandwidth => self.limit_bandwidth().await,
             N::ClockJump => self.jump().await,
             N::ClockDrift => self.drift().await,
             N::DiskFull => self.fail(FaultControlField::Full, "ENOSPC").await,

@@ -15,6 +15,7 @@ pub(super) async fn inject(world: &World, fault: FaultScenario, rng: &mut SmallR
     let finished = match fault {
         FaultScenario::ClosedPort => close_leaders_port(world, rng).await,
         FaultScenario::HungDisk => stall_disks(world, rng).await,
+        FaultScenario::NarrowLink => super::narrow_link::inject(world, rng).await,
         _ => partition_partly(world, rng).await,
     };
     if finished.is_none() {
@@ -25,7 +26,7 @@ pub(super) async fn inject(world: &World, fault: FaultScenario, rng: &mut SmallR
 }
 
 /// Ends all network faults and waits until every node has caught up. Returns the leader, and the others in random order.
-async fn settle(world: &World, rng: &mut SmallRng) -> Option<(u64, Vec<u64>)> {
+pub(super) async fn settle(world: &World, rng: &mut SmallRng) -> Option<(u64, Vec<u64>)> {
     world.inner.network.heal_for_good();
     sleep(election_timeouts(world, 3)).await;
     for _ in 0..600 {
