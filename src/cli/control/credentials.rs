@@ -1,4 +1,4 @@
-//! Finds the credentials of channels and of other notifications, because exported files and plans end up in git and in
+//! Finds the credentials of channels, other notifications and jobs, because exported files and plans end up in git and in
 //! pull requests.
 
 use std::collections::BTreeSet;
@@ -84,6 +84,49 @@ pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
          channel instead, or write '${{NAME}}' in place of the secret part",
         kind.as_str()
     ))
+}
+
+/// Whether the field of a schedule at `path` is a header or a variable of its job that looks like a credential. URLs do
+/// not count, because most jobs' URLs are not secret.
+fn is_job_credential(path: &str, value: &Value) -> bool {
+    const MORE_WORDS: [&str; 4] = ["auth", "cookie", "passwd", "_pwd"];
+    let Some((place, name)) = ["http.headers.", "command.env."]
+        .into_iter()
+        .find_map(|place| Some((place, path.strip_prefix(place)?.to_lowercase())))
+    else {
+        return false;
+    };
+    let text = value.as_str().unwrap_or_default();
+    // Only a header can refer to a secret with `${NAME}`.
+    let is_reference = place == "http.headers." && !is_literal(value);
+    let mut words = SECRET_WORDS.iter().chain(&MORE_WORDS);
+    words.any(|word| name.contains(word)) && !text.is_empty() && !is_reference
+}
+
+/// Warns about the credentials in exported jobs. They are not replaced, so that adopting the files changes no job.
+pub(super) fn job_warnings(manifests: &[Manifest]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for manifest in manifests {
+        let Some((ResourceKind::Schedule, schedule)) = manifest.resource() else {
+            continue;
+        };
+        let mut spec: Value = manifest.spec.parse().unwrap_or_default();
+        for (path, value) in fields(String::new(), &mut spec) {
+            if !is_job_credential(&path, value) {
+                continue;
+            }
+            let advice = match path.starts_with("http") {
+                true => "write '${NAME}' in its place, and list NAME in `http.secrets`",
+                false => "move the variable to `command.secrets`",
+            };
+            warnings.push(format!(
+                "warning: the file of the schedule {schedule} seems to contain a credential ({path}); to keep it out of \
+                 git, store it as a secret, and {advice}"
+            ));
+        }
+    }
+    shorten(&mut warnings, more_warnings);
+    warnings
 }
 
 fn more_warnings(count: usize) -> String {
@@ -259,6 +302,33 @@ mod tests {
         assert_eq!(warnings.len(), 21);
         assert!(warnings[20].contains("80 more"), "{}", warnings[20]);
         assert_eq!(check_manifests(&mut manifests, true).len(), 100);
+    }
+
+    #[test]
+    fn a_job_is_named_only_for_a_literal_header_or_variable_that_looks_like_a_credential() {
+        let header = |name: &str, text: &str| json!({"http": {"url": "https://example.com", "headers": {name: text}}});
+        let variable = |name: &str, text: &str| json!({"command": {"env": {name: text}}});
+        for (spec, count) in [
+            (header("Authorization", "Bearer LIVE"), 1),
+            (header("X-Api-Key", "LIVE"), 1),
+            (header("Cookie", "id=LIVE"), 1),
+            (variable("PGPASSWORD", "LIVE${"), 1),
+            (variable("MYSQL_PWD", "LIVE"), 1),
+            (header("Authorization", "Bearer ${billing}"), 0),
+            (header("X-Region", "eu"), 0),
+            (variable("PATH", "/bin"), 0),
+            (variable("PGPASSWORD", ""), 0),
+            (json!({"command": {"secrets": {"PGPASSWORD": "db"}}}), 0),
+        ] {
+            let warnings = job_warnings(&[Manifest {
+                spec: Json::from_stored(spec.to_string().as_bytes()),
+                ..Manifest::of(ResourceKind::Schedule, "t/bill")
+            }]);
+            assert_eq!(warnings.len(), count, "{spec}");
+            for warning in warnings {
+                assert!(warning.contains("t/bill") && !warning.contains("LIVE"));
+            }
+        }
     }
 
     #[test]

@@ -233,6 +233,7 @@ impl ExportArgs {
             .chain(newer.warnings())
             .chain(manifests.iter().filter_map(settings::engaged_warning))
             .chain(of_channels)
+            .chain(credentials::job_warnings(&manifests))
             .chain(credentials::webhook_warning(&manifests))
         {
             output.note(&note);
