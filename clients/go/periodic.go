@@ -224,6 +224,8 @@ func mayReplace(unsaved []api.Schedule, old api.Schedule) bool {
 }
 
 func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcomes map[string]string) error {
+	var managed []string
+	var managedErr error
 	for _, d := range w.periodic {
 		err := w.client.limitKey(ctx, d.tenant, d.options)
 		// With 412, another replica wrote first.
@@ -233,6 +235,11 @@ func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcome
 		if options.skipsManaged && isManaged(err) {
 			w.config.Logger.Printf("punctual: a manifest manages the schedule %s, so this code does not change it; "+
 				"remove it from either the code or the manifests", d.id)
+		} else if isManaged(err) {
+			delete(outcomes, d.id)
+			if managed = append(managed, d.id); managedErr == nil {
+				managedErr = fmt.Errorf("%w; cannot write the schedule %s", err, d.id)
+			}
 		} else if err != nil {
 			delete(outcomes, d.id)
 			return fmt.Errorf("%w; cannot write the schedule %s", err, d.id)
@@ -241,6 +248,9 @@ func (w *Worker) writeDeclared(ctx context.Context, options SyncOptions, outcome
 			w.config.Logger.Printf("punctual: the schedule %s keeps the definition of a newer deploy for up to an hour; "+
 				"after a rollback, call SyncSchedules with Force", d.id)
 		}
+	}
+	if managedErr != nil {
+		return fmt.Errorf("%w; all schedules were synchronised except %s", managedErr, strings.Join(managed, ", "))
 	}
 	return nil
 }

@@ -98,6 +98,8 @@ func TestAWorkerWarnsOfAScheduleThatAManifestManages(t *testing.T) {
 		other := task.Periodic(worker, yearly, 1)
 		_, err := worker.SyncSchedules(ctx, SyncOptions{})
 		equal(t, codeOf(err), "managed_by_manifest")
+		contains(t, err, "except "+id)
+		equal(t, client.DeleteSchedule(ctx, "default", other, nil), nil)
 		stop := start(t, worker)
 		until(t, func() bool {
 			_, err := client.GetSchedule(ctx, "default", other, nil)

@@ -87,8 +87,9 @@ def test_a_worker_warns_of_a_schedule_that_a_manifest_manages(version, report, c
     version(report="0 9 1 1 *").sync_schedules()
     adopt(client, "default", f"{queue}.report", kept)
     app, before = version(report=cron, other="@yearly"), report()["generation"]
-    with pytest.raises(punctual.Refused, match=f"{queue}.report: .*manages this object"):
+    with pytest.raises(punctual.Refused, match=f"{queue}.report: .*manages this object.*except {queue}.report$"):
         app.sync_schedules()
+    client.delete_schedule("default", f"{queue}.other")
     with serving(app.worker()):
         until(lambda: f"schedule {queue}.report: a manifest manages it" in caplog.text)
         assert client.get_schedule("default", f"{queue}.other")["kind"] == "other"

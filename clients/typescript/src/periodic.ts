@@ -99,23 +99,29 @@ export class Schedules {
     { waitsForDisk = false, skipsManaged = false } = {},
   ): Promise<Record<string, SyncOutcome>> {
     const outcomes: Record<string, SyncOutcome> = {};
+    const managed = new Map<string, Refused>();
     for (const [id, schedule] of this.#parentsFirst()) {
       for (let attempt = 1; !outcomes[id]; attempt++) {
         try {
           outcomes[id] = await this.#write(id, schedule, mode, warn, waitsForDisk);
         } catch (error) {
-          if (skipsManaged && isManaged(error)) {
-            warn(
-              `schedule ${id}: a manifest manages it, so this code does not change it; remove it from either the code or the manifests`,
-            );
-            break;
-          }
           // 412 means that another replica wrote first.
           if (error instanceof Refused && error.status === 412 && attempt < CONFLICTS_MAX) continue;
           if (error instanceof Refused) error.message = `schedule ${id}: ${error.message}`;
-          throw error;
+          if (!isManaged(error)) throw error;
+          managed.set(id, error as Refused);
+          break;
         }
       }
+    }
+    for (const [id, error] of managed) {
+      if (!skipsManaged) {
+        error.message += `; all schedules were synchronised except ${[...managed.keys()].join(", ")}`;
+        throw error;
+      }
+      warn(
+        `schedule ${id}: a manifest manages it, so this code does not change it; remove it from either the code or the manifests`,
+      );
     }
     return outcomes;
   }

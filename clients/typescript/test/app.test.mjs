@@ -273,10 +273,11 @@ test("against a real node", async (t) => {
       await until("it is applied", async () => (await client.applyPlan(plan_id, { plan_hash })).status === "succeeded");
       const [app, warnings] = [version(name, { report: cron, other: "@yearly" }), []];
       const mail = app.task(`${name}_mail`, () => 7);
-      await assert.rejects(app.syncSchedules(), { code: "managed_by_manifest" });
+      await assert.rejects(app.syncSchedules(), { code: "managed_by_manifest", message: /except \w+\.report$/ });
+      await client.deleteSchedule("default", `${name}.other`);
       const running = run(t, app, { log: { ...console, warn: (text) => warnings.push(text) } });
       await Promise.race([running, until("the other is synced", () => cronOf(`${name}.other`).catch(() => false))]);
-      assert.match(warnings.join(), /\.report: a manifest manages it/);
+      await until("it warns", () => /\.report: a manifest manages it/.test(warnings.join()));
       assert.equal(await (await mail.enqueue()).result(), 7);
     });
   }

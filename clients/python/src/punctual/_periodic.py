@@ -55,11 +55,25 @@ class Schedules:
         """Returns "created", "updated", "unchanged" or "deferred" for each schedule.
 
         A recheck only replaces another version's definition. It does not undo an operator's edit or deletion.
-        With `skips_managed`, a schedule that a manifest manages is "managed" instead of an error.
+        A schedule that a manifest manages is an error, which is raised after the others are saved. With `skips_managed`, its
+        outcome is "managed" instead.
         """
         for limits in () if is_recheck else self._key_limits:
             _key_limits.write(self._client, self._tenant, limits)
-        return {name: self._sync_one(name, force, is_recheck, skips_managed) for name in self._parents_first()}
+        outcomes, errors = {}, []
+        for name in self._parents_first():
+            try:
+                outcomes[name] = self._sync_one(name, force, is_recheck)
+            except Refused as error:
+                if not is_managed(error):
+                    raise
+                outcomes[name] = "managed"
+                errors.append(error)
+        if errors and not skips_managed:
+            managed = ", ".join(name for name, outcome in outcomes.items() if outcome == "managed")
+            errors[0].args = (f"{errors[0]}; all schedules were synchronised except {managed}",)
+            raise errors[0]
+        return outcomes
 
     def deploy(self, force: bool, prune: bool, cancel: bool) -> dict[str, str]:
         """Syncs and prunes. On a low disk it prunes first, so that removed tasks stop even if no space returns in time."""
@@ -167,13 +181,11 @@ class Schedules:
             path = " -> ".join(error.args[1])
             raise Error(f"the periodic tasks run after each other in a cycle: {path}; remove one from after=") from None
 
-    def _sync_one(self, name: str, force: bool, is_recheck: bool, skips_managed: bool) -> str:
+    def _sync_one(self, name: str, force: bool, is_recheck: bool) -> str:
         for _ in range(_CONFLICTS_MAX):
             try:
                 return self._try_sync(name, force, is_recheck)
             except Refused as error:
-                if skips_managed and is_managed(error):
-                    return "managed"
                 # 412: another replica wrote first.
                 if error.status != 412:
                     error.args = (f"schedule {name}: {error}",)
