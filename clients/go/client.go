@@ -88,6 +88,7 @@ type Client struct {
 	keyLimits           keyLimits
 	turns               turns
 	sequences           sequenceLines
+	strictSequences     bool
 	warned              sync.Map // the tasks and codes of the warnings about schedules that were logged
 	onEnqueued          []func(context.Context, Enqueued)
 	hasReached          atomic.Bool // Punctual has responded, so the address and the token were right
@@ -103,6 +104,7 @@ func NewClient(config Config) (*Client, error) {
 	if !isTableName(c.outboxTable) {
 		return nil, fmt.Errorf("punctual: %q is not a valid OutboxTable; write name or schema.name with a-z, 0-9 and '_'", c.outboxTable)
 	}
+	c.strictSequences = config.StrictSequences
 	c.Caller, c.nodes.avoided = c, map[string]avoidance{}
 	var err error
 	if c.nodes.servers, err = serverURLs(config.Servers); err != nil {
@@ -150,14 +152,17 @@ func (c *Client) call(ctx context.Context, given api.Request, out any, before fu
 		return receipt{}, err
 	}
 	began := time.Now()
+	var content []byte
+	isAnswered := false
 	if names := r.sequences(); len(names) > 0 {
 		waiting, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
-		leave, err := c.sequences.wait(waiting, names)
+		isStrict := c.strictSequences && r.Query.Get("keep_latest") != "true"
+		leave, err := c.sequences.wait(waiting, names, isStrict)
 		if err != nil {
 			return receipt{}, err
 		}
-		defer leave()
+		defer func() { leave(!isAnswered || isStrict && rejectsAnItem(content)) }()
 	}
 	waited := time.Since(began)
 	if before != nil {
@@ -167,12 +172,12 @@ func (c *Client) call(ctx context.Context, given api.Request, out any, before fu
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+r.wait-waited)
 	defer cancel()
-	var content []byte
 	if c.batcher.accepts(r) {
 		content, err = c.batcher.submit(ctx, r)
 	} else {
 		content, err = c.send(ctx, r)
 	}
+	isAnswered = err == nil
 	return r.receipt, decodeResponse(content, err, out)
 }
 

@@ -31,6 +31,9 @@ type Config struct {
 	DisableBatching bool
 	// ListedServersOnly keeps requests from going straight to a leader that is reachable but not among the Servers.
 	ListedServersOnly bool
+	// StrictSequences makes a submission that fails or is cancelled also fail the calls of its sequence that wait behind it.
+	// They get a [*RefusedError] with the code "sequence_gap".
+	StrictSequences bool
 	// OutboxTable is the table of [Task.EnqueueTx], as name or schema.name. Default: punctual_outbox.
 	OutboxTable string
 }

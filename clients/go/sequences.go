@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"regexp"
 	"sync"
+
+	"punctual/api"
 )
 
 var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?$`)
@@ -15,10 +17,19 @@ var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?
 // sequenceLines keeps the submissions of one client in the order in which they started, for each sequence.
 //
 // The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its
-// turn, and the write epoch keeps a late copy of it from arriving after the next call.
+// turn, and the write epoch keeps a late copy of it from arriving after the next call. With Config.StrictSequences, the
+// calls behind it fail too.
 type sequenceLines struct {
 	mu   sync.Mutex
-	last map[string]chan struct{} // by tenant and key; it closes when the latest call and all before it have ended
+	last map[string]*place // by tenant and key
+}
+
+// place is one call's place in its lines.
+type place struct {
+	done   chan struct{} // closes when this call and all before it have ended
+	gap    chan struct{} // closes when an earlier call has failed, and this one must fail too
+	behind []*place      // the next call in each line
+	cause  *place        // the latest failed call that has reached this one
 }
 
 // sequences names the lines that the request waits in. Debounced jobs have one too, because the last call must be the one
@@ -48,42 +59,93 @@ func (r *request) sequences() map[string]bool {
 	return names
 }
 
-// wait returns after the earlier calls for these sequences. Unless it fails, the caller must call leave.
-// A call joins all its lines at once, so calls never wait for each other in a circle.
-func (s *sequenceLines) wait(ctx context.Context, names map[string]bool) (leave func(), err error) {
-	var earlier []chan struct{}
-	done := make(chan struct{})
+// wait returns after the earlier calls for these sequences. Unless it fails, the caller must call leave, and say whether
+// its own call has failed. A call joins all its lines at once, so calls never wait for each other in a circle.
+func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStrict bool) (leave func(hasFailed bool), err error) {
+	var earlier []*place
+	own := &place{done: make(chan struct{}), gap: make(chan struct{})}
 	s.mu.Lock()
 	if s.last == nil {
-		s.last = map[string]chan struct{}{}
+		s.last = map[string]*place{}
 	}
 	for name := range names {
 		if last := s.last[name]; last != nil {
-			earlier = append(earlier, last)
+			earlier, last.behind = append(earlier, last), append(last.behind, own)
 		}
-		s.last[name] = done
+		s.last[name] = own
 	}
 	s.mu.Unlock()
-	leave = func() {
+	passOn := func() {
 		for _, one := range earlier {
-			<-one
+			<-one.done
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for name := range names {
-			if s.last[name] == done {
+			if s.last[name] == own {
 				delete(s.last, name)
 			}
 		}
-		close(done)
+		close(own.done)
 	}
 	for _, one := range earlier {
 		select {
-		case <-one:
+		case <-one.done:
+		case <-own.gap:
 		case <-ctx.Done():
-			go leave()
+			if isStrict {
+				s.failBehind(own)
+			}
+			go passOn()
 			return nil, &UnavailableError{Err: fmt.Errorf("the submission waited for earlier ones with the same key: %w", ctx.Err())}
 		}
 	}
-	return leave, nil
+	select {
+	case <-own.gap:
+		go passOn()
+		return nil, refusal(http.StatusConflict, "sequence_gap",
+			"the job was not stored, because an earlier submission to its sequence failed; submit that job first")
+	default:
+	}
+	return func(hasFailed bool) {
+		if hasFailed && isStrict {
+			s.failBehind(own)
+		}
+		passOn()
+	}, nil
+}
+
+// failBehind fails the calls that wait behind this one, and those that wait behind them in other lines.
+func (s *sequenceLines) failBehind(failed *place) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if failed.cause != nil {
+		return
+	}
+	for reached := []*place{failed}; len(reached) > 0; reached = reached[1:] {
+		for _, later := range reached[0].behind {
+			if later.cause == nil {
+				close(later.gap)
+			}
+			if later.cause != failed {
+				later.cause, reached = failed, append(reached, later)
+			}
+		}
+	}
+}
+
+// rejectsAnItem reports whether this is the response to a list with a rejected job.
+func rejectsAnItem(response []byte) bool {
+	var list struct {
+		Items []struct {
+			Result struct{ Problem *api.Problem }
+		}
+	}
+	_ = json.Unmarshal(response, &list) // the caller reports a response that cannot be decoded
+	for _, item := range list.Items {
+		if item.Result.Problem != nil {
+			return true
+		}
+	}
+	return false
 }

@@ -59,7 +59,7 @@ func newLedger(judge func(n int) int) *ledger {
 
 // begin returns when the call has started.
 func (l *ledger) begin(t *testing.T, key string, call func()) {
-	last := func() chan struct{} {
+	last := func() *place {
 		l.sequences.mu.Lock()
 		defer l.sequences.mu.Unlock()
 		return l.sequences.last["default sequence "+key]
@@ -106,6 +106,52 @@ func TestCallsOfASequenceKeepTheirOrderAndFailAlone(t *testing.T) {
 	equal(t, l.stored, map[string][]int{"a": {0, 3, 5}, "b": {4}, "other": {9}})
 	equal(t, []any{errs[0], errors.Is(errs[1], context.Canceled), hasStatus(errs[2], 422), errs[3], errs[4]}, []any{nil, true, true, nil, nil})
 	equal(t, len(l.sequences.last), 0)
+}
+
+func TestAStrictClientFailsTheCallsBehindAFailedOne(t *testing.T) {
+	for _, cause := range []string{"rejected", "cancelled"} {
+		proceed := make(chan struct{})
+		l := newLedger(func(n int) int {
+			<-proceed
+			return map[int]int{-1: 422}[n]
+		})
+		l.strictSequences = true
+		second, cancel := context.WithCancel(ctx)
+		errs := make([]error, 5)
+		l.begin(t, "a", func() { errs[0] = l.enqueue(ctx, "a", 0) })
+		l.begin(t, "a", func() { errs[1] = l.enqueue(second, "a", -1) })
+		l.begin(t, "a", func() { errs[2] = l.enqueue(ctx, "a", 2) })
+		list := api.SubmitBatch{Items: []api.SubmitExecution{
+			Options{Sequence: "a"}.body("append", []byte("3")), Options{Sequence: "b"}.body("append", []byte("3")),
+		}}
+		l.begin(t, "b", func() { _, errs[3] = l.SubmitExecutions(ctx, "default", list, nil) })
+		l.begin(t, "b", func() { errs[4] = l.enqueue(ctx, "b", 4) })
+		if cause == "cancelled" {
+			cancel()
+		}
+		close(proceed)
+		l.callers.Wait()
+		cancel()
+		equal(t, []any{errs[0], errs[1] != nil}, []any{nil, true})
+		for _, err := range errs[2:] {
+			equal(t, codeOf(err), "sequence_gap")
+		}
+		equal(t, l.enqueue(ctx, "a", 1), nil)
+		equal(t, l.stored, map[string][]int{"a": {0, 1}})
+	}
+}
+
+func TestAListWithARejectedJobLeavesAGap(t *testing.T) {
+	proceed := make(chan struct{})
+	l := &ledger{Client: must(NewClient(Config{StrictSequences: true, Transport: transport(func(*http.Request) (*http.Response, error) {
+		<-proceed
+		return respond(200, `{"items": [{"result": {"status": 422, "problem": {"code": "invalid_request"}}}]}`, nil)
+	})}))}
+	list := api.SubmitBatch{Items: []api.SubmitExecution{Options{Sequence: "a"}.body("append", []byte("0"))}}
+	l.begin(t, "a", func() { must(l.SubmitExecutions(ctx, "default", list, nil)) })
+	l.begin(t, "a", func() { equal(t, codeOf(l.enqueue(ctx, "a", 1)), "sequence_gap") })
+	close(proceed)
+	l.callers.Wait()
 }
 
 func TestManySequencesShareRequests(t *testing.T) {

@@ -167,6 +167,8 @@ pub struct Client {
     batcher: Option<Arc<batching::Batcher>>,
     /// Keeps submissions to a sequence in order. It is `None` in the clone that submits for a call whose turn has come.
     sequences: Option<Arc<sequences::Sequences>>,
+    /// See [`Client::with_strict_sequences`].
+    has_strict_sequences: bool,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
     leader: Option<Arc<leader::LeaderTracker>>,
     epoch: Arc<epoch::WriteEpoch>,
@@ -229,6 +231,7 @@ impl Client {
             forces: false,
             batcher: Some(Arc::default()),
             sequences: Some(Arc::default()),
+            has_strict_sequences: false,
             leader: None,
             epoch: epoch::WriteEpoch::new(None),
             unknown: Arc::default(),
@@ -495,7 +498,10 @@ impl Client {
         Call::new(method, path).json(body)
     }
 
-    fn tenant_path(&self, rest: &str) -> String {
+    /// For the CLI: the path of a route below this client's tenant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tenant_path(&self, rest: &str) -> String {
         format!("/v1/tenants/{}/{rest}", segment(&self.options.tenant))
     }
 }

@@ -8,10 +8,12 @@
 //! 3. A call that fails or is dropped ends its write epoch before it gives up its place. The server therefore stores
 //!    its job before the next one, or never.
 //! 4. A call takes its places in all its sequences at once, so two calls never wait for each other.
+//! 5. With strict sequences, a place that is given up without success takes all places behind it along.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -19,6 +21,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::{Answer, Call, Client, Error};
+use punctual_wire::Problem;
+use punctual_wire::v1::SubmitBatchResult;
 
 /// The unfinished submissions to each sequence, shared by a client and its clones.
 #[derive(Default)]
@@ -36,13 +40,25 @@ pub(super) struct Place {
     sequences: Arc<Sequences>,
     keys: BTreeSet<String>,
     number: u64,
+    /// Whether dropping the place fails the calls behind it.
+    leaves_gap: bool,
 }
 
 impl Place {
+    /// Gives up the place after the call has ended.
+    pub(super) async fn leave(mut self, has_succeeded: bool) {
+        self.leaves_gap &= !has_succeeded;
+        if self.leaves_gap {
+            // A call with invalid arguments fails at its first poll, before the calls that were joined with it have started.
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Also returns a receiver for each sequence that has earlier calls.
     fn take(
         sequences: &Arc<Sequences>,
         keys: BTreeSet<String>,
+        is_strict: bool,
     ) -> (Self, Vec<(String, oneshot::Receiver<()>)>) {
         let mut state = sequences.0.lock();
         let number = state.next_number;
@@ -58,6 +74,7 @@ impl Place {
             sequences: Arc::clone(sequences),
             keys,
             number,
+            leaves_gap: is_strict,
         };
         (place, turns)
     }
@@ -70,7 +87,10 @@ impl Drop for Place {
             let Some(calls) = state.calls.get_mut(key) else {
                 continue;
             };
-            calls.remove(&self.number);
+            if calls.remove(&self.number).is_some() && self.leaves_gap {
+                // Dropping their senders tells the later calls.
+                drop(calls.split_off(&self.number));
+            }
             if calls.is_empty() {
                 state.calls.remove(key);
             } else if let Some(wake) = calls.values_mut().next().and_then(Option::take) {
@@ -82,6 +102,17 @@ impl Drop for Place {
 }
 
 impl Client {
+    /// Returns a clone in which a submission that fails, times out or is dropped also fails the calls of its sequence that
+    /// wait behind it. They are not sent, and get an [`Error::Problem`] with the code `sequence_gap`. A list fails in this
+    /// sense if any of its jobs is rejected.
+    #[must_use]
+    pub fn with_strict_sequences(&self) -> Self {
+        Self {
+            has_strict_sequences: true,
+            ..self.clone()
+        }
+    }
+
     /// Waits until the earlier submissions to these sequences have ended. Returns the place to keep while submitting, and
     /// the client to submit with, which has the rest of the deadline and takes no second place.
     pub(super) async fn wait_for_turn(
@@ -91,21 +122,24 @@ impl Client {
         let Some(sequences) = self.sequences.as_ref().filter(|_| !keys.is_empty()) else {
             return Ok(None);
         };
-        let (place, turns) = Place::take(sequences, keys);
+        let (place, turns) = Place::take(sequences, keys, self.has_strict_sequences);
         let started = Instant::now();
         let left = || self.options.deadline.saturating_sub(started.elapsed());
-        for (key, turn) in turns {
-            if timeout(left(), turn).await.is_err() || left().is_zero() {
-                return Err(Error::Unavailable {
+        let waits = turns.into_iter().map(|(key, turn)| async move {
+            match timeout(left(), turn).await {
+                Ok(Err(_)) => Err(gap(&key)),
+                Ok(Ok(())) if !left().is_zero() => Ok(()),
+                _ => Err(Error::Unavailable {
                     server: self.servers.current().1.to_owned(),
                     cause: format!(
                         "nothing was sent, because earlier submissions to the sequence {key:?} took the whole deadline; \
                          to submit many jobs of one sequence, use submit_executions"
                     ),
                     retry_after: None,
-                });
+                }),
             }
-        }
+        });
+        try_join_all(waits).await?;
         let mut client = Box::new(self.clone());
         client.sequences = None;
         client.options.deadline = left();
@@ -122,8 +156,32 @@ impl Client {
             _ => None,
         };
         let client = turn.as_ref().map_or(self, |(_, client)| client.as_ref());
-        client.call(call).await
+        let result: Result<Answer<T>, Error> = client.call(call).await;
+        if let Some((place, _)) = turn {
+            let is_whole = |it: &Answer<T>| !place.leaves_gap || !rejects_an_item(&it.text);
+            let has_succeeded = result.as_ref().is_ok_and(is_whole);
+            place.leave(has_succeeded).await;
+        }
+        result
     }
+}
+
+fn gap(key: &str) -> Error {
+    Error::Problem(Box::new(Problem {
+        status: 409,
+        code: "sequence_gap".into(),
+        title: "An earlier job of the sequence was not accepted.".into(),
+        detail: format!(
+            "nothing was sent, because an earlier submission to the sequence {key:?} failed; submit that job first"
+        ),
+        ..Problem::default()
+    }))
+}
+
+/// Whether this response is that of a list with a rejected job.
+fn rejects_an_item(response: &str) -> bool {
+    let list = serde_json::from_str::<SubmitBatchResult>(response);
+    list.is_ok_and(|list| list.items.iter().any(|it| it.result.problem.is_some()))
 }
 
 /// Reads the sequences from a request's JSON, because callers may submit any type. A malformed body has none, and the

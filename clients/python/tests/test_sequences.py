@@ -5,6 +5,7 @@ import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 from conftest import PATIENCE, problem, serving, until
@@ -16,10 +17,10 @@ from punctual import _key_limits, outbox, testing
 class Ledger:
     """A mock server that stores the numbers of each key. `judge(n)` may block, or return a status to reject with."""
 
-    def __init__(self, mock, judge=lambda n: None, timeout=PATIENCE):
+    def __init__(self, mock, judge=lambda n: None, timeout=PATIENCE, **options):
         self.stored, self.overlaps, self._busy, self._judge = defaultdict(list), [], set(), judge
         self.server = mock(self._reply)
-        self.app = punctual.App(client=punctual.Client(self.server.url, timeout=timeout))
+        self.app = punctual.App(client=punctual.Client(self.server.url, timeout=timeout, **options))
         self.task = self.app.task(name="append")(lambda n, text="": n)
 
     def _reply(self, request):
@@ -87,6 +88,105 @@ def test_a_rejected_call_fails_alone(mock, count):
     results = ledger.gather(("a", n) for n in range(count))
     assert [n for n, one in enumerate(results) if isinstance(one, punctual.Error)] == [2]
     assert ledger.stored["a"] == [n for n in range(count) if n != 2]
+
+
+def codes(results):
+    return [getattr(one, "code", type(one).__name__) if isinstance(one, BaseException) else None for one in results]
+
+
+@pytest.mark.parametrize("status", [409, 422])
+@pytest.mark.parametrize("count", [5, 40, 2_500])
+def test_a_strict_client_fails_the_calls_behind_a_rejected_one_and_can_then_repeat_them(mock, count, status):
+    rejected = {2}
+    ledger = Ledger(mock, lambda n: n in rejected and status, strict_sequences=True)
+    results = ledger.gather([*(("a", n) for n in range(count)), ("b", -1)])
+    assert codes(results) == [None, None, "no", *["sequence_gap"] * (count - 3), None]
+    rejected.clear()
+    ledger.gather(("a", n) for n in range(2, count))
+    assert ledger.stored == {"a": list(range(count)), "b": [-1]}
+
+
+@pytest.mark.parametrize("batching", [True, False])
+def test_a_strict_list_stops_only_the_sequence_of_a_rejected_job(mock, batching):
+    ledger = Ledger(mock, lambda n: n == 2 and 422, strict_sequences=True, batching=batching)
+    # The text makes the list take several requests.
+    calls = [ledger.task.options(sequence="ab"[n % 2]).prepare(n, "x" * 200_000) for n in range(12)]
+    with pytest.raises(punctual.BatchError) as raised:
+        ledger.app.enqueue_many(calls)
+    assert codes(raised.value.results[::2]) == [None, "no", *["sequence_gap"] * 4]
+    assert ledger.stored == {"a": [0], "b": [1, 3, 5, 7, 9, 11]}
+
+
+@pytest.mark.parametrize("count", [5, 40])
+def test_a_strict_client_fails_only_the_calls_behind_a_cancelled_one(mock, count):
+    judge, arrived, proceed = blocking(0)
+    ledger = Ledger(mock, judge, strict_sequences=True)
+
+    async def run():
+        calls = [asyncio.ensure_future(ledger.call("a", n)) for n in range(count)]
+        await asyncio.to_thread(arrived.wait, PATIENCE)
+        calls[2].cancel()
+        proceed.set()
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    assert codes(asyncio.run(run())) == [None, None, "CancelledError", *["sequence_gap"] * (count - 3)]
+    assert ledger.stored == {"a": [0, 1]}
+
+
+def test_arguments_that_cannot_be_sent_leave_no_gap(mock):
+    ledger = Ledger(mock, strict_sequences=True)
+    assert codes(ledger.gather(("a", n) for n in (0, object(), 2))) == [None, "TypeError", "sequence_gap"]
+    assert ledger.stored == {"a": [0]}
+
+
+def test_a_failure_to_write_the_limits_of_a_key_leaves_no_gap(mock, monkeypatch):
+    def write(*_):
+        raise punctual.Unavailable("down")
+
+    monkeypatch.setattr(_key_limits, "write", write)
+    ledger = Ledger(mock, strict_sequences=True)
+
+    async def run():
+        limited = ledger.task.options(sequence="a", concurrency_key="db", key_limit=1)
+        return await asyncio.gather(limited.enqueue_async(0), ledger.call("a", 1), return_exceptions=True)
+
+    assert (codes(asyncio.run(run())), ledger.stored) == (["Unavailable", "sequence_gap"], {})
+
+
+@pytest.mark.parametrize("first", ["call", "enqueue_many", "request"])
+def test_a_strict_client_fails_the_threads_behind_a_rejected_job(mock, first):
+    block, arrived, proceed = blocking(0)
+    ledger = Ledger(mock, lambda n: block(n) or (n == 0 and 422), strict_sequences=True)
+    task, client = ledger.task.options(sequence="a"), ledger.app.client
+    submit = {
+        "call": lambda: task.enqueue(0),
+        "enqueue_many": lambda: ledger.app.enqueue_many([task.prepare(0), task.prepare(1)]),
+        "request": lambda: client.submit_executions("default", {"items": [task.prepare(0).body]}),
+    }
+    with ThreadPoolExecutor() as pool:
+        pool.submit(submit[first])
+        arrived.wait(PATIENCE)
+        behind = pool.submit(task.enqueue, 2)
+        until(lambda: len(client._lines._lines._lines["default", "sequence", "a"]) == 2)
+        proceed.set()
+    assert (codes([behind.exception()]), ledger.stored) == (["sequence_gap"], {})
+
+
+def test_the_guides_example_can_be_repeated_without_gaps_or_duplicates(client, queue):
+    guide = (Path(__file__).parents[3] / "docs/guides/jobs-in-order.md").read_text()
+    example = guide.split("```python\n")[1].split("```")[0].replace('"events"', repr(queue))
+    exec(example.replace("Client(", f"Client({client.servers!r}, "), names := {"__name__": __name__})
+    events = [{"id": f"{queue}-{n}"} for n in range(30)]
+    too_large = [*events[:20], {**events[20], "text": "x" * 300_000}, *events[21:]]
+
+    async def deliver_twice():
+        with pytest.raises(punctual.Refused):
+            await names["receive"](queue, too_large)
+        await names["receive"](queue, events)
+
+    asyncio.run(deliver_twice())
+    stored = client.list_executions("default", sequence=f"account:{queue}", view="full")["items"]
+    assert [one["payload"]["event"] for one in stored] == events
 
 
 def test_a_flood_does_not_block_other_keys_and_a_cancelled_call_is_not_sent(mock):

@@ -12,7 +12,7 @@ import type { Problem, SubmitResult } from "./calls.js";
 import { noteRepeat, type Connection } from "./connection.js";
 import { Backoff, errorOf, notPunctual, Refused, rejectsField, Unavailable } from "./errors.js";
 import { copierOf, decode, isObject } from "./json.js";
-import { Lines } from "./sequences.js";
+import { gap, Lines, type Turn } from "./sequences.js";
 
 const BATCH_ITEMS_MAX = 1_000;
 /** At up to three bytes a character, a batch stays well below the server's 8 MiB. */
@@ -50,6 +50,7 @@ interface Pending {
   readonly key: string | number;
   readonly trace: Trace | undefined;
   readonly tick: Tick;
+  readonly turn: Turn | undefined;
   /** The caller's async context, kept only for a submission that may start a request. */
   readonly context: AsyncResource | undefined;
   /** Its batch was rejected as a whole, so only a request of its own shows whether it is the cause. */
@@ -103,10 +104,11 @@ class Lane {
 }
 
 export class Batcher {
-  readonly lines = new Lines();
+  readonly lines: Lines;
   readonly #connection: Connection;
   readonly #timeout: number;
   readonly #pendingBytesMax: number;
+  readonly #hasStrictSequences: boolean;
   /** By path, envelope and line. */
   readonly #fullLanes = new Map<string, Lane>();
   readonly #minimalLanes = new Map<string, Lane>();
@@ -120,7 +122,9 @@ export class Batcher {
   #tick: Tick | undefined;
   #singlesUntil: number;
 
-  constructor(connection: Connection, timeout: number, pendingBytesMax: number, isEnabled: boolean) {
+  constructor(connection: Connection, timeout: number, pendingBytesMax: number, isEnabled: boolean, hasStrictSequences: boolean) {
+    this.lines = new Lines(hasStrictSequences);
+    this.#hasStrictSequences = hasStrictSequences;
     this.#connection = connection;
     this.#timeout = timeout;
     this.#pendingBytesMax = pendingBytesMax;
@@ -139,11 +143,21 @@ export class Batcher {
   ): Promise<unknown> {
     if (this.#pendingBytes > 0 && this.#pendingBytes + body.length + OVERHEAD_BYTES > this.#pendingBytesMax) {
       const message = `not submitted: earlier submissions that still wait for the server use all of maxPendingBytes (${this.#pendingBytesMax})`;
-      return Promise.reject(new Unavailable(`${message}; await them first, or raise the limit`));
+      const error = new Unavailable(`${message}; await them first, or raise the limit`);
+      return line && this.#hasStrictSequences ? this.#failInLine(line, error) : Promise.reject(error);
     }
     this.#pendingBytes += body.length + OVERHEAD_BYTES;
     if (line) return this.#queueInTurn(path, body, key, isMinimal, trace, line);
     return this.#queue(this.#lane(path, isMinimal, envelope, ""), body, key, trace);
+  }
+
+  /** Keeps a place until the calls of the same burst have lined up, because smaller ones may still fit. */
+  async #failInLine(line: string, error: unknown): Promise<never> {
+    const turn = this.lines.join([line], performance.now() + this.#timeout);
+    await new Promise((resume) => setTimeout(resume, 0));
+    turn.fail();
+    turn.leave();
+    throw error;
   }
 
   async #queueInTurn(
@@ -161,19 +175,19 @@ export class Batcher {
         this.#pendingBytes -= body.length + OVERHEAD_BYTES;
         throw error;
       });
-      return await this.#queue(this.#lane(path, isMinimal, "", isRun ? ` ${line}` : ""), body, key, trace, { deadline });
+      return await this.#queue(this.#lane(path, isMinimal, "", isRun ? ` ${line}` : ""), body, key, trace, { deadline }, turn);
     } finally {
       turn.leave();
     }
   }
 
-  #queue(lane: Lane, body: string, key: string | undefined, trace: Trace | undefined, own?: Tick): Promise<unknown> {
+  #queue(lane: Lane, body: string, key: string | undefined, trace: Trace | undefined, own?: Tick, turn?: Turn): Promise<unknown> {
     const { queue } = lane;
     const context = queue.length === 0 ? this.#open(lane) : undefined;
     const shared = this.#tick ?? this.#schedule();
     const tick = own ?? shared;
     return new Promise((resolve, reject) => {
-      queue.push({ body, key: key ?? this.#keyCount++, trace, tick, context, isAlone: false, resolve, reject });
+      queue.push({ body, key: key ?? this.#keyCount++, trace, tick, turn, context, isAlone: false, resolve, reject });
     });
   }
 
@@ -213,6 +227,7 @@ export class Batcher {
     for (const lane of this.#waiting) {
       if (this.#requests >= REQUESTS_MAX) return;
       this.#dropExpired(lane, now);
+      if (lane.line && this.#hasStrictSequences) this.#dropAfterGap(lane);
       while (lane.queue.length > 0 && this.#requests < REQUESTS_MAX) {
         const isAlone = lane.queue[0]!.isAlone || now < this.#singlesUntil;
         if (lane.requests >= (lane.line ? 1 : isAlone ? LANE_SINGLES_MAX : LANE_BATCHES_MAX)) break;
@@ -236,6 +251,11 @@ export class Batcher {
     );
     for (const item of lane.queue) if (item.tick.deadline <= now) this.#reject(item, error);
     lane.queue = lane.queue.filter((item) => item.tick.deadline > now);
+  }
+
+  #dropAfterGap(lane: Lane): void {
+    for (const item of lane.queue) if (item.turn?.followsGap()) this.#reject(item, gap());
+    lane.queue = lane.queue.filter((item) => !item.turn?.followsGap());
   }
 
   async #send(lane: Lane, items: Pending[]): Promise<void> {
@@ -377,7 +397,7 @@ export class Batcher {
     }
     // The request ended at the earliest deadline among its items. Those that joined much later still have time.
     const hasTime = (item: Pending): boolean =>
-      error instanceof Unavailable && item.tick.deadline > deadline + this.#timeout / 10;
+      error instanceof Unavailable && item.tick.deadline > deadline + this.#timeout / 10 && !item.turn?.followsGap();
     for (const item of items) if (!hasTime(item)) this.#reject(item, error);
     return items.filter(hasTime);
   }
@@ -389,6 +409,7 @@ export class Batcher {
 
   #reject(item: Pending, error: unknown): void {
     this.#pendingBytes -= item.body.length + OVERHEAD_BYTES;
+    item.turn?.fail();
     item.reject(error);
   }
 }

@@ -8,7 +8,7 @@ import { notPunctual } from "./errors.js";
 import { isObject } from "./json.js";
 import { RESPONSE_FIELDS } from "./response-fields.js";
 import { repeatOf } from "./repeat.js";
-import { linesOf } from "./sequences.js";
+import { linesOf, rejectsAnItem } from "./sequences.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
 import { isCloudflare } from "./transport.js";
@@ -30,6 +30,9 @@ const timeouts = new WeakMap<Client, number>();
 export function timeoutOf(client: Client): number {
   return timeouts.get(client) ?? DEFAULT_TIMEOUT_MS;
 }
+
+/** The clients with the option `strictSequences`. */
+export const strictClients = new WeakSet<Client>();
 
 /** The bodies of requests that do not retry while the server is below its disk reserve. */
 export const failingOnLowDisk = new WeakSet<object>();
@@ -70,7 +73,9 @@ export class Client extends Calls {
       this.#timeout,
       options.maxPendingBytes ?? 128 << 20,
       options.batch ?? true,
+      options.strictSequences ?? false,
     );
+    if (options.strictSequences) strictClients.add(this);
   }
 
   /** Sends a request and returns the response body. With `onceWithin`, it makes one attempt of at most that many milliseconds. */
@@ -166,6 +171,10 @@ export class Client extends Calls {
     try {
       if (turn) await turn.reached;
       value = await this.#connection.send({ method, target, headers, body, signal }, timing);
+      if (turn && rejectsAnItem(value)) turn.fail();
+    } catch (error) {
+      turn?.fail();
+      throw error;
     } finally {
       turn?.leave();
     }

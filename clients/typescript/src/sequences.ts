@@ -2,9 +2,10 @@
  * Keeps the submissions of one client in the order in which they started, for each sequence.
  *
  * The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its turn,
- * and the write epoch keeps a late copy of it from arriving after the next call.
+ * and the write epoch keeps a late copy of it from arriving after the next call. With `strictSequences`, the calls behind it
+ * fail too.
  */
-import { Unavailable } from "./errors.js";
+import { refusal, Unavailable, type Refused } from "./errors.js";
 import { isObject } from "./json.js";
 import { isCloudflare } from "./transport.js";
 
@@ -25,22 +26,40 @@ export function linesOf(path: string, body: unknown): string[] | undefined {
   return names.length > 0 ? [...new Set(names)] : undefined;
 }
 
+export function gap(): Refused {
+  const detail = "the job was not stored, because an earlier submission to its sequence failed; submit that job first";
+  return refusal(409, "sequence_gap", detail);
+}
+
+/** Whether this is the response to a list with a rejected job. */
+export function rejectsAnItem(response: unknown): boolean {
+  const items = isObject(response) ? response["items"] : undefined;
+  return Array.isArray(items) && items.some((item?: { result?: { problem?: unknown } }) => item?.result?.problem);
+}
+
 /** One call's place in its lines. */
 export interface Turn {
   /** Resolves after the earlier calls: with `true` if later calls go at the same time, so that the caller must keep them in order. */
   readonly reached: Promise<boolean>;
   /** Must be called in every case. Further calls do nothing. */
   leave(): void;
+  /** If sequences are strict, fails the calls behind this one. It also works after `leave`. */
+  fail(): void;
+  /** Whether an earlier call has failed. If `reached` has already resolved, the caller must fail by itself. */
+  followsGap(): boolean;
 }
 
 interface Place {
+  readonly number: number;
   readonly lines: Line[];
   readonly deadline: number;
   readonly group: string | undefined;
   /** In how many of its lines it still waits. */
   behind: number;
   isOver: boolean;
+  followsGap: boolean;
   start(isRun: boolean): void;
+  reject(error: unknown): void;
   leave(): void;
 }
 
@@ -56,6 +75,12 @@ interface Line {
 /** A call joins all its lines at once, so calls never wait for each other in a circle. */
 export class Lines {
   readonly #lines = new Map<string, Line>();
+  readonly #isStrict: boolean;
+  #joined = 0;
+
+  constructor(isStrict: boolean) {
+    this.#isStrict = isStrict;
+  }
 
   /** Neighbours in one line that have the same `group` may get the turn together. */
   join(names: string[], deadline: number, signal?: AbortSignal, group?: string): Turn {
@@ -71,11 +96,13 @@ export class Lines {
     };
     const fail = (error: unknown): void => {
       reject(error);
+      this.#failBehind(place);
       place.leave();
     };
     const abort = (): void => fail(signal!.reason);
     const place: Place = {
-      ...{ lines, deadline, group, behind: lines.length, isOver: false },
+      ...{ lines, deadline, group, behind: lines.length, isOver: false, followsGap: false, reject },
+      number: this.#joined++,
       start: (isRun) => {
         stopWaiting();
         resolve(isRun);
@@ -98,7 +125,31 @@ export class Lines {
       if (signal?.aborted) abort();
       else signal?.addEventListener("abort", abort);
     }
-    return { reached, leave: place.leave };
+    return { reached, leave: place.leave, fail: () => this.#failBehind(place), followsGap: () => place.followsGap };
+  }
+
+  /** A list that fails in this way also fails the calls behind it in its other lines. */
+  #failBehind(first: Place): void {
+    if (!this.#isStrict || first.followsGap) return;
+    const failed = [first];
+    for (const { number, lines } of failed) {
+      if (number !== first.number && lines.length === 1) continue;
+      for (const { name } of lines) {
+        const line = name.split(" ")[1] === "sequence" && this.#lines.get(name);
+        for (const later of line ? [...line.going, ...line.waiting.slice(line.next)] : []) {
+          if (later.number <= number || later.isOver || later.followsGap) continue;
+          later.followsGap = true;
+          failed.push(later);
+        }
+      }
+    }
+    // All are over before any leaves, so that none gets the turn.
+    const waiting = failed.slice(1).filter((place) => place.behind > 0);
+    for (const place of waiting) place.isOver = true;
+    for (const place of waiting) {
+      place.reject(gap());
+      place.leave();
+    }
   }
 
   #line(name: string): Line {

@@ -20,6 +20,8 @@ export interface ClientOptions {
   maxPendingBytes?: number;
   /** Whether requests go directly to the leader once a response has named it. Default: true. */
   followLeader?: boolean;
+  /** Whether a failed submission also fails the calls of its sequence that wait behind it, with `sequence_gap`. Default: false. */
+  strictSequences?: boolean;
   /** Sends requests with this function instead of the built-in HTTP client, for example to use a proxy. `caFile` does not apply to it. */
   fetch?: typeof fetch;
   /** Whether an integer that a number cannot hold is read as a bigint. With `false` it is rounded, as by `JSON.parse`. Default: true. */
@@ -27,7 +29,7 @@ export interface ClientOptions {
 }
 
 export const CLIENT_OPTIONS = optionNames(
-  "server token tokenFile caFile timeout batch maxPendingBytes followLeader fetch bigint",
+  "server token tokenFile caFile timeout batch maxPendingBytes followLeader strictSequences fetch bigint",
 );
 
 export function serversOf(options: ClientOptions): string[] {

@@ -1,7 +1,7 @@
 /** A task ties a name to its argument type, default options and handler. Middleware wraps its enqueues and runs. */
 import type { BatchHandle } from "./batch.js";
 import type { Execution, ParentResult, SubmitExecution } from "./calls.js";
-import { MINIMAL, submissionPath, timeoutOf, type Client } from "./client.js";
+import { MINIMAL, strictClients, submissionPath, timeoutOf, type Client } from "./client.js";
 import { repeats } from "./connection.js";
 import { refusal, Refused } from "./errors.js";
 import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
@@ -15,7 +15,7 @@ import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { KeyedSchedules } from "./schedules.js";
 import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
 import { validate, type StandardSchema } from "./schema.js";
-import { Lines, type Turn } from "./sequences.js";
+import { gap, Lines, type Turn } from "./sequences.js";
 import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
 import { asJson, cannotSchedule, checkArguments, isPlain, keyOf, splitArguments, valueOf, withArguments } from "./values.js";
@@ -124,7 +124,7 @@ export class Task<Args = void, Result = unknown> {
       const batch = options?.batch;
       const turn = this.#takeTurn(options);
       const sending = this.#send(payload, options, (enqueueing, call) => this.#submit(enqueueing, call, batch, turn));
-      return turn ? sending.finally(turn.leave) : sending;
+      return turn ? endingTurn(sending, turn) : sending;
     } catch (error) {
       return Promise.reject(error);
     }
@@ -243,8 +243,9 @@ export class Task<Args = void, Result = unknown> {
     const key = options?.keepLatest ? options.uniqueKey : (options?.sequence ?? this.#defaults.sequence);
     if (key === undefined) return undefined;
     const { client, tenant } = this.#host;
-    if (!handovers.has(client)) handovers.set(client, new Lines());
-    return handovers.get(client)!.join([`${tenant} ${key}`], performance.now() + timeoutOf(client));
+    if (!handovers.has(client)) handovers.set(client, new Lines(strictClients.has(client)));
+    const field = options?.keepLatest ? "unique" : "sequence";
+    return handovers.get(client)!.join([`${tenant} ${field} ${key}`], performance.now() + timeoutOf(client));
   }
 
   #split(payload: unknown): Split {
@@ -339,6 +340,7 @@ export class Task<Args = void, Result = unknown> {
     const key = needsSameTask ? body.unique?.key : undefined;
     const headers = headersOf(enqueueing, key === undefined);
     if (turn) await turn.reached;
+    if (turn?.followsGap()) throw gap();
     const sending = sendWithTypes(
       (format) => client.call<Execution>("POST", submissionPath(tenant) + search, { body: format(body), headers }),
       parts.shape,
@@ -389,6 +391,18 @@ function resultOfParent(task: string, parent: NonNullable<TaskJob["parents"]>[nu
     );
   const stored = storedResults.has(parent) ? storedResults.get(parent) : parent.result;
   return resultOf(name, stored, parent.result_types);
+}
+
+async function endingTurn<T>(sending: Promise<T>, turn: Turn): Promise<T> {
+  try {
+    return await sending;
+  } catch (error) {
+    // The call that left the gap has already failed those behind it, and its caller may have begun to repeat them.
+    if (!(error instanceof Refused && error.code === "sequence_gap")) turn.fail();
+    throw error;
+  } finally {
+    turn.leave();
+  }
 }
 
 /** Without a queue, the server would use the batch's queue, which the task's workers may not serve. */

@@ -70,6 +70,56 @@ test("a rejected call fails alone", async () => {
   }
 });
 
+const STRICT = { strictSequences: true };
+
+async function codesOf(calls) {
+  return (await Promise.allSettled(calls)).map(({ reason }) => reason && (reason.code ?? reason.name));
+}
+
+for (const [count, batch] of [[5, true], [40, true], [2_500, true], [40, false]]) {
+  test(`a strict client fails the ${count - 3} calls behind a rejected one, and can repeat them (batch: ${batch})`, async () => {
+    const { call, stored } = await ledger(once(422, 2), { ...STRICT, batch });
+    const calls = [...range(count).map((n) => call(n)), call(-1, "b")];
+    const codes = codesOf(calls);
+    await Promise.all(calls).catch(() => Promise.all(range(count).slice(2).map((n) => call(n))));
+    assert.deepEqual(await codes, [undefined, undefined, "no", ...Array(count - 3).fill("sequence_gap"), undefined]);
+    assert.deepEqual(stored, { a: range(count), b: [-1] });
+  });
+}
+
+test("a strict client fails only the calls behind an aborted one, also through a list", async () => {
+  const { judge, arrived, proceed } = blocking(0);
+  const { app, call, submit, stored } = await ledger(judge, STRICT);
+  const waiting = new AbortController();
+  const items = ["a", "b"].map((key) => ({ payload: { n: 3 }, sequence: { key } }));
+  const codes = codesOf([
+    ...[submit(0), submit(1), submit(2, waiting.signal)],
+    ...[app.client.submitExecutions("default", { items }), call(4, "b")],
+  ]);
+  await arrived;
+  waiting.abort(new Error("no"));
+  proceed.open();
+  assert.deepEqual(await codes, [undefined, undefined, "Error", "sequence_gap", "sequence_gap"]);
+  assert.deepEqual(stored, { a: [0, 1] });
+});
+
+test("a strict client leaves no gap after invalid arguments, a full buffer, or a list with a rejected job", async () => {
+  const { app, call, submit, stored } = await ledger((n) => n === 0 && 422, { ...STRICT, maxPendingBytes: 5_000 });
+  assert.deepEqual(await codesOf([call(1), call(() => 2), call(3)]), [undefined, "TypeError", "sequence_gap"]);
+  assert.deepEqual(await codesOf([submit(2), submit("x".repeat(5_000)), submit(4)]), [undefined, "Unavailable", "sequence_gap"]);
+  const items = [{ payload: { n: 0 }, sequence: { key: "a" } }];
+  assert.deepEqual(await codesOf([app.client.submitExecutions("default", { items }), submit(5)]), [undefined, "sequence_gap"]);
+  assert.deepEqual(stored, { a: [1, 2] });
+});
+
+test("a strict client also fails a call that is still in its middleware", async () => {
+  const { app, call, stored } = await ledger((n) => n === 0 && 422, STRICT);
+  const proceed = gate();
+  app.use({ enqueue: async ({ submission }, next) => (submission.payload.n === 1 && (await proceed), next()) });
+  assert.deepEqual(await codesOf([call(0).finally(() => proceed.open()), call(1)]), ["no", "sequence_gap"]);
+  assert.deepEqual(stored, {});
+});
+
 test("a flood does not block other keys", async () => {
   const { judge, arrived, proceed } = blocking(1);
   const { call, stored } = await ledger(judge);

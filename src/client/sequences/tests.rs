@@ -73,7 +73,10 @@ impl FakeServer {
                 None => format!("{} {index}", header("idempotency-key")),
             };
             let (status, job) = self.store(key, item);
-            results.push(json!({"result": {"status": status}, "execution": job}));
+            results.push(match status {
+                201 => json!({"result": {"status": status}, "execution": job}),
+                _ => json!({"result": {"status": status, "problem": job}}),
+            });
         }
         (200, json!({"items": results}))
     }
@@ -185,6 +188,67 @@ async fn a_rejected_call_fails_alone() {
     let results = join_all(jobs.iter().map(|job| client.submit_for_id(job))).await;
     assert_eq!(results[1].as_ref().unwrap_err().status(), Some(409));
     assert_eq!(server.payloads("a"), [1, 3]);
+}
+
+fn is_gap<T>(result: &Result<T, Error>) -> bool {
+    matches!(result, Err(Error::Problem(it)) if it.code == "sequence_gap")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_client_fails_the_calls_behind_a_rejected_one_and_can_then_repeat_them() {
+    let (client, server) = connect(FakeServer::default());
+    let client = client.with_strict_sequences();
+    let mut jobs = [
+        job("a", 1),
+        job("a", 2),
+        job("b", 1),
+        job("a", 3),
+        job("a", 4),
+    ];
+    jobs[1]["kind"] = json!("rejected");
+    let results = join_all(jobs.iter().map(|job| client.submit_for_id(job))).await;
+    let gaps = Vec::from_iter(results.iter().map(is_gap));
+    assert_eq!(gaps, [false, false, false, true, true]);
+    assert_eq!(server.payloads("a"), [1]);
+    assert_eq!(server.payloads("b"), [1]);
+    assert_nothing_is_left(&client);
+    join_all((2..5).map(|n| enqueue(&client, "a", n))).await;
+    assert_eq!(server.payloads("a"), [1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_client_fails_only_the_calls_behind_a_dropped_one() {
+    let (client, server) = connect(FakeServer::default());
+    let client = client.with_strict_sequences();
+    let list = [job("a", 4), job("b", 1)];
+    let (first, second, _, list, behind_list) = futures::join!(
+        enqueue(&client, "a", 1),
+        enqueue(&client, "a", 2),
+        timeout(LATENCY / 2, enqueue(&client, "a", 3)),
+        client.v1().submit_executions(&list),
+        enqueue(&client, "b", 2),
+    );
+    assert!(first.is_ok() && second.is_ok() && is_gap(&list) && is_gap(&behind_list));
+    assert_eq!(server.payloads("a"), [1, 2]);
+    assert!(server.payloads("b").is_empty());
+    assert_nothing_is_left(&client);
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_options_and_a_rejected_item_of_a_list_count_as_failures() {
+    let (client, server) = connect(FakeServer::default());
+    let client = client.with_strict_sequences();
+    let invalid = APPLY.with(&1).sequence("a").keep_latest();
+    let (_, behind) = futures::join!(invalid.enqueue(&client), enqueue(&client, "a", 2));
+    assert!(is_gap(&behind));
+    let mut list = [job("a", 1), job("a", 2)];
+    list[1]["kind"] = json!("rejected");
+    let (_, behind) = futures::join!(
+        client.v1().submit_executions(&list),
+        enqueue(&client, "a", 3)
+    );
+    assert!(is_gap(&behind));
+    assert_eq!(server.payloads("a"), [1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -218,8 +218,12 @@ impl<R> NewJob<R> {
         let keys = BTreeSet::from_iter(key.map(str::to_owned));
         let turn = client.wait_for_turn(keys).await?;
         let sender = turn.as_ref().map_or(client, |(_, sender)| sender.as_ref());
+        let id = self.submit(sender).await;
+        if let Some((place, _)) = turn {
+            place.leave(id.is_ok()).await;
+        }
         Ok(JobHandle {
-            id: self.submit(sender).await?,
+            id: id?,
             client: client.clone(),
             result: PhantomData,
         })

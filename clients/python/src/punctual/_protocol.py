@@ -284,6 +284,9 @@ class Request:
 class Settings:
     """The constructor and request encoding of both clients."""
 
+    # A client that an earlier version has pickled lacks this attribute.
+    _strict_sequences = False
+
     def __init__(
         self,
         server: Union[str, Sequence[str], None] = None,
@@ -293,6 +296,7 @@ class Settings:
         ssl_context: Optional[ssl.SSLContext] = None,
         batching: bool = True,
         follow_leader: bool = True,
+        strict_sequences: bool = False,
     ) -> None:
         self.servers = _settings.servers(server)
         self.timeout = timeout
@@ -301,6 +305,7 @@ class Settings:
         self._ssl = _settings.tls(self.servers, ssl_context)
         self._nodes = Nodes(self.servers, self._ssl, follow_leader)
         self._batching = batching
+        self._strict_sequences = strict_sequences
         # Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
         self._singly_until = 0.0
         # The same after it rejected `payload_types`, and `tracestates`.

@@ -1,22 +1,25 @@
 """Keeps the submissions of one client in the order in which they started, for each sequence.
 
 The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its
-turn, and the write epoch keeps a late copy of it from arriving after the next call.
+turn, and the write epoch keeps a late copy of it from arriving after the next call. With `strict_sequences`, the calls
+behind it fail too.
 This module decides whose turn it is; `client` and `async_client` do the waiting.
 """
 
 from __future__ import annotations
 
+import asyncio
 import re
 import threading
 from collections import deque
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from time import monotonic
-from typing import Any, Callable
+from typing import Any, Callable, cast
 
 from ._batching import _ITEMS_MAX, Item, take
-from .errors import Unavailable
+from .calls import Problem
+from .errors import Refused, Unavailable
 
 #: From this length on, a line is sent in requests of its own. Shorter lines share requests, with one call each.
 RUN_MIN = 16
@@ -45,24 +48,65 @@ def timed_out() -> Unavailable:
     return Unavailable("the submission timed out while it waited for earlier ones with the same key", elsewhere=False)
 
 
+def gap() -> Refused:
+    detail = "the job was not stored, because an earlier submission to its sequence failed; submit that job first"
+    return Refused(409, cast(Problem, {"code": "sequence_gap", "status": 409, "detail": detail, "errors": []}))
+
+
+def rejects_an_item(response: Any) -> bool:
+    """Whether this is the response to a list with a rejected job."""
+    return any(one.get("result", {}).get("problem") for one in response.get("items", ()))
+
+
+class Entrance(asyncio.Lock):
+    """Keeps the calls of asyncio tasks in order until they join their line, and counts the failures among them."""
+
+    failures = 0
+
+
 class Turn:
     """One call's place in its lines. With an `item`, the call may be sent together with its neighbours."""
 
     def __init__(self, names: Collection[Name], wake: Callable[[], None], path: str = "", item: Item | None = None) -> None:
         self.names, self.wake, self.path, self.item = names, wake, path, item
         self.is_over = False
+        #: An earlier call has failed, so this one must fail too.
+        self.follows_gap = False
+        #: Whether a request of several calls may have stored the item.
+        self.is_sent = False
+        self.number = 0
         self.thread = threading.get_ident()
 
 
 class Lines:
     """A call joins all its lines at once, so calls never wait for each other in a circle."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_strict: bool) -> None:
         self._lines: dict[Name, deque[Turn]] = {}
+        self._is_strict, self._joined = is_strict, 0
 
     def join(self, turn: Turn) -> None:
+        turn.number = self._joined = self._joined + 1
         for name in turn.names:
             self._lines.setdefault(name, deque()).append(turn)
+
+    def fail(self, turn: Turn) -> None:
+        """If sequences are strict, marks and wakes the calls behind this one, and those behind them in other lines."""
+        failed = [turn] if self._is_strict and not (turn.follows_gap or turn.is_over) else []
+        while failed:
+            one = failed.pop()
+            for name in one.names:
+                for later in reversed(self._lines.get(name, ())) if name[1] == "sequence" else ():
+                    if later.number <= one.number:
+                        break
+                    if later.is_over or later.follows_gap:
+                        continue
+                    later.follows_gap = True
+                    if later.item:
+                        later.item.give_up()  # a request of several calls must not repeat it
+                    if len(later.names) > 1:
+                        failed.append(later)
+                    later.wake()
 
     def is_first(self, turn: Turn) -> bool:
         return all(self.first(name) is turn for name in turn.names)
@@ -90,7 +134,7 @@ class Lines:
             return None
         turns: dict[Item, Turn] = {}
         for turn in line:
-            if turn.is_over:
+            if turn.is_over or turn.follows_gap:
                 continue
             if turn.item is None or turn.path != first.path or len(turns) == _ITEMS_MAX:
                 break
@@ -105,11 +149,15 @@ class Lines:
 class BlockingLines:
     """`Lines` for threads."""
 
-    def __init__(self) -> None:
-        self._lines, self._lock = Lines(), threading.RLock()
+    def __init__(self, is_strict: bool) -> None:
+        self._lines, self._lock = Lines(is_strict), threading.RLock()
+
+    def fail(self, turn: Turn) -> None:
+        with self._lock:
+            self._lines.fail(turn)
 
     @contextmanager
-    def turn(self, names: Collection[Name], until: float) -> Iterator[None]:
+    def turn(self, names: Collection[Name], until: float) -> Iterator[Turn]:
         """Waits for the earlier calls. A thread that is sending a list does not wait for itself."""
         woken, lines = threading.Event(), self._lines
         turn = Turn((), woken.set)
@@ -117,12 +165,17 @@ class BlockingLines:
             with self._lock:
                 turn.names = [name for name in names if not self._is_own(name)]
                 lines.join(turn)
-            while not self._is_first(turn):
+            while not (turn.follows_gap or self._is_first(turn)):
                 if monotonic() >= until:
                     raise timed_out()
                 woken.wait(min(until - monotonic(), _LOOK_SECONDS))
                 woken.clear()
-            yield
+            if turn.follows_gap:
+                raise gap()
+            yield turn
+        except BaseException:
+            self.fail(turn)
+            raise
         finally:
             turn.is_over = True  # first, because an exception from a signal handler can strike at any call
             with self._lock:

@@ -133,7 +133,7 @@ class App:
         like = self.client
         client = AsyncClient(
             like.servers, token=like._token.text, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching,
-            follow_leader=like._nodes._probes,
+            follow_leader=like._nodes._probes, strict_sequences=like._strict_sequences,
         )  # fmt: skip
         if like._token.text:
             client._token = like._token

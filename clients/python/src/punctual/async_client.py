@@ -37,11 +37,11 @@ class _Queue:
 class _LoopState:
     """Connections and queues belong to one event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, strict_sequences: bool) -> None:
         self.pools: dict[str, AsyncPool] = {}
         # Weak, because each job batch has a path of its own.
         self.queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
-        self.lines = _sequences.Lines()
+        self.lines = _sequences.Lines(strict_sequences)
         self.runs: set[asyncio.Task[None]] = set()
         self.requests = asyncio.Semaphore(_REQUESTS_MAX)
         self.pending = self.pending_bytes = 0
@@ -118,7 +118,7 @@ class AsyncClient(Settings, AsyncCalls):
         for loop in list(self._states):
             if loop.is_closed():
                 self._states.pop(loop, None)
-        state = self._states[asyncio.get_running_loop()] = _LoopState()
+        state = self._states[asyncio.get_running_loop()] = _LoopState(self._strict_sequences)
         await state.lifetime.asend(None)
         return state
 
@@ -136,25 +136,39 @@ class AsyncClient(Settings, AsyncCalls):
         waiter = Waiter(loop=loop)
         turn = Turn(names, lambda: None if waiter.done() else waiter.set_result(None), path, item)
         state.lines.join(turn)
+
+        def give_up() -> None:
+            if item:
+                item.give_up()
+            state.lines.fail(turn)
+
         try:
-            while not (turn.is_over or state.lines.is_first(turn)):
+            while not (turn.is_over or turn.follows_gap or state.lines.is_first(turn)):
                 if monotonic() >= until:
                     raise _sequences.timed_out()
                 waiter = Waiter(loop=loop)
-                waiter.on_cancel = item.give_up if item else None
+                waiter.on_cancel = give_up
                 timer = loop.call_later(until - monotonic(), turn.wake)
                 try:
                     await waiter
                 finally:
                     timer.cancel()
+            if turn.follows_gap and not turn.is_over:
+                if turn.is_sent:
+                    raise Unavailable("an earlier submission to the sequence failed while this one was being sent")
+                raise _sequences.gap()
             if not (item and turn.is_over):
-                return await sending
+                response = await sending
+                if self._strict_sequences and _sequences.rejects_an_item(response):
+                    state.lines.fail(turn)
+                return response
             if isinstance(item.outcome, Exception):
                 raise item.outcome
             return item.outcome
         except BaseException:
             if item and state.runs and not turn.is_over and not state.lines.is_first(turn):
                 item.give_up()  # a run may be sending it
+            state.lines.fail(turn)
             raise
         finally:
             sending.close()
@@ -172,10 +186,14 @@ class AsyncClient(Settings, AsyncCalls):
         items = [turn.item for turn in run if turn.item]
 
         async def send() -> None:
+            for turn in run:
+                turn.is_sent = True
             for turn, item, outcome in zip(run, items, await self._send_batch(state, own.path, items)):
                 if outcome is Next.SEND_ALONE:
-                    turn.item = None
+                    turn.item, turn.is_sent = None, False
                 elif outcome is not Next.QUEUE_AGAIN:
+                    if isinstance(outcome, Exception):
+                        state.lines.fail(turn)
                     item.outcome, turn.is_over = outcome, True
                     turn.wake()
 

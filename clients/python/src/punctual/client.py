@@ -122,13 +122,14 @@ class Client(Settings, Calls):
     `ssl_context`: for https (default: trust PUNCTUAL_CA_FILE, else the system's authorities).
     `batching`: combine concurrent `submit_execution` calls into batch requests.
     `follow_leader`: send requests straight to the leader if it is reachable, even if it is not among the servers.
+    `strict_sequences`: a failed submission also fails the calls of its sequence that wait behind it, with `sequence_gap`.
     """
 
     def _reset(self) -> None:
         super()._reset()
         # Weak, because each job batch has a path of its own.
         self._queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
-        self._lines = _sequences.BlockingLines()
+        self._lines = _sequences.BlockingLines(self._strict_sequences)
         self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
 
     def call(
@@ -146,8 +147,11 @@ class Client(Settings, Calls):
         work = item or self._request(method, path, body, query, headers, once_within)
         try:
             if method == "POST" and (names := _sequences.names_of(path, body)):
-                with self._lines.turn(names, work.until):
-                    return self._deliver(path, work)
+                with self._lines.turn(names, work.until) as turn:
+                    response = self._deliver(path, work)
+                    if self._strict_sequences and _sequences.rejects_an_item(response):
+                        self._lines.fail(turn)
+                    return response
             return self._deliver(path, work)
         except Refused as error:
             if not self._needs_old_format(body, error):

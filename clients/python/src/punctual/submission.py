@@ -291,9 +291,12 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
     if not names or len(submissions) == 1:
         return _submit_in_turn(client, submissions, once_within, is_ordered=False)
     try:
-        with client._lines.turn(names, monotonic() + client.timeout):
-            return _submit_in_turn(client, submissions, once_within, is_ordered=True)
-    except Unavailable as error:
+        with client._lines.turn(names, monotonic() + client.timeout) as turn:
+            results = _submit_in_turn(client, submissions, once_within, is_ordered=True)
+            if any(isinstance(one, Error) for one in results):
+                client._lines.fail(turn)
+            return results
+    except (Refused, Unavailable) as error:
         return [error] * len(submissions)
 
 
@@ -304,6 +307,20 @@ def _submit_in_turn(
     groups: dict[str, list[int]] = {}
     results: dict[int, str | Error] = {}
     outage: Unavailable | None = None
+    # With `strict_sequences`: the index of each sequence's first submission that has failed.
+    gaps: dict[_sequences.Name, int] = {}
+
+    def lines_of(index: int) -> list[_sequences.Name]:
+        one = submissions[index]
+        return [name for name in _sequences.names_of(one._path(), one.body) if name[1] == "sequence"]
+
+    def note_failure(index: int) -> None:
+        for name in lines_of(index) if client._strict_sequences else ():
+            gaps[name] = min(index, gaps.get(name, index))
+
+    def follows_gap(index: int) -> bool:
+        return bool(gaps) and any(gaps.get(name, index) < index for name in lines_of(index))
+
     for index, one in enumerate(submissions):
         try:
             if not outage:
@@ -311,6 +328,7 @@ def _submit_in_turn(
             groups.setdefault(one._path(), []).append(index)
         except Error as error:
             results[index], outage = error, error if isinstance(error, Unavailable) else None
+            note_failure(index)
 
     def parts() -> Iterator[tuple[str, list[int], list[Item]]]:
         for path, indexes in groups.items():
@@ -326,12 +344,18 @@ def _submit_in_turn(
                 del indexes[: len(items)]
 
     for path, indexes, items in parts():
+        if gaps:
+            results.update((index, _sequences.gap()) for index in indexes if follows_gap(index))
+            items = [item for index, item in zip(indexes, items) if index not in results]
+            indexes = [index for index in indexes if index not in results]
         is_batched = len(items) > 1 and client._batching and not outage
         outcomes = client._submit_all(path, items) if is_batched else [Next.SEND_ALONE] * len(items)
         for index, outcome in zip(indexes, outcomes):
             one = submissions[index]
             try:
-                if isinstance(outcome, Next) or (
+                if isinstance(outcome, Next) and follows_gap(index):
+                    outcome = _sequences.gap()
+                elif isinstance(outcome, Next) or (
                     isinstance(outcome, Refused) and client._needs_old_format(one.body, outcome)
                 ):
                     headers = {**one._headers(), "Idempotency-Key": keys[index]}
@@ -339,6 +363,8 @@ def _submit_in_turn(
                 results[index] = outcome if isinstance(outcome, Error) else one._execution_id(outcome)
             except Error as error:
                 results[index] = outcome = error
+            if isinstance(outcome, Error):
+                note_failure(index)
             if isinstance(outcome, Unavailable) and (outcome.elsewhere or once_within is None):
                 outage = outcome
     return [results[index] for index in range(len(submissions))]

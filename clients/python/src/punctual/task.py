@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Mapping
+import contextlib
+from collections.abc import Collection, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from . import _key_limits, _sequences
@@ -18,7 +19,17 @@ from .errors import Refused
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
 from .job import Job, current_job
 from .schedules import TaskSchedules
-from .submission import EnqueueOptions, Submission, _check_names, _debounce, _fields, _merged, _on_conflict, _sequence
+from .submission import (
+    EnqueueOptions,
+    Submission,
+    _check_names,
+    _debounce,
+    _fields,
+    _merged,
+    _on_conflict,
+    _sequence,
+    _submit_path,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -66,7 +77,7 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
         try:
             return self._send_async(self.prepare(*args, **kwargs))
         except Exception as error:
-            return self._send_async(error)
+            return self._fail_async(error, args, kwargs)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission:
         """Returns the call without sending it, for `App.enqueue_many`, `punctual.outbox.add` or a batch's follow-up."""
@@ -155,18 +166,45 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
             body["requires"] = {**body.get("requires", {}), **requirements(needs_notes)}
         return body
 
-    async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:
-        if isinstance(one, Exception):
-            raise one
+    async def _send_async(self, one: Submission) -> AsyncHandle[R]:
         client, path = self._app.async_client, one._path()
         if names := _sequences.names_of(path, one.body):
-            # Otherwise a later call could overtake one that is writing its key's limits.
-            async with client._turns.setdefault((asyncio.get_running_loop(), one.tenant, repr(names)), asyncio.Lock()):
+            response = await self._send_in_order(one, self._entrance(names))
+        else:
+            if one._limits:
                 await self._write_limits_of(one)
-        elif one._limits:
-            await self._write_limits_of(one)
-        response = await client.call("POST", path, one.body, None, one._headers())
+            response = await client.call("POST", path, one.body, None, one._headers())
         return AsyncHandle(self._app, one.tenant, one._execution_id(response), *self._definition.result)
+
+    async def _send_in_order(self, one: Submission, entrance: _sequences.Entrance) -> Any:
+        client, failures = self._app.async_client, entrance.failures
+        try:
+            # Otherwise a later call could overtake one that is writing its key's limits.
+            async with entrance:
+                await self._write_limits_of(one)
+            if entrance.failures > failures:
+                raise _sequences.gap()
+            return await client.call("POST", one._path(), one.body, None, one._headers())
+        except BaseException as error:
+            if client._strict_sequences and "sequence" in one.body and getattr(error, "code", None) != "sequence_gap":
+                entrance.failures += 1
+            raise
+
+    async def _fail_async(self, error: Exception, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> AsyncHandle[R]:
+        """Raises the error of a call that could not be prepared."""
+        with contextlib.suppress(Exception):
+            key = self._options.get("sequence")
+            if key is not None and self._app.async_client._strict_sequences:
+                body = {"sequence": {"key": key(*args, **kwargs) if callable(key) else key}}
+                entrance = self._entrance(_sequences.names_of(_submit_path(self._tenant()), body))
+                async with entrance:
+                    await asyncio.sleep(0)  # lets the other calls of a `gather` line up
+                    entrance.failures += 1
+        raise error
+
+    def _entrance(self, names: Collection[_sequences.Name]) -> _sequences.Entrance:
+        name = (asyncio.get_running_loop(), "entrance", repr(names))
+        return cast(_sequences.Entrance, self._app.async_client._turns.setdefault(name, _sequences.Entrance()))
 
     async def _write_limits_of(self, one: Submission) -> None:
         if one._limits and not _key_limits.is_written(self._app.client, one.tenant, one._limits):

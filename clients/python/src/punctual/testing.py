@@ -482,6 +482,7 @@ def capture(app: App, *, inline: bool = False) -> Iterator[FakeClient]:
     `handle.result()` runs its job if that has not happened yet.
     """
     fake = FakeClient(app, inline=inline)
+    fake._strict_sequences = getattr(vars(app).get("client"), "_strict_sequences", False)
     fakes = {"client": fake, "async_client": _FakeAsyncClient(fake)}
     before = {name: vars(app)[name] for name in fakes if name in vars(app)}
     vars(app).update(fakes)

@@ -22,6 +22,7 @@ _DEFAULTS: dict[str, Any] = {
     "TENANT": None,
     # Shorter than the client's default, because a web request waits for it.
     "TIMEOUT": 10.0,
+    "STRICT_SEQUENCES": False,
     "NAME": None,
     "ENQUEUE": "immediately",
     "DATABASE": "default",
@@ -80,7 +81,10 @@ class BackendApp(App):
 
     @functools.cached_property
     def client(self) -> Client:
-        return Client(self._values["SERVER"], token=self._values["TOKEN"], timeout=self._values["TIMEOUT"])
+        values = self._values
+        return Client(
+            values["SERVER"], token=values["TOKEN"], timeout=values["TIMEOUT"], strict_sequences=values["STRICT_SEQUENCES"]
+        )
 
 
 def config_of(alias: str, given: Mapping[str, Any]) -> Config:
