@@ -6,6 +6,7 @@
     reason = "a test fails by panicking, and waits for real processes"
 )]
 
+mod job_files;
 mod suggested_commands;
 
 use std::fs::{self, File};

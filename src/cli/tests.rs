@@ -16,6 +16,7 @@ mod explain;
 mod hosts;
 mod http_job;
 mod import;
+mod job_lines;
 mod limits_and_pauses;
 mod newer_server;
 mod problems;

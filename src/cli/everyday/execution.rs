@@ -1,11 +1,13 @@
 //! Implements `punctual execution`, which submits, inspects, cancels and retries jobs.
 
+mod cancel_sequence;
 mod job_args;
 mod list;
 mod show;
 
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::job_args::JobArgs;
@@ -13,7 +15,7 @@ use self::show::show;
 use crate::args::span;
 use crate::everyday::dead_letters;
 use crate::everyday::explain;
-use crate::everyday::job_lines::{self, LinesArgs};
+use crate::everyday::job_lines::{LinesArgs, Target};
 use crate::everyday::logs;
 use crate::everyday::retry;
 use crate::exit::Code;
@@ -60,10 +62,14 @@ pub(crate) enum ExecutionCommand {
         /// Execution id.
         execution: String,
     },
-    /// Cancel an execution.
+    /// Cancel an execution, or a whole sequence.
     Cancel {
         /// Execution id.
-        execution: String,
+        #[arg(required_unless_present = "sequence")]
+        execution: Option<String>,
+        /// Cancel all unfinished executions of this sequence, and discard the dead letter that holds it.
+        #[arg(long, value_name = "KEY", conflicts_with = "execution", value_parser = NonEmptyStringValueParser::new())]
+        sequence: Option<String>,
         /// If it is running, revoke the lease immediately instead of asking the worker to stop.
         #[arg(long)]
         now: bool,
@@ -142,7 +148,7 @@ pub(crate) struct SubmitArgs {
           default_missing_value = WAIT, value_parser = span, conflicts_with_all = ["lines", "payload_lines"])]
     wait: Option<Duration>,
     /// Show what would change without changing it.
-    #[arg(long, conflicts_with_all = ["wait", "lines", "payload_lines"])]
+    #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
 }
 
@@ -169,11 +175,16 @@ pub(crate) async fn run(
         }
         ExecutionCommand::Cancel {
             execution,
+            sequence,
             now,
             reason,
         } => {
             let mode = now.then_some(CancelMode::Now);
-            cancel(&execution, &Cancel { mode, reason }, client, output).await
+            let body = Cancel { mode, reason };
+            match sequence {
+                Some(key) => cancel_sequence::run(&key, &body, client, output).await,
+                None => cancel(&execution.unwrap_or_default(), &body, client, output).await,
+            }
         }
         ExecutionCommand::Replay {
             execution,
@@ -323,12 +334,17 @@ async fn discard(
 }
 
 async fn submit(submit: SubmitArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let has_file = submit.job.has_file();
     let mut body = submit.job.body()?;
     body.set_in("sequence", "key", submit.sequence);
     body.set_in("sequence", "on_failure", submit.on_failure);
     if submit.input.is_given() {
-        let jobs = submit.input.jobs(&body)?;
-        return job_lines::send(&jobs, None, None, client, output).await;
+        let jobs = submit.input.jobs(&body, has_file, output)?;
+        let target = Target {
+            dry_run: submit.dry_run,
+            ..Target::default()
+        };
+        return jobs.send(target, client, output).await;
     }
     let answer = match submit.keep_latest {
         true => {

@@ -1,38 +1,56 @@
 //! Submits one job for each line of a file, for `execution submit` and `batch add`.
 //!
 //! Invariants:
-//! 1. Nothing is sent unless every line is valid JSON, and a run that stops early says how far it got.
+//! 1. Nothing is added unless every line is valid JSON, and the server accepts the form of every request.
 //! 2. Lines are submitted in order. After a rejected line, no later line of its sequence is submitted.
+//! 3. Each line has an idempotency key, made from the run's key and the line's content. So a run with the same key adds
+//!    only the lines that are missing, even if rejected lines have been corrected or deleted.
 
-use std::collections::BTreeSet;
+mod ignored_flags;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
+use self::ignored_flags::IgnoredFlags;
 use crate::display::progress::Progress;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::request_body::{Body, read_long_text};
 use crate::output::Output;
-use punctual_client::{Client, Error};
+use crate::suggestion;
+use punctual_client::{Answer, Call, Client, Error, random_id};
+use punctual_validate::body::canonical;
 use punctual_wire::Json;
-use punctual_wire::v1::SubmitResult;
+use punctual_wire::v1::{SubmitBatchResult, SubmitResult};
 
 const REQUEST_ITEMS: usize = 1_000;
 /// Size at which a request is full. It is far below the server's limit for a request body.
 const REQUEST_BYTES: usize = 2 << 20;
 const REJECTIONS_SHOWN: usize = 20;
+/// After this time without a response, the user may interrupt the command, and then needs its idempotency key.
+const SLOW_RESPONSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct LinesArgs {
     /// Add one job for each line of this file. Each line is a payload in JSON. `-` is standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["lines", "payload", "payload_file", "id", "post", "get", "call"])]
+    #[arg(long, value_name = "FILE", group = "job_lines", conflicts_with_all = ["payload", "payload_file", "id", "post", "get", "call"])]
     payload_lines: Option<PathBuf>,
     /// Add one job for each line of this file. Each line is a job in JSON, such as {"kind": "resize", "payload": 7}, and
-    /// flags supply the fields that it omits. `-` is standard input.
-    #[arg(long, value_name = "FILE", conflicts_with = "id")]
+    /// flags supply the top-level fields that it omits. `-` is standard input.
+    #[arg(long, value_name = "FILE", group = "job_lines", conflicts_with = "id")]
     lines: Option<PathBuf>,
+    /// With --lines or --payload-lines: skip the lines that a run with this key has added in the last 24 hours. A run that
+    /// stops early prints its key.
+    #[arg(long, value_name = "KEY", requires = "job_lines", value_parser = NonEmptyStringValueParser::new())]
+    idempotency_key: Option<String>,
 }
 
 impl LinesArgs {
@@ -40,14 +58,90 @@ impl LinesArgs {
         self.lines.is_some() || self.payload_lines.is_some()
     }
 
-    /// The jobs of the file, or else `defaults` as the only job.
-    pub(crate) fn jobs(&self, defaults: &Body) -> Result<Vec<NumberedJob>, Failure> {
-        let Some(path) = self.lines.as_ref().or(self.payload_lines.as_ref()) else {
-            return Ok(vec![(None, to_json(defaults)?)]);
+    /// The jobs of the file, or else `defaults` as the only job. `has_file`: some defaults come from `--file`.
+    pub(crate) fn jobs(
+        &self,
+        defaults: &Body,
+        has_file: bool,
+        output: &Output,
+    ) -> Result<Jobs, Failure> {
+        let mut jobs = Jobs {
+            items: Vec::new(),
+            key: self.idempotency_key.clone().unwrap_or_else(random_id),
+            is_key_given: self.idempotency_key.is_some(),
         };
-        let (name, text) = (path.display().to_string(), read_long_text(path)?);
-        from_lines(&name, &text, defaults, self.lines.is_none())
+        let Some(path) = self.lines.as_ref().or(self.payload_lines.as_ref()) else {
+            jobs.items.push(Job {
+                line: None,
+                body: to_json(defaults)?,
+                key: jobs.key.clone(),
+            });
+            return Ok(jobs);
+        };
+        let (text, are_payloads) = (read_long_text(path)?, self.lines.is_none());
+        let (mut ignored, mut copies) = (IgnoredFlags::new(defaults), BTreeMap::new());
+        let lines = (1..).zip(text.lines().map(punctual_base::text::trim));
+        for (number, line) in lines.filter(|(_, line)| !line.is_empty()) {
+            let invalid = |why: serde_json::Error| {
+                let wanted = if are_payloads { "value" } else { "object" };
+                let why = why.to_string().replace("at line 1 column", "at column");
+                Failure::usage(format!(
+                    "{}, line {number}: {why}; each line must be one JSON {wanted}. Nothing was added",
+                    path.display()
+                ))
+            };
+            let mut job = defaults.clone();
+            if are_payloads {
+                let payload = serde_json::from_str(line).map_err(invalid)?;
+                job.set_json("payload", Some(payload));
+            } else {
+                let own = serde_json::from_str(line).map_err(invalid)?;
+                ignored.check(number, &own);
+                job.extend(own);
+            }
+            let hash = Sha256::new().chain_update(&jobs.key).chain_update([0]);
+            let hash: [u8; 32] = hash
+                .chain_update(canonical(line.as_bytes()))
+                .finalize()
+                .into();
+            // Equal lines are separate jobs.
+            let copy: &mut usize = copies.entry(hash).or_default();
+            *copy += 1;
+            jobs.items.push(Job {
+                line: Some(number),
+                body: to_json(&job)?,
+                key: format!("{}.{copy}", URL_SAFE_NO_PAD.encode(hash)),
+            });
+        }
+        for warning in ignored.warnings(has_file) {
+            output.note(&warning);
+        }
+        Ok(jobs)
     }
+}
+
+/// The jobs of one run of the command.
+pub(crate) struct Jobs {
+    items: Vec<Job>,
+    /// The run's idempotency key.
+    key: String,
+    /// Whether the key comes from the user, so that an earlier run may have used it.
+    is_key_given: bool,
+}
+
+struct Job {
+    /// The line number, if the job comes from a file.
+    line: Option<usize>,
+    body: Json,
+    key: String,
+}
+
+/// Where the jobs go, and whether they are only checked.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Target<'a> {
+    pub(crate) batch: Option<&'a str>,
+    pub(crate) added_by: Option<&'a str>,
+    pub(crate) dry_run: bool,
 }
 
 /// Counts the jobs that were added, already existed or were rejected.
@@ -56,6 +150,9 @@ struct AddJobsSummary {
     added: usize,
     /// Jobs whose id or unique key belongs to an execution that already exists. They do not join a batch.
     existing: usize,
+    /// Lines that an earlier run has added. It is counted only with `--idempotency-key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeated: Option<usize>,
     rejected: Vec<Rejection>,
 }
 
@@ -66,74 +163,190 @@ struct Rejection {
     detail: String,
 }
 
-/// A job, with its line number if it comes from a file.
-pub(crate) type NumberedJob = (Option<usize>, Json);
+impl Jobs {
+    /// Submits the jobs, and prints a summary.
+    pub(crate) async fn send(
+        &self,
+        target: Target<'_>,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        if self.items.is_empty() {
+            output.note("warning: the file has no lines, so there is nothing to add");
+        }
+        let requests = self.requests();
+        let can_continue = !target.dry_run && self.items.iter().any(|job| job.line.is_some());
+        let again = format!(
+            "run the same command with{} within 24 hours",
+            suggestion::option("--idempotency-key", &self.key)
+        );
+        // The key is printed in advance, because a killed process can print nothing.
+        let mut notice = (can_continue && !self.is_key_given)
+            .then(|| format!("if this is interrupted, {again} to continue without duplicates"));
+        if requests.len() > 1 && target.dry_run {
+            output.note(&format!(
+                "the file takes {} requests, and a dry run of one does not see the jobs of the others",
+                requests.len()
+            ));
+        } else if requests.len() > 1 {
+            check_form(&requests, target, client, output).await?;
+            if let Some(notice) = notice.take() {
+                output.note(&notice);
+            }
+        }
+        let (mut tally, mut progress) = (AddJobsSummary::default(), Progress::new(output));
+        tally.repeated = self.is_key_given.then_some(0);
+        // The server stops a sequence at a rejected job only within one request.
+        let mut stopped = BTreeSet::<String>::new();
+        let mut sent = 0;
+        for jobs in requests {
+            let (skipped, request): (Vec<&Job>, Vec<&Job>) = jobs.iter().partition(|job| {
+                !stopped.is_empty()
+                    && sequence_of(&job.body).is_some_and(|key| stopped.contains(&key))
+            });
+            let submitting = target.submit(&request, client);
+            let results = match noting_if_slow(submitting, &mut notice, output).await {
+                Ok(results) => results,
+                Err(error) => {
+                    drop(progress);
+                    let is_rejected = matches!(&error, Error::Problem(it) if it.status < 500);
+                    let line = jobs.first().and_then(|job| job.line);
+                    if let Some(line) = line.filter(|_| can_continue && (sent > 0 || !is_rejected))
+                    {
+                        if sent > 0 {
+                            tally.show(target, output);
+                        }
+                        output.note(&format!(
+                            "stopped; the jobs from line {line} on may not have been added. To continue without \
+                             duplicates, {again}"
+                        ));
+                    }
+                    return Err(with_lines(error, &request).into());
+                }
+            };
+            let earlier = tally.rejected.len();
+            for (job, result) in request.iter().zip(results) {
+                if result.result.problem.is_some() {
+                    stopped.extend(sequence_of(&job.body));
+                }
+                tally.count(job.line, result);
+            }
+            tally.rejected.extend(skipped.iter().map(|job| {
+                Rejection {
+                    line: job.line,
+                    code: "sequence_gap".to_owned(),
+                    detail:
+                        "an earlier line of the same sequence was rejected; submit that line first"
+                            .to_owned(),
+                }
+            }));
+            tally.rejected[earlier..].sort_by_key(|it| it.line);
+            sent += jobs.len();
+            let all = self.items.len();
+            let text = format!("sent {sent} of {all} jobs");
+            progress.show(Some((sent as u64, all as u64)), &text);
+        }
+        drop(progress);
+        tally.show(target, output);
+        if tally.rejected.is_empty() {
+            return Ok(Code::Ok);
+        }
+        if can_continue && tally.rejected.len() < sent {
+            output.note(&format!(
+                "to add only the rejected lines, fix the cause and {again}"
+            ));
+        }
+        Ok(Code::Failed)
+    }
 
-/// Submits the jobs, as members of `batch` if there is one, and prints a summary.
-pub(crate) async fn send(
-    items: &[NumberedJob],
-    batch: Option<&str>,
-    added_by: Option<&str>,
+    /// Splits the jobs into requests.
+    fn requests(&self) -> Vec<&[Job]> {
+        let (mut count, mut bytes) = (0, 0);
+        let fits = |previous: &Job, _: &Job| {
+            (count, bytes) = (count + 1, bytes + previous.body.text().len());
+            let has_space = count < REQUEST_ITEMS && bytes < REQUEST_BYTES;
+            if !has_space {
+                (count, bytes) = (0, 0);
+            }
+            has_space
+        };
+        self.items.chunk_by(fits).collect()
+    }
+}
+
+impl Target<'_> {
+    /// Sends one request, and returns a result for each job.
+    async fn submit(self, jobs: &[&Job], client: &Client) -> Result<Vec<SubmitResult>, Error> {
+        #[derive(Serialize)]
+        struct Request<'a> {
+            items: Vec<&'a Json>,
+            idempotency_keys: Vec<&'a str>,
+        }
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let body = Request {
+            items: jobs.iter().map(|job| &job.body).collect(),
+            idempotency_keys: jobs.iter().map(|job| job.key.as_str()).collect(),
+        };
+        let call = Call::repeatable_post(client.tenant_path("executions:batch"))
+            .json(&body)?
+            .query("batch", self.batch)
+            .query("added_by", self.added_by)
+            .query("dry_run", self.dry_run.then_some(true));
+        let answer: Answer<SubmitBatchResult> = client.call(call).await?;
+        match answer.value.items.len() == jobs.len() {
+            true => Ok(answer.value.items),
+            false => Err(Error::Unreadable {
+                status: 200,
+                detail: "it lacks a result for each item".to_owned(),
+            }),
+        }
+    }
+}
+
+/// Fails if the server would reject one of the requests as a whole, for example for an unknown field. Only the server
+/// knows its fields, because it may be older or newer than this program.
+async fn check_form(
+    requests: &[&[Job]],
+    mut target: Target<'_>,
     client: &Client,
     output: &Output,
-) -> Result<Code, Failure> {
-    if items.is_empty() {
-        output.note("warning: the file has no lines, so there is nothing to add");
-    }
-    let (mut tally, mut progress) = (AddJobsSummary::default(), Progress::new(output));
-    // The server stops a sequence at a rejected job only within one request.
-    let mut stopped = BTreeSet::<String>::new();
-    let mut sent = 0;
-    while let Some(rest) = items.get(sent..).filter(|rest| !rest.is_empty()) {
-        let (skipped, request): (Vec<&NumberedJob>, Vec<&NumberedJob>) = next_request(rest)
-            .partition(|(_, job)| {
-                !stopped.is_empty() && sequence_of(job).is_some_and(|key| stopped.contains(&key))
-            });
-        let jobs: Vec<&Json> = request.iter().map(|(_, job)| job).collect();
-        let answer = match batch {
-            _ if jobs.is_empty() => None,
-            Some(batch) => Some(client.v1().add_to_batch(batch, &jobs, added_by).await),
-            None => Some(client.v1().submit_executions(&jobs).await),
-        };
-        let results = match answer.transpose() {
-            Ok(answer) => answer.map(|it| it.value.items).unwrap_or_default(),
+) -> Result<(), Failure> {
+    target.dry_run = true;
+    let mut progress = Progress::new(output);
+    for (done, jobs) in (0..).zip(requests) {
+        progress.show(Some((done, requests.len() as u64)), "checking the file");
+        let jobs = Vec::from_iter(*jobs);
+        match target.submit(&jobs, client).await {
+            Ok(_) => {}
+            // The request is well formed, but its dry run needs more memory than the write does.
+            Err(Error::Problem(it)) if it.errors.iter().any(|at| at.pointer == "query:dry_run") => {
+            }
             Err(error) => {
                 drop(progress);
-                if let Some((Some(line), _)) = rest.first().filter(|_| sent > 0) {
-                    tally.show(batch, output);
-                    output.note(&format!(
-                        "stopped; the jobs from line {line} on may not have been added"
-                    ));
-                }
-                return Err(with_lines(error, &request).into());
+                output.note("nothing was added, so you can run the same command again");
+                return Err(with_lines(error, &jobs).into());
             }
-        };
-        let earlier = tally.rejected.len();
-        for ((line, job), result) in request.iter().zip(results) {
-            if result.result.problem.is_some() {
-                stopped.extend(sequence_of(job));
-            }
-            tally.count(*line, result);
         }
-        tally.rejected.extend(skipped.iter().map(|(line, _)| {
-            Rejection {
-                line: *line,
-                code: "sequence_gap".to_owned(),
-                detail: "an earlier line of the same sequence was rejected; submit that line first"
-                    .to_owned(),
-            }
-        }));
-        tally.rejected[earlier..].sort_by_key(|it| it.line);
-        sent += request.len() + skipped.len();
-        let share = (sent as u64, items.len() as u64);
-        progress.show(Some(share), &format!("sent {sent} of {} jobs", items.len()));
     }
-    drop(progress);
-    tally.show(batch, output);
-    Ok(match tally.rejected.is_empty() {
-        true => Code::Ok,
-        false => Code::Failed,
-    })
+    Ok(())
+}
+
+/// Awaits `request`, and prints the notice if that takes long.
+async fn noting_if_slow<T>(
+    request: impl Future<Output = T>,
+    notice: &mut Option<String>,
+    output: &Output,
+) -> T {
+    let mut request = Box::pin(request);
+    if let Ok(result) = tokio::time::timeout(SLOW_RESPONSE, &mut request).await {
+        return result;
+    }
+    if let Some(notice) = notice.take() {
+        output.note(&notice);
+    }
+    request.await
 }
 
 fn sequence_of(job: &Json) -> Option<String> {
@@ -145,10 +358,10 @@ fn sequence_of(job: &Json) -> Option<String> {
 }
 
 /// Replaces the item indexes in an error with line numbers. The failed request had these `items`.
-fn with_lines(mut error: Error, items: &[&NumberedJob]) -> Error {
+fn with_lines(mut error: Error, items: &[&Job]) -> Error {
     let locate = |pointer: &str| {
         let (index, field) = pointer.strip_prefix("/items/")?.split_once('/')?;
-        Some(match items.get(index.parse::<usize>().ok()?)?.0 {
+        Some(match items.get(index.parse::<usize>().ok()?)?.line {
             Some(line) => format!("line {line}, /{field}"),
             None => format!("/{field}"),
         })
@@ -161,6 +374,10 @@ fn with_lines(mut error: Error, items: &[&NumberedJob]) -> Error {
                 place.pointer = located;
             }
         }
+        let longest = items.iter().max_by_key(|job| job.body.text().len());
+        if let (413, Some(line)) = (problem.status, longest.and_then(|job| job.line)) {
+            problem.detail += &format!("; the longest line of the request is line {line}");
+        }
     }
     error
 }
@@ -169,53 +386,12 @@ fn to_json(job: &Body) -> Result<Json, Failure> {
     Json::from_value(job).map_err(|why| Failure::other(format!("cannot encode the job: {why}")))
 }
 
-/// Builds a job from each non-blank line. A line holds only the payload if `are_payloads`, and otherwise a whole job.
-fn from_lines(
-    file: &str,
-    text: &str,
-    defaults: &Body,
-    are_payloads: bool,
-) -> Result<Vec<NumberedJob>, Failure> {
-    let lines = (1..).zip(text.lines().map(punctual_base::text::trim));
-    let job = |(number, line): (usize, &str)| {
-        let invalid = |why: serde_json::Error| {
-            let wanted = if are_payloads { "value" } else { "object" };
-            let why = why.to_string().replace("at line 1 column", "at column");
-            Failure::usage(format!(
-                "{file}, line {number}: {why}; each line must be one JSON {wanted}. Nothing was added"
-            ))
-        };
-        let mut job = defaults.clone();
-        match are_payloads {
-            true => job.set_json(
-                "payload",
-                Some(serde_json::from_str(line).map_err(invalid)?),
-            ),
-            false => job.extend(serde_json::from_str(line).map_err(invalid)?),
-        }
-        Ok((Some(number), to_json(&job)?))
-    };
-    lines
-        .filter(|(_, line)| !line.is_empty())
-        .map(job)
-        .collect()
-}
-
-/// Returns as many leading items as fit into one request, but at least one.
-fn next_request(items: &[NumberedJob]) -> impl Iterator<Item = &NumberedJob> {
-    let mut bytes = 0;
-    items
-        .iter()
-        .take(REQUEST_ITEMS)
-        .take_while(move |(_, job)| {
-            let has_space = bytes < REQUEST_BYTES;
-            bytes += job.text().len();
-            has_space
-        })
-}
-
 impl AddJobsSummary {
     fn count(&mut self, line: Option<usize>, item: SubmitResult) {
+        if let (Some(repeated), Some(true)) = (&mut self.repeated, item.replayed) {
+            *repeated += 1;
+            return;
+        }
         match item.result.problem {
             Some(problem) => self.rejected.push(Rejection {
                 line,
@@ -227,7 +403,7 @@ impl AddJobsSummary {
         }
     }
 
-    fn show(&self, batch: Option<&str>, output: &Output) {
+    fn show(&self, target: Target<'_>, output: &Output) {
         if output.is_json() {
             return output.json(self);
         }
@@ -242,13 +418,18 @@ impl AddJobsSummary {
             output.note(&format!("and {more} more rejected lines"));
         }
         let jobs = if self.added == 1 { "job" } else { "jobs" };
-        let mut summary = match batch {
-            Some(batch) => format!("added {} {jobs} to batch {batch}", self.added),
-            None => format!("submitted {} {jobs}", self.added),
+        let mut summary = match (target.batch, target.dry_run) {
+            (Some(batch), false) => format!("added {} {jobs} to batch {batch}", self.added),
+            (Some(batch), true) => format!("would add {} {jobs} to batch {batch}", self.added),
+            (None, false) => format!("submitted {} {jobs}", self.added),
+            (None, true) => format!("would submit {} {jobs}", self.added),
         };
+        if let Some(repeated @ 1..) = self.repeated {
+            summary += &format!("; skipped {repeated} that an earlier run added");
+        }
         if self.existing > 0 {
             summary += &format!("; {} already existed", self.existing);
-            if batch.is_some() {
+            if target.batch.is_some() {
                 summary += " and did not join the batch";
             }
         }

@@ -44,7 +44,7 @@ const GROUPS: &[(&str, &str)] = &[
         "After other jobs",
         "after run-if otherwise sequence on-failure",
     ),
-    ("Many jobs", "lines payload-lines"),
+    ("Many jobs", "lines payload-lines idempotency-key"),
     ("After other schedules", ""),
     ("On every host", ""),
     (

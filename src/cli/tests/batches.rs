@@ -47,7 +47,8 @@ fn create_prints_only_the_id_and_takes_a_kind_or_json_as_follow_up() {
 #[test]
 fn a_long_file_is_sent_in_several_requests_and_a_failure_says_where_it_stopped() {
     let closed = r#"{"status":409,"code":"batch_closed","detail":"it is sealed"}"#;
-    let server = serve(&[(200, &created(1_000)), (409, closed)]);
+    let (full, one) = (created(1_000), created(1));
+    let server = serve(&[(200, &full), (200, &one), (200, &full), (409, closed)]);
     let text = format!("\u{feff}{}", "1.10\r\n".repeat(1_001));
     let (code, out, err) = add(&server.url, "--payload-lines", &text);
     assert_eq!((code, out.as_str()), (4, "added 1000 jobs to batch b1\n"));
@@ -57,7 +58,7 @@ fn a_long_file_is_sent_in_several_requests_and_a_failure_says_where_it_stopped()
     );
     assert!(
         server
-            .text(1)
+            .text(3)
             .starts_with(r#"{"items":[{"kind":"k","payload":1.10}]"#)
     );
 }
@@ -90,7 +91,7 @@ fn an_error_for_a_whole_request_names_the_line() {
         "errors": [{"pointer": "/items/1/prio", "code": "unknown_field", "detail": "unknown"}]});
     let server = serve(&[(422, &problem.to_string())]);
     let (_, _, err) = add(&server.url, "--lines", "{}\n\n{\"prio\":1}");
-    assert!(err.starts_with("error: line 3, /prio: unknown"), "{err}");
+    assert!(err.contains("error: line 3, /prio: unknown"), "{err}");
 }
 
 #[test]

@@ -30,7 +30,8 @@ fn a_submission_names_its_sequence_or_its_longest_wait() {
         "--unique-key u --max-wait 1m",
         "--unique-key u --on-conflict replace --max-wait 1m",
         "--lines - --wait",
-        "--payload-lines - --dry-run",
+        "--idempotency-key k",
+        "--lines - --payload-lines -",
     ] {
         assert_eq!(submit(incomplete), 2, "{incomplete}");
     }
@@ -44,7 +45,14 @@ fn a_rejected_line_stops_its_sequence_in_later_requests_too() {
         json!({"result": {"status": 429, "problem": {"code": "quota_exceeded", "detail": "full"}}}),
     );
     let (first, second) = (json!({"items": first}), json!({"items": [created]}));
-    let server = serve(&[(200, &first.to_string()), (200, &second.to_string())]);
+    let (first, second) = (first.to_string(), second.to_string());
+    let checked = json!({"items": [created, created]}).to_string();
+    let server = serve(&[
+        (200, &first),
+        (200, &checked),
+        (200, &first),
+        (200, &second),
+    ]);
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for number in 1..=1_001 {
         writeln!(file, "{}", json!({"payload": number})).unwrap();
@@ -63,7 +71,7 @@ fn a_rejected_line_stops_its_sequence_in_later_requests_too() {
         err.contains("line 1001: rejected: an earlier line"),
         "{err}"
     );
-    let (line, body) = server.request(0);
+    let (line, body) = server.request(2);
     assert_eq!(line, "POST /v1/tenants/default/executions:batch");
     let member = |number| json!({"payload": number, "sequence": {"key": "a"}});
     assert_eq!(
@@ -71,9 +79,45 @@ fn a_rejected_line_stops_its_sequence_in_later_requests_too() {
         json!(Vec::from_iter((1..=1_000).map(member)))
     );
     assert_eq!(
-        server.request(1).1["items"],
+        server.request(3).1["items"],
         json!([{"sequence": {"key": "b"}}])
     );
+}
+
+#[test]
+fn a_sequence_is_cancelled_from_its_end_and_its_hold_ends_last() {
+    let member = |id: &str| json!({"execution_id": id, "state": "waiting"});
+    let first = json!({"items": [member("z"), member("a")], "next_cursor": "more"}).to_string();
+    let second = json!({"items": [member("m")]}).to_string();
+    let cancelled = r#"{"execution_id":"e","outcome":"cancelled","state":"cancelled"}"#;
+    let server = serve(&[
+        (200, &first),
+        (200, &second),
+        (
+            200,
+            r#"{"gates":[{"gate":"sequence","blockers":["expired"]}]}"#,
+        ),
+        (200, cancelled),
+        (404, r#"{"status":404,"code":"execution_not_found"}"#),
+        (200, cancelled),
+        (
+            200,
+            r#"{"items":[{"execution_id":"expired","result":{"status":200}}]}"#,
+        ),
+    ]);
+    let (code, out, err) = run_line(&server, "execution cancel --sequence a:1 -o json");
+    assert_eq!(code, 0, "{err}");
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&out).unwrap(),
+        json!({"cancelled": 2, "requested": 0, "already_final": 1, "discarded": "expired"})
+    );
+    for (at, id) in [(3, "m"), (4, "a"), (5, "z")] {
+        assert!(server.request(at).0.ends_with(&format!("/{id}:cancel")));
+    }
+    assert_eq!(server.request(6).1, json!({"execution_ids": ["expired"]}));
+    for invalid in ["execution cancel", "execution cancel e --sequence a"] {
+        assert_eq!(run_line(&server, invalid).0, 2);
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::everyday::execution::JobArgs;
-use crate::everyday::job_lines::{self, LinesArgs};
+use crate::everyday::job_lines::{LinesArgs, Target};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -27,6 +27,9 @@ pub(crate) struct AddJobsArgs {
     added_by: Option<String>,
     #[command(flatten)]
     job: JobArgs,
+    /// Show what would change without changing it.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) async fn run(
@@ -34,7 +37,12 @@ pub(super) async fn run(
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let jobs = add.input.jobs(&add.job.body()?)?;
-    let added_by = add.added_by.as_deref().filter(|id| !id.is_empty());
-    job_lines::send(&jobs, Some(&add.batch), added_by, client, output).await
+    let has_file = add.job.has_file();
+    let jobs = add.input.jobs(&add.job.body()?, has_file, output)?;
+    let target = Target {
+        batch: Some(&add.batch),
+        added_by: add.added_by.as_deref().filter(|id| !id.is_empty()),
+        dry_run: add.dry_run,
+    };
+    jobs.send(target, client, output).await
 }

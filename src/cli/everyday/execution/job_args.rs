@@ -72,6 +72,10 @@ pub(crate) struct JobArgs {
 }
 
 impl JobArgs {
+    pub(crate) const fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     pub(crate) fn body(self) -> Result<Body, Failure> {
         self.http.require_url()?;
         let mut body = Body::from_file(self.file.as_deref())?;

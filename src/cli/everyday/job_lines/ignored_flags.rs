@@ -1,0 +1,98 @@
+//! Names the flags that a file's lines override. A line's field replaces the flags' field as a whole, so a line with its
+//! own `retry` also loses `--max-attempts`.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::flags::request_body::Body;
+
+/// The flags whose names differ from the last part of their field's name, by the start of that field's path.
+const FLAGS: &[(&str, &str)] = &[
+    ("command.shell", "--command"),
+    ("command.argv", "the command after --"),
+    ("command.env.", "--env"),
+    ("command.secrets.", "--secret-env"),
+    ("http.url", "the URL of --get, --post or --call"),
+    ("http.method", "the method of --get, --post or --call"),
+    ("http.headers", "--header"),
+    ("http.body", "--body"),
+    ("http.timeout", "--answer-within"),
+    ("http.secrets", "--secret"),
+    ("labels.", "--label"),
+    ("notify.on", "--notify-on"),
+    ("notify.channels", "--notify-channel"),
+    ("notify.http.secrets", "--notify-secret"),
+    ("notify.http", "--notify-post"),
+    ("notify.queue", "--notify-queue"),
+    ("notify.after_failures", "--notify-after-failures"),
+    ("payload", "--payload"),
+    ("prefers.labels", "--prefers"),
+    ("prefers.wait", "--prefers-wait"),
+    ("requires.", "--requires"),
+    ("sequence.key", "--sequence"),
+    ("timeouts.attempt", "--attempt-timeout"),
+    ("timeouts.start", "--start-timeout"),
+    ("unique.key", "--unique-key"),
+];
+
+pub(super) struct IgnoredFlags {
+    defaults: Value,
+    /// For each flag, the first line that overrides it, and that line's field.
+    found: BTreeMap<String, (usize, String)>,
+}
+
+impl IgnoredFlags {
+    pub(super) fn new(defaults: &Body) -> Self {
+        Self {
+            defaults: serde_json::to_value(defaults).unwrap_or_default(),
+            found: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn check(&mut self, number: usize, line: &Body) {
+        let defaults = self.defaults.as_object().into_iter().flatten();
+        let mut own = None;
+        for (field, default) in defaults.filter(|(field, _)| line.has(field)) {
+            let own = own.get_or_insert_with(|| serde_json::to_value(line).unwrap_or_default());
+            for path in lost(field, default, &own[field]) {
+                let entry = self.found.entry(flag_of(&path));
+                entry.or_insert_with(|| (number, field.clone()));
+            }
+        }
+    }
+
+    /// With `has_file`, the defaults may also come from `--file`.
+    pub(super) fn warnings(&self, has_file: bool) -> impl Iterator<Item = String> {
+        let or_file = match has_file {
+            true => " (or its field in --file)",
+            false => "",
+        };
+        self.found.iter().map(move |(flag, (line, field))| {
+            format!(
+                "warning: {flag}{or_file} is ignored for line {line}, and for any other line that has its own {field:?}"
+            )
+        })
+    }
+}
+
+/// The paths of the values in `default` that `own` lacks or changes.
+fn lost(path: &str, default: &Value, own: &Value) -> Vec<String> {
+    match default.as_object() {
+        Some(fields) => fields
+            .iter()
+            .flat_map(|(name, value)| lost(&format!("{path}.{name}"), value, &own[name]))
+            .collect(),
+        None => Vec::from_iter((default != own).then(|| path.to_owned())),
+    }
+}
+
+fn flag_of(path: &str) -> String {
+    match FLAGS.iter().find(|(start, _)| path.starts_with(start)) {
+        Some((_, flag)) => (*flag).to_owned(),
+        None => {
+            let name = path.rsplit('.').next().unwrap_or(path);
+            format!("--{}", name.replace('_', "-"))
+        }
+    }
+}
