@@ -172,6 +172,13 @@ groups:
         annotations:
           summary: Scheduled backups have failed for 30 minutes
           description: "`punctual status` shows the error."
+      - alert: PunctualHeldAfterRestore
+        expr: max(punctual_restore_held) > 0
+        for: 30m
+        labels: { severity: page }
+        annotations:
+          summary: A restored cluster has been held for 30 minutes
+          description: "No job starts and no alert is sent. See `punctual restore show`."
       - alert: PunctualLeadersChange
         expr: sum(increase(punctual_leader_offices_total[1h])) > 4
         labels: { severity: ticket }

@@ -47,6 +47,7 @@ pub mod quorum;
 pub mod reads;
 pub mod reply;
 pub mod request;
+pub mod restored_work;
 pub mod routes;
 pub mod tenant_shares;
 mod write_epochs;

@@ -98,6 +98,9 @@ punctual_leader::metrics! {
         Problems: Gauge "problems" Count ["tenant" "cause"]
             "Problems that nobody has acknowledged, as the leader sees them. `tenant` is empty for those of the cluster."
             => "Alert above 0. `punctual status` shows each problem and its next step.";
+        RestoreHeld: Gauge "restore_held" Count []
+            "1 while the cluster is held after a restore."
+            => "No job starts and no alert is sent until an admin runs `punctual restore continue`.";
         BackupFailing: Gauge "backup_failing" Count []
             "1 if the latest scheduled backup failed."
             => "If the value stays 1, backups keep failing. The leader retries every 5 minutes, and `punctual status` shows the error.";

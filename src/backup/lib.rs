@@ -33,5 +33,7 @@ pub use check::{check, check_with_cache, manifest};
 pub use clients::Clients;
 pub use input_directory::Source;
 pub use receive::Incoming;
-pub use restore::{RestoreError, Restored, check_restorable, restore, restore_with_admin};
+pub use restore::{
+    RestoreError, RestoreOptions, Restored, check_holdable, check_restorable, restore, restore_with,
+};
 pub use scheduled::on_schedule;

@@ -8,7 +8,9 @@
 use std::path::Path;
 
 use super::check::{CACHE_BYTES, MEMTABLE_BYTES, check, manifest, read_file};
+use punctual_api::restored_work::{Listing, RestoredWork, RuleCompiler};
 use punctual_base::fault::Fault;
+use punctual_base::feature::RESTORE_RECORDS;
 use punctual_base::time::Timestamp;
 use punctual_config::ServeConfig;
 use punctual_node::{DataDir, DataDirError, own_address};
@@ -19,9 +21,13 @@ use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::restore::{
     NewClusterParams, RestorePlan, plan_admin_token, plan_restore,
 };
+use punctual_state::memory::MemoryState;
 use punctual_state::verify::verify;
 use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::{StateStore, View};
+
+/// Maximum length of each list of the work that will start.
+const WORK_LISTED: usize = 100;
 
 /// The reason why a restore failed. The message says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +52,12 @@ pub enum RestoreError {
         /// The cluster's time when the backup was taken.
         log_time: Timestamp,
     },
+    /// The node's settings forbid the feature level that a hold needs.
+    #[error(
+        "--hold needs feature level {needed}, but feature_level_max is {0}; remove that setting, or restore without --hold",
+        needed = RESTORE_RECORDS.level()
+    )]
+    LevelTooLowToHold(u16),
     /// The backup is readable, but failed its consistency check with this many problems.
     #[error(
         "the backup failed its consistency check ({0} problems): `punctual backup verify` lists them; use another backup"
@@ -60,6 +72,29 @@ pub struct Restored {
     pub manifest: Manifest,
     /// The changes that turned the restored state into a new cluster.
     pub renewed: RestorePlan,
+    /// The work that the cluster starts, at once or after its hold.
+    pub work: RestoredWork,
+    pub is_held: bool,
+}
+
+/// The choices of a restore.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreOptions<'a> {
+    /// A secret to add as an admin token.
+    pub admin: Option<&'a str>,
+    /// Whether the cluster starts held.
+    pub is_held: bool,
+}
+
+/// Checks that a node with these settings can start held.
+///
+/// # Errors
+/// [`RestoreError::LevelTooLowToHold`].
+pub fn check_holdable(config: &ServeConfig) -> Result<(), RestoreError> {
+    match config.feature_level_max {
+        Some(max) if !RESTORE_RECORDS.is_in(max) => Err(RestoreError::LevelTooLowToHold(max)),
+        _ => Ok(()),
+    }
 }
 
 /// Reads the manifest of a backup that is not later than `wall`.
@@ -95,20 +130,23 @@ pub fn restore(
     wall: Timestamp,
     draw: u64,
 ) -> Result<Restored, RestoreError> {
-    restore_with_admin(path, config, wall, draw, None)
+    restore_with(path, config, wall, draw, RestoreOptions::default())
 }
 
-/// Like [`restore`], but also makes `admin` the secret of an admin token.
+/// Like [`restore`], with options.
 ///
 /// # Errors
 /// As [`restore`].
-pub fn restore_with_admin(
+pub fn restore_with(
     path: &Path,
     config: &ServeConfig,
     wall: Timestamp,
     draw: u64,
-    admin: Option<&str>,
+    RestoreOptions { admin, is_held }: RestoreOptions<'_>,
 ) -> Result<Restored, RestoreError> {
+    if is_held {
+        check_holdable(config)?;
+    }
     let manifest = manifest_before(path, wall)?;
     let data = DataDir::begin_restore(&config.data_dir)?;
     let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
@@ -128,6 +166,7 @@ pub fn restore_with_admin(
         node: config.node_id,
         members: sole_member(config.node_id, own_address(config))?,
         wall,
+        is_held,
     };
     let renewed = plan_restore(&store as &dyn View, &new)?;
     store.write(renewed.writes.clone())?;
@@ -137,6 +176,15 @@ pub fn restore_with_admin(
             punctual_api::access::hash(secret),
         )?)?;
     }
+    let state = MemoryState::load(&store as &dyn View)?;
+    let now = state.cluster.corrections.logged(wall);
+    let listing = Listing {
+        restored_at: now,
+        restored_index: renewed.log_index,
+        now,
+        limit: WORK_LISTED,
+    };
+    let work = listing.read(&store as &dyn View, || &state, &RuleCompiler::default())?;
     store.flush()?;
     drop(store);
     RocksLog::begin_after(data.path(), renewed.position)?;
@@ -146,5 +194,10 @@ pub fn restore_with_admin(
     };
     identity.claim(data.path())?;
     data.restored()?;
-    Ok(Restored { manifest, renewed })
+    Ok(Restored {
+        manifest,
+        renewed,
+        work,
+        is_held,
+    })
 }

@@ -202,3 +202,5 @@ pub const PROBLEM_RERUNS: Feature = Feature(8);
 pub const ERROR_STATUSES: Feature = Feature(8);
 /// The command that removes a completed schedule says whether the schedule's problem is acknowledged.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
+/// The cluster records its latest restore, which can hold it.
+pub const RESTORE_RECORDS: Feature = Feature(8);

@@ -56,6 +56,7 @@ bounds! {
     JSON_DEPTH: 0 ..= 64 "levels", "Nesting depth of arrays and objects in a payload, result, progress or error.";
     BATCH_ITEMS: 1 ..= 1_000 "items", "Items in a batch request, and leases in one worker request.";
     SCHEDULE_BATCH_ITEMS: 0 ..= 1_000 "items", "Schedules that a batch request writes, or deletes. Both together count towards `batch_items`.";
+    RESTORE_EXCEPTIONS: 0 ..= 1_000 "items", "Schedules, and likewise queues, that are exceptions when a held cluster continues.";
     PAGE_SIZE: 1 ..= 1_000 "items", "Maximum number of items in a page.";
     PAGE_BYTES: 0 ..= 4_194_304 "bytes", "Approximate size of a page. A page that reaches it ends with a cursor, after at least one item.";
     PAGE_ROWS: 0 ..= 10_000 "items", "Rows scanned for one page. A page that reaches this ends with a cursor, even if it is empty.";

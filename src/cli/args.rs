@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::limits::{circuit_breaker, concurrency_key, job_kind, operation, throttle};
 use crate::output::{ColorMode, OutputFormat};
 use crate::scheduling::{calendar, forecast, import, tzdata};
-use crate::servers::{backup, cluster};
+use crate::servers::{backup, cluster, restore};
 use crate::worker;
 use punctual_base::time::{Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
@@ -363,6 +363,9 @@ pub(super) enum CliCommand {
     /// Create, verify and restore backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Look at a restored cluster that is held, and let it continue.
+    #[command(subcommand)]
+    Restore(restore::RestoreCommand),
     /// Show when a schedule rule would fire, without saving it.
     Preview(preview::PreviewArgs),
     /// Manage calendars of holidays and other excluded days.

@@ -53,7 +53,7 @@ use punctual_client::worker::process::exec_as;
 pub use punctual_terminal::exit;
 use punctual_terminal::{background_output, failure, output, suggestion};
 use scheduling::{calendar, forecast, host, import, run_crontab, tzdata};
-use servers::{backup, bench, cluster, config, serve, store};
+use servers::{backup, bench, cluster, config, restore, serve, store};
 
 /// The read-only subcommands, which may be used with `--watch`.
 const READS: &[&str] = &[
@@ -272,6 +272,7 @@ async fn run_with_client(
         CliCommand::Tenant(verb) => tenant::run(verb, &client, output).await,
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
+        CliCommand::Restore(verb) => restore::run(verb, &client, output).await,
         // Sharing the write epoch costs file operations, which would distort the measurement.
         CliCommand::Bench(bench) => {
             bench::run(&bench, &client.with_epoch_directory(None), output).await

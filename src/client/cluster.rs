@@ -8,6 +8,7 @@ use super::request::RequestOutcome;
 use super::transport::Body;
 use super::{Answer, Call, Client, Error, Method, V1, segment};
 use punctual_wire::v1::{AcknowledgeProblems, AcknowledgedProblems, Cluster, Member, OpenProblems};
+use punctual_wire::v1::{ContinueRestore, RestoreStatus};
 use punctual_wire::{AddMember, LeaderClock, Overview, TransferLeadership, Transferred};
 
 /// Extra timeout for membership changes, because a new member must first receive the whole log or a snapshot.
@@ -171,6 +172,27 @@ impl Client {
     pub async fn confirm_backups_off(&self) -> Result<Answer<punctual_wire::BackupStatus>, Error> {
         self.call(Call::new(Method::Post, "/v1/cluster/backup:confirm-off"))
             .await
+    }
+
+    /// Reads the latest restore. While the cluster is held, each list of the work that would start has up to `limit` items.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn get_restore(&self, limit: u32) -> Result<Answer<RestoreStatus>, Error> {
+        let call = Call::new(Method::Get, "/v1/cluster/restore");
+        self.call(call.query("limit", Some(limit))).await
+    }
+
+    /// Runs or skips the work of a held cluster. [`Client::get_restore`] shows when the hold has ended.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn continue_restore(
+        &self,
+        body: &ContinueRestore,
+    ) -> Result<Answer<RestoreStatus>, Error> {
+        let path = "/v1/cluster/restore:continue".to_owned();
+        self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
     /// Takes a snapshot on the node that receives the request.

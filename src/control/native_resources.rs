@@ -235,7 +235,7 @@ fn schedule_writes(
     let present = schedule(&api.state(call), &change.name)?;
     let status = present.as_ref().map(|(_, status)| status);
     let stops = change.after.as_ref().is_none_or(|after| after.paused);
-    if stops && status.is_some_and(|status| is_due(call, status, now)) {
+    if stops && status.is_some_and(|status| is_due(api, call, status, now)) {
         return Ok(None);
     }
     let can_pause = status.is_some_and(|it| !matches!(it.state, ScheduleState::Completed { .. }));

@@ -47,6 +47,7 @@ mod pauses;
 mod plain_jobs;
 mod problems;
 mod queues;
+mod restore;
 mod schedules;
 mod sso;
 mod subscriptions;
@@ -120,6 +121,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(problems::routes());
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
+    rows.extend(restore::routes());
     rows.push(backup_status::route());
     rows.push(backup_status::confirm_off_route());
     rows.extend(system::routes());

@@ -44,6 +44,8 @@ pub(crate) fn seconds(millis: i64) -> f64 {
 pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error> {
     let mut all = api.metrics.list();
     all.push(NodeMetric::Denied.sample(&[], Value::Whole(api.access.denied())));
+    let is_held = api.replica.memory().cluster.is_held();
+    all.push(NodeMetric::RestoreHeld.sample(&[], Value::Whole(is_held.into())));
     let backup = backup_status(api);
     let is_failing = backup.error.is_some();
     all.push(NodeMetric::BackupFailing.sample(&[], Value::Whole(is_failing.into())));

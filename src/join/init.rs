@@ -9,7 +9,7 @@ use crate::complete_backups;
 use crate::first_start::JOINER_MARKER;
 use crate::machine::{AUTHORITY, Access, CERTIFICATE, CONFIG, Machine, SERVERS};
 use crate::node::{Node, existing_config, has_data, prepare_data_dir, render_config};
-use crate::restore::{Backup, was_restored_from};
+use crate::restore::{Backup, check_hold, was_held, was_restored_from};
 use punctual_api::invitations::greeting;
 use punctual_backup::recovery::RecoveryKey;
 use punctual_http::tls::authority::Authority;
@@ -45,6 +45,10 @@ pub struct InitArgs {
     /// Accept a backup that this machine's certificate authority did not sign. Needed only if it has a recovery key.
     #[arg(long, requires = "restore", conflicts_with = "recovery_key_file")]
     allow_unsigned: bool,
+    /// After the restore, start no job until you have looked at `punctual restore show`, and run `punctual restore
+    /// continue`.
+    #[arg(long, requires = "restore")]
+    hold: bool,
     /// Replace this node's certificate authority after a theft. Afterwards, copy authority.pem and ca.pem to the other
     /// nodes, restart all nodes, and invite each host again. A cluster with a recovery key gets a new one.
     #[arg(long, conflicts_with_all = SET_UP)]
@@ -141,14 +145,21 @@ fn repeat(
         )));
     }
     if was_restored_from(data, path) {
+        if args.hold && !was_held(data) {
+            return Err(Failure::usage(format!(
+                "this node was already restored from that path without --hold; to restore again, stop it and move {} away",
+                data.display()
+            )));
+        }
         output.note(&format!("this node was already restored from that path, and keeps its data; to restore again, stop it and move {} away", data.display()));
         return Ok(false);
     }
+    check_hold(args.hold, &node.config)?;
     let signer = node.config.authority_file.as_deref();
     let signer = signer.filter(|_| !args.allow_unsigned);
     let (backup, bundle) = Backup::open(machine, data, path, key, signer)?;
     prepare_data_dir(machine, data)?;
-    backup.restore(machine, &node.config, output)?;
+    backup.restore(machine, &node.config, args.hold, output)?;
     if bundle.is_some() {
         output.note(&format!(
             "this node keeps its own settings; to get the backup's instead, move {} away before you restore",
@@ -215,10 +226,11 @@ async fn set_up(
             "require_secret_list = true",
         )?,
     };
+    check_hold(args.hold, &config)?;
     let mut node = Node { config, authority };
     node.write_secrets(machine, &token)?;
     match &backup {
-        Some(backup) => backup.restore(machine, &node.config, output)?,
+        Some(backup) => backup.restore(machine, &node.config, args.hold, output)?,
         None => machine.write(machine.data_dir.join(FOUNDER_MARKER), "", Access::Node)?,
     }
     let mut settings = node.config.backup.clone();

@@ -15,7 +15,7 @@ use crate::address::{Address, Ports};
 use crate::machine::{AUTHORITY, Access, CONFIG, Machine, SERVERS, file_error};
 use crate::node::{Node, has_data, prepare_data_dir};
 use punctual_backup::recovery::{self, Bundle, Member, RecoveryKey};
-use punctual_backup::{Clients, Source};
+use punctual_backup::{Clients, RestoreOptions, Source};
 use punctual_base::rt::{Runtime as _, SystemClock, TokioRuntime};
 use punctual_base::time::Clock as _;
 use punctual_config::ServeConfig;
@@ -24,11 +24,24 @@ use punctual_terminal::output::Output;
 
 /// A file in the data directory with the path of its backup, by which a repeated restore is recognised.
 const RESTORED_FROM: &str = "restored-from";
+/// A file in the data directory that says that the restore had `--hold`.
+const RESTORED_HELD: &str = "restored-held";
 /// Maximum number of hosts, and of tokens, that a message names. JSON output lists all of them.
 const NAMES_SHOWN: usize = 100;
 
 pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {
     std::fs::read_to_string(data_dir.join(RESTORED_FROM)).is_ok_and(|it| backup == Path::new(&it))
+}
+
+pub(crate) fn was_held(data_dir: &Path) -> bool {
+    data_dir.join(RESTORED_HELD).exists()
+}
+
+pub(crate) fn check_hold(is_held: bool, config: &ServeConfig) -> Result<(), Failure> {
+    match is_held {
+        true => punctual_backup::check_holdable(config).map_err(|why| failed(&why)),
+        false => Ok(()),
+    }
 }
 
 /// The ports of the old node at `address`, and at the API port `port` if that is given.
@@ -91,6 +104,7 @@ impl Backup {
         &self,
         machine: &Machine,
         config: &ServeConfig,
+        is_held: bool,
         output: &Output,
     ) -> Result<(), Failure> {
         let read =
@@ -101,12 +115,15 @@ impl Backup {
             std::sync::Arc::new(SystemClock),
         )
         .random_u64();
-        let restored = punctual_backup::restore_with_admin(
+        let restored = punctual_backup::restore_with(
             &self.source.path,
             config,
             SystemClock.wall(),
             cluster_id,
-            token.as_deref(),
+            RestoreOptions {
+                admin: token.as_deref(),
+                is_held,
+            },
         );
         let restored = restored.map_err(|why| Failure::other(why.to_string()))?;
         output.note(&format!(
@@ -119,6 +136,10 @@ impl Backup {
                 "the job {}/{} was running, and its lease has ended",
                 lease.tenant, lease.execution
             ));
+        }
+        punctual_terminal::restored_work::announce(&restored.work, is_held, output);
+        if is_held {
+            machine.write(config.data_dir.join(RESTORED_HELD), "", Access::Node)?;
         }
         machine.write(
             config.data_dir.join(RESTORED_FROM),

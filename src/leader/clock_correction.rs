@@ -40,6 +40,8 @@ pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
     drop(memory);
     let (walking, leadership) = (Arc::clone(shared), shared.inbox.epoch());
     let task = async move {
+        // Recomputing a schedule can skip some of its times.
+        crate::restore_hold::ended(&walking).await;
         if let Err(fault) = retime_all(&walking, leadership, offset).await {
             walking
                 .inbox
@@ -85,7 +87,7 @@ async fn retime_all(
 
 /// Submits commands. Returns `Some(false)` if any was rejected because its schedule or execution had changed, and
 /// `None` if leadership ended.
-async fn submit(
+pub(crate) async fn submit(
     shared: &SharedLeaderState,
     leadership: u64,
     encoded_commands: Vec<EncodedCommand>,
@@ -109,7 +111,7 @@ async fn submit(
     )
 }
 
-fn pack(command: Command) -> Result<EncodedCommand, Fault> {
+pub(crate) fn pack(command: Command) -> Result<EncodedCommand, Fault> {
     EncodedCommand::encode(&Envelope::leader(command)).map_err(Fault::invariant)
 }
 
@@ -165,7 +167,7 @@ fn page(
     ))
 }
 
-fn task_of(name: &[u8]) -> Option<FiringCheck> {
+pub(crate) fn task_of(name: &[u8]) -> Option<FiringCheck> {
     let (tenant, id) = name.split_first_chunk()?;
     let id = ScheduleId::new(str::from_utf8(id).ok()?).ok()?;
     Some(FiringCheck {

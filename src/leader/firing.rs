@@ -29,6 +29,7 @@ use punctual_model::command::schedules::{
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
+use punctual_model::restore::Restore;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::cost::rows::{UNIT_BYTES, displaced, of_runs};
 use punctual_state::replica::Replica;
@@ -268,6 +269,42 @@ pub fn plan_tasks(
         rest = later;
     }
     Ok(planned)
+}
+
+/// Plans the next command of each schedule whose times before `restore` are to be skipped. They are planned as if the
+/// cluster had been paused until the restore. Blocks on the disk.
+pub(crate) fn plan_skips(
+    replica: &Replica,
+    rules: &RuleCache,
+    restore: &Restore,
+    tasks: &[FiringCheck],
+) -> Result<Vec<Command>, Fault> {
+    let Some(choice) = restore.hold.as_ref().and_then(|it| it.choice.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let (mut commands, mut rest) = (Vec::new(), tasks);
+    while !rest.is_empty() {
+        let rows = read_rows(replica, rest, LIMITED_READ)?;
+        let (some, later) = rest.split_at(rows.len());
+        let mut context = FiringContext::read(replica, restore.restored_at, some);
+        context.paused.extend(some.iter().map(|it| it.owner.0));
+        for (task, rows) in some.iter().zip(rows) {
+            let (Some(definition), Some(status)) = rows else {
+                continue;
+            };
+            let schedule: Arc<Schedule> = definition.share()?;
+            let status: Arc<ScheduleStatus> = status.share()?;
+            if schedule.incarnation < restore.log_index
+                && status.due_key.is_some()
+                && choice.skips(Some((schedule.tenant, &schedule.id)), [schedule.queue])
+            {
+                let command = context.command(rules, restore.restored_at, task, &schedule, &status);
+                commands.extend(command.map(Command::Schedule));
+            }
+        }
+        rest = later;
+    }
+    Ok(commands)
 }
 
 /// A schedule's definition and status.

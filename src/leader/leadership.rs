@@ -123,6 +123,7 @@ async fn lead_term(shared: &Arc<SharedLeaderState>, term: u64) -> StepDownReason
             Ok(mut leadership) => {
                 shared.is_leading.store(true, Ordering::Release);
                 let _ends_with_leadership = crate::clock_correction::start(shared);
+                let _also_ends = crate::restore_hold::start(shared);
                 leases::revoke_abandoned(&mut leadership.term);
                 let ended = leadership.lead().await;
                 shared.is_leading.store(false, Ordering::Release);
@@ -270,7 +271,12 @@ impl Leadership {
         self.term.now = self.term.shared.clock.lock().timestamp();
         self.leases.renew_leadership(&mut self.term);
         self.maintenance.raise_level(&mut self.term);
-        self.scheduler.advance(&mut self.term);
+        // Only a restore starts a hold, so a running cluster need not look.
+        self.term.is_held =
+            self.term.is_held && self.term.shared.replica.memory().cluster.is_held();
+        if !self.term.is_held {
+            self.scheduler.advance(&mut self.term);
+        }
         self.leases.expire(&mut self.term);
         self.maintenance.run_periodic_tasks(&mut self.term);
         self.update_gauges();
@@ -327,10 +333,12 @@ impl Leadership {
     fn start_jobs(&mut self) {
         self.claims.read_ready_pages(&self.term);
         self.claims.search_parked(&self.term);
-        self.scheduler.plan_schedules(&self.term);
-        self.replanning.step_replanning(&mut self.term);
-        self.scheduler.read_ahead(&self.term);
-        self.maintenance.start_cleanup(&self.term, &self.scheduler);
+        if !self.term.is_held {
+            self.scheduler.plan_schedules(&self.term);
+            self.replanning.step_replanning(&mut self.term);
+            self.scheduler.read_ahead(&self.term);
+            self.maintenance.start_cleanup(&self.term, &self.scheduler);
+        }
         self.operations
             .step_operations(&self.term, self.scheduler.backlog());
     }
@@ -357,10 +365,13 @@ impl Leadership {
 
     /// Whether all work that is due by now has been processed, and the resulting log entries are applied.
     fn has_caught_up(&self) -> bool {
-        self.scheduler.has_fired_all(&self.term)
-            && self.maintenance.is_cleanup_done(&self.term)
+        let is_done = || {
+            self.scheduler.has_fired_all(&self.term)
+                && self.maintenance.is_cleanup_done(&self.term)
+                && replan::is_done(&self.term)
+        };
+        (self.term.is_held || is_done())
             && self.leases.has_expired_all(&self.term)
-            && replan::is_done(&self.term)
             && self.pipeline.in_flight() == 0
             && self.term.commands.is_empty()
     }
@@ -371,7 +382,7 @@ impl Leadership {
         let mut wake = tick_after(now, CHECK_INTERVAL);
         let mut look = |at: Instant| wake = wake.min(at);
         let timers = [
-            self.scheduler.next_due(),
+            self.scheduler.next_due().filter(|_| !self.term.is_held),
             self.leases.next_expiry(),
             self.claims.next_admission(),
             self.maintenance.next_pause_end(),

@@ -47,6 +47,7 @@ pub mod problem_lookup;
 pub mod ready_queue;
 pub mod recent_activity;
 pub mod replanning;
+mod restore_hold;
 pub mod row_weight;
 pub mod rule_cache;
 pub mod rule_compiler;

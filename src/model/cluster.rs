@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::due::Level;
 use crate::policy::PauseInfo;
+use crate::restore::{Restore, RestoreHold};
 use crate::retention::RetentionClass;
 use punctual_base::fault::Fault;
 use punctual_base::feature::{self, Feature};
@@ -79,6 +80,8 @@ pub struct ClusterState {
     pub has_unexamined_outcomes: bool,
     /// `None` until a node with a backup schedule has been the leader.
     pub backup_expectation: Option<BackupExpectation>,
+    /// The latest restore, if it happened at feature level 8 or later.
+    pub restore: Option<Box<Restore>>,
 }
 
 /// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
@@ -128,6 +131,33 @@ impl ClusterState {
             self.troubled.remove(0);
         }
         self.troubled.push((tenant, id.clone()));
+    }
+
+    /// The hold of a restored cluster, while it lasts.
+    #[must_use]
+    pub fn hold(&self) -> Option<&RestoreHold> {
+        self.restore.as_ref()?.hold.as_ref()
+    }
+
+    /// Whether the cluster is held after a restore. It then answers requests, but does nothing by itself.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.hold().is_some()
+    }
+
+    /// The hold or the pause that keeps the whole cluster from starting jobs.
+    #[must_use]
+    pub fn hold_or_pause(&self) -> Option<&PauseInfo> {
+        self.hold().map(|it| &it.pause).or(self.paused.as_ref())
+    }
+
+    /// Raises the feature level to `to`, unless it is already that high.
+    pub fn raise_level(&mut self, to: u16, has_schedules: bool) {
+        for indexes_more in [feature::PROBLEM_ALERTS, feature::RECOMMENDED_ALERTS] {
+            self.has_unexamined_outcomes |=
+                has_schedules && !self.has(indexes_more) && indexes_more.is_in(to);
+        }
+        self.raised_to = self.raised_to.max(to);
     }
 
     /// The version of the cluster's stored data (its feature level), which every member supports. It determines what
@@ -190,6 +220,7 @@ impl Default for ClusterState {
             original_id: None,
             has_unexamined_outcomes: false,
             backup_expectation: None,
+            restore: None,
         }
     }
 }

@@ -42,6 +42,7 @@ pub mod problem;
 pub mod provider;
 pub mod queue;
 pub mod rerun;
+pub mod restore;
 pub mod retention;
 pub mod rows;
 pub mod schedule;

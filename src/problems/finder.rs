@@ -193,6 +193,7 @@ impl<'a> Finder<'a> {
         if let Some(cluster) = &system.cluster {
             self.cluster(cluster);
         }
+        self.restore_hold();
         self.stored_deadlines(system.cluster.as_ref())?;
         for it in &system.operations {
             let about = Concern {

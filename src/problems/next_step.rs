@@ -91,6 +91,8 @@ pub enum NextStep {
     FixLargest,
     ListProblems,
     CorrectCrontab,
+    /// Look at the work of a held cluster.
+    ShowRestore,
     UpdateZoneData,
     FreeDisk,
     FreeMemory(Part),

@@ -83,6 +83,8 @@ pub enum Subject {
     /// Schedules that have been paused for long, without an end time.
     ForgottenPauses(TenantNo),
     ClusterPause,
+    /// The hold after a restore.
+    RestoreHold,
     /// A setting that stops jobs in any queue.
     Setting(ProblemCause, Scope),
     /// A setting that stops jobs in this queue.
@@ -149,6 +151,7 @@ impl Subject {
             Self::Target(tenant, host) => format!("{} target {host}", tenant.0),
             Self::Tenant(tenant, cause) => format!("{} {}", tenant.0, cause.as_str()),
             Self::ForgottenPauses(tenant) => format!("{} forgotten pauses", tenant.0),
+            Self::RestoreHold => "restore hold".to_owned(),
             Self::ClusterPause => "cluster pause".to_owned(),
             Self::Setting(cause, scope) => format!("{} {}", cause.as_str(), scope.key()),
             Self::QueueSetting(queue, cause, scope) => {

@@ -136,6 +136,8 @@ pub enum Symptom {
 #[derive(Clone, Debug)]
 pub enum SystemSymptom {
     ClusterPaused(PauseInfo),
+    /// The cluster has been held for this long after a restore.
+    Held(Millis),
     FiringLate(Millis),
     ClockUnconfirmed,
     BackupFailed(String),

@@ -214,14 +214,7 @@ impl Apply for RaiseLevel {
             ClusterState::check_level(self.to)?;
             let has_schedules = context.state.usage.values().any(|it| it.schedules > 0);
             let cluster = context.cluster_mut();
-            for indexes_more in [
-                punctual_base::feature::PROBLEM_ALERTS,
-                punctual_base::feature::RECOMMENDED_ALERTS,
-            ] {
-                cluster.has_unexamined_outcomes |=
-                    has_schedules && !cluster.has(indexes_more) && indexes_more.is_in(self.to);
-            }
-            cluster.raised_to = self.to;
+            cluster.raise_level(self.to, has_schedules);
             if cluster.id == 0 {
                 cluster.id = self.cluster_id;
             }

@@ -20,6 +20,7 @@ mod parents;
 pub(crate) mod run_lookup;
 
 pub(crate) use decide::step;
+pub(crate) use outcome::skip_restored;
 
 use crate::context::Context;
 use crate::schedules;

@@ -213,7 +213,8 @@ impl GrantCondition {
         Self::KindThrottle,
         Self::KeyThrottle,
     ];
-    /// The conditions that do not apply to the delivery of an alert, which may have to report them.
+    /// The conditions that do not apply to the delivery of an alert, which may have to report them. The hold after a
+    /// restore does stop alerts.
     pub const WAIVED_FOR_ALERTS: &'static [Self] = &[
         Self::ClusterPause,
         Self::ClusterThrottle,
@@ -346,7 +347,9 @@ impl GrantCondition {
     }
 
     fn is_waived(self, state: &MemoryState, subject: GrantSubject<'_>) -> bool {
-        subject.is_alert(state) && Self::WAIVED_FOR_ALERTS.contains(&self)
+        subject.is_alert(state)
+            && Self::WAIVED_FOR_ALERTS.contains(&self)
+            && !state.cluster.is_held()
     }
 
     // A call costs more than most checks, and every job passes all of them twice.
@@ -364,7 +367,7 @@ impl GrantCondition {
         let key = || state.keys.get(&(subject.tenant?, limited?.to_owned()));
         let full = |limit| self.full(state, subject, limit, None, under_way);
         match self {
-            Self::ClusterPause => paused(state.cluster.paused.as_ref(), now),
+            Self::ClusterPause => paused(state.cluster.hold_or_pause(), now),
             Self::TenantPause => tenant_paused(state, tenant?, subject, now),
             Self::QueuePause => paused(queue?.paused.as_ref(), now),
             Self::KindPause => paused(state.cluster.paused_kinds.get(subject.kind?), now),

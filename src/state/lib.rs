@@ -39,6 +39,7 @@ pub mod read_guard;
 pub mod reader;
 pub mod replica;
 pub mod report_grace;
+pub mod restore_hold;
 pub mod state_machine;
 pub mod verify;
 

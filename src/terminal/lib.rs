@@ -6,4 +6,5 @@ pub mod failure;
 pub mod input;
 pub mod output;
 pub mod paste;
+pub mod restored_work;
 pub mod suggestion;

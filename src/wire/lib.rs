@@ -81,6 +81,7 @@ mod problems;
 mod provider;
 mod queue;
 mod rerun;
+mod restore;
 mod scalar;
 mod schedule;
 mod schedule_key;

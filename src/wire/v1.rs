@@ -25,6 +25,9 @@ pub use crate::problems::{NextStepPart, OpenProblem, OpenProblems};
 pub use crate::provider::{ProviderJob, ScanReport, StepReport};
 pub use crate::queue::{Queue, QueueStats};
 pub use crate::rerun::{LostRun, RerunProblem, RerunResult};
+pub use crate::restore::{
+    ContinueRestore, MissedRuns, RestoreStatus, RestoredWork, UnfinishedChange, UnfinishedJobs,
+};
 pub use crate::schedule::{
     Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
     TriggerSchedule,

@@ -98,7 +98,7 @@ async fn stop_schedule(
     let command = Command::Schedule(command()?);
     let (no, present) = schedules::read_existing(api, call, &tenant, &id)?;
     let now = api.leader.now().shown();
-    if present.is_some_and(|(_, status)| is_due(call, &status, now)) {
+    if present.is_some_and(|(_, status)| is_due(api, call, &status, now)) {
         api.leader.settle(no, id).await?;
     }
     if let Command::Schedule(ScheduleCommand::Delete(delete)) = &command

@@ -90,9 +90,16 @@ pub(super) fn read_existing(
 }
 
 /// Whether a due occurrence must be fired or skipped before the schedule changes. Always `false` in a dry run, where
-/// nothing fires; the edited schedule's next time is still later than that occurrence.
-pub fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
-    call.dry_run.is_none() && status.next.is_some_and(|next| next.due_at <= now)
+/// nothing fires; the edited schedule's next time is still later than that occurrence. Nor does anything fire in a held
+/// cluster.
+pub fn is_due(api: &Api, call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
+    call.dry_run.is_none()
+        && status.next.is_some_and(|next| next.due_at <= now)
+        && !is_held(api, call)
+}
+
+fn is_held(api: &Api, call: &Call) -> bool {
+    api.state(call).cluster.is_held()
 }
 
 /// Creates or replaces a schedule. Due occurrences of the old definition are fired or skipped first.
@@ -187,7 +194,7 @@ pub(super) fn plan_over(
     };
     let is_same = row.spec == definition.spec
         && api.state(call).queue_name(row.queue) == Some(&definition.queue);
-    if !is_same && !put.drops_pending && is_due(call, status, now) {
+    if !is_same && !put.drops_pending && is_due(api, call, status, now) {
         return Ok(None);
     }
     check_move(api, (row, status), &definition)?;
@@ -320,10 +327,16 @@ fn build_command(
             let has_ended = status.next.is_none()
                 && row.spec.rule == definition.spec.rule
                 && (is_of_plan || definition.compiled.next(now).is_none());
-            let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
+            // The missed times of a held schedule stay undecided, unless a new rule replaces them.
+            let is_waiting =
+                status.next.is_some_and(|next| next.due_at <= now) && is_held(api, call);
+            let drops = put.drops_pending || (is_waiting && row.spec.rule != definition.spec.rule);
+            let record = dropped_record(api, call, put, row, status, drops.then_some(now))?;
+            let plan = if let Some(record) = record {
                 dropped.push(record);
                 planner::plan_dropped(status, &definition.compiled, now)
             } else if has_ended
+                || is_waiting
                 || keeps_plan(row, status, &definition, now)
                 || (basis == status.basis && jitter_edit_keeps_plan(row, status, &definition, now))
             {
@@ -370,19 +383,19 @@ fn build_command(
     })
 }
 
-/// The skip record for the due occurrences that `pending=drop` discards.
+/// The skip record for the occurrences that an edit discards, such as with `pending=drop`: those that are due by `until`.
 fn dropped_record(
     api: &Api,
     call: &Call,
     put: &PutRequest,
     row: &Schedule,
     status: &ScheduleStatus,
-    now: Timestamp,
+    until: Option<Timestamp>,
 ) -> Result<Option<SkipRecord>, Error> {
-    let due = status
-        .next
-        .filter(|next| put.drops_pending && next.due_at <= now);
-    let Some(first) = due else { return Ok(None) };
+    let due = status.next.zip(until);
+    let Some((first, now)) = due.filter(|(next, until)| next.due_at <= *until) else {
+        return Ok(None);
+    };
     let former = reads::compile(api, call, &put.tenant, (row, status))?;
     let end = now.plus(Millis(1));
     let count = former.count(first.nominal_at, end, DROPPED_COUNT_MAX);

@@ -324,6 +324,12 @@ const ROWS: &[Added] = &[
     row("UniqueKey", "", 3, 7),
     row("UniqueHolder", "", 2, 7),
     // Added in feature level 8.
+    row("ClusterState", "", 28, 8),
+    row("Restore", "", 0, 8),
+    row("RestoreHold", "", 0, 8),
+    row("RestoreChoice", "", 0, 8),
+    row("ContinueRestore", "", 0, 8),
+    row("StepRestore", "", 0, 8),
     row("Selection", "", 12, 8),
     row("ProblemWork", "", 0, 8),
     row("WorkSource", "Chain", 0, 8),

@@ -8,22 +8,27 @@ use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_client::{Call, Client, Method};
 use punctual_wire::BackupStatus;
-use punctual_wire::v1::{OpenProblems, Overview};
+use punctual_wire::v1::{OpenProblems, Overview, RestoreStatus};
 
 pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
     let overview = Call::new(Method::Get, "/v1/overview");
     let answer = client.call::<Overview>(overview).await?;
-    // An older server does not have these two endpoints.
+    // An older server does not have these endpoints.
     let problems = Call::new(Method::Get, "/v1/problems").query("limit", Some(20));
     let problems = client.call_once::<OpenProblems>(problems).await.ok();
     let backup = Call::new(Method::Get, "/v1/cluster/backup/status");
     let backup = client.call_once::<BackupStatus>(backup).await.ok();
+    let restore = Call::new(Method::Get, "/v1/cluster/restore").query("limit", Some(10));
+    let restore = client.call_once::<RestoreStatus>(restore).await.ok();
     output.response(&answer, |overview| {
         let mut plain = OpenProblems::default();
         plain.items = overview.concerns.iter().cloned().map(Into::into).collect();
         plain.more = overview.more;
         let paused = problems.as_ref().and_then(|it| it.value.paused_schedules);
         crate::everyday::problem::print(&problems.map_or(plain, |it| it.value), client, output);
+        if let Some(restore) = &restore {
+            crate::servers::restore::print_hold(&restore.value, output);
+        }
         for warning in &overview.warnings {
             output.line(&format!("warning: {}", warning.detail));
         }

@@ -56,7 +56,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Tenants and access", "login logout tenant token audit feed"),
     (
         "Servers",
-        "init invite join serve config cluster backup store bench",
+        "init invite join serve config cluster backup restore store bench",
     ),
 ];
 

@@ -13,7 +13,9 @@ use crate::output::Output;
 use crate::servers::serve::secrets_of_environment;
 use crate::servers::store;
 use punctual_backup::recovery::{self, RecoveryKey};
-use punctual_backup::{Found, Incoming, Restored, Source, check_with_cache, list, restore};
+use punctual_backup::{
+    Found, Incoming, RestoreOptions, Restored, Source, check_with_cache, list, restore_with,
+};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_base::time::Clock;
@@ -81,6 +83,9 @@ pub(crate) struct RestoreArgs {
     /// Accept a backup that the node's certificate authority did not sign. Needed only if the node has a recovery key.
     #[arg(long)]
     allow_unsigned: bool,
+    /// Start no job until you have looked at `punctual restore show`, and run `punctual restore continue`.
+    #[arg(long)]
+    hold: bool,
 }
 
 pub(crate) async fn run(
@@ -312,13 +317,24 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
         std::sync::Arc::new(SystemClock),
     );
     let (wall, draw) = (SystemClock.wall(), runtime.random_u64());
-    let made = tokio::task::block_in_place(|| restore(&source.path, &config, wall, draw));
+    let options = RestoreOptions {
+        admin: None,
+        is_held: args.hold,
+    };
+    let made =
+        tokio::task::block_in_place(|| restore_with(&source.path, &config, wall, draw, options));
     show_restored(&made.map_err(failed)?, &config, output);
     Ok(Code::Ok)
 }
 
 fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
-    let Restored { manifest, renewed } = made;
+    let Restored {
+        manifest,
+        renewed,
+        work,
+        is_held,
+    } = made;
+    punctual_terminal::restored_work::announce(work, *is_held, output);
     if recovery::is_complete(manifest) {
         output.note(
             "this command restores only the data; `punctual init --restore` with the recovery key also restores the \

@@ -4,5 +4,6 @@ pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod restore;
 pub(crate) mod serve;
 pub(crate) mod store;

@@ -90,6 +90,8 @@ async fn run_round(api: &Arc<Api>) -> Duration {
     let commands = api.long_read(review).await;
     let took = began.elapsed();
     match commands {
+        // The messages would be sent after the hold, when they are outdated.
+        Ok(_) if api.replica.memory().cluster.is_held() => {}
         Ok(commands) => {
             // The next round repeats a command that fails. But a message that was not created must not count as heard.
             let mut has_failed = false;

@@ -22,6 +22,7 @@ use punctual_model::command::Envelope;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::operation::Operation;
+use punctual_state::restore_hold::is_unfinished_operation;
 
 /// How often to check whether a bulk operation can take its next step.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -66,8 +67,18 @@ impl BulkOperations {
         // While a tenant is being deleted, its other operations wait, so that aborting the deletion leaves everything
         // unchanged.
         let deletion = |row: &Operation| memory.tenants.get(&row.tenant)?.deletion;
+        // An operation that is started during a hold runs, so that an admin can tidy up before continuing.
+        let held = memory
+            .cluster
+            .restore
+            .as_ref()
+            .filter(|it| it.hold.is_some());
+        let is_held =
+            |row: &Operation| held.is_some_and(|it| is_unfinished_operation(row, it.log_index));
         let is_running = |row: &&Operation| {
-            row.is_active_at(term.now) && deletion(row).is_none_or(|id| id == row.id)
+            row.is_active_at(term.now)
+                && deletion(row).is_none_or(|id| id == row.id)
+                && !is_held(row)
         };
         let running = memory.operations.values().filter(is_running);
         let running: Vec<&Operation> = running.collect();

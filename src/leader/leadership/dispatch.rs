@@ -125,6 +125,12 @@ impl Leadership {
                 paced_endings,
                 reply,
             } => self.term.report(encoded_commands, paced_endings, reply),
+            // A held schedule keeps its missed times, even if a request pauses or deletes it.
+            Message::Settle { reply, .. }
+                if self.term.shared.replica.memory().cluster.is_held() =>
+            {
+                let _gone = reply.send(Ok(()));
+            }
             Message::Settle {
                 tenant,
                 schedule,

@@ -90,6 +90,8 @@ pub(super) struct TermContext {
     /// The monotonic clock when `now` was read.
     pub(super) last_tick: Millis,
     pub(super) time_has_begun: bool,
+    /// Whether the cluster is held after a restore. The leader then handles no timer, and cleans nothing up.
+    pub(super) is_held: bool,
     /// Any component of the leader can set this to make the node step down.
     pub(super) ended: Option<StepDownReason>,
     /// Commands that wait to be proposed.
@@ -114,6 +116,7 @@ impl TermContext {
             now: shared.clock.lock().timestamp(),
             last_tick: shared.runtime.clock().monotonic(),
             time_has_begun: has_begun(memory.applied.now),
+            is_held: memory.cluster.is_held(),
             ended: None,
             commands: CommandQueues::default(),
             groups: BTreeMap::new(),

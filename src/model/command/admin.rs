@@ -101,6 +101,10 @@ pub enum AdminCommand {
     RecordBackup(RecordBackup),
     /// Records whether the cluster expects scheduled backups.
     ExpectBackups(ExpectBackups),
+    /// Decides whether a held cluster runs or skips its restored work.
+    ContinueRestore(crate::restore::ContinueRestore),
+    /// Applies that decision to some of the work.
+    StepRestore(crate::restore::StepRestore),
     /// Sets the limits on the in-memory state.
     PutStateLimits(PutStateLimits),
     /// Records that a client has abandoned its earlier writes.

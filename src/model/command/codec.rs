@@ -21,6 +21,7 @@ use crate::command::{
 };
 use crate::log::{DeleteLogs, PutLogLimit};
 use crate::problem::{AcknowledgeProblem, ReviewProblems};
+use crate::restore::{ContinueRestore, StepRestore};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -243,6 +244,8 @@ macro_rules! commands {
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             199, 1: Admin(AdminCommand::ExpectBackups(ExpectBackups));
+            284, 1: Admin(AdminCommand::ContinueRestore(ContinueRestore));
+            285, 1: Admin(AdminCommand::StepRestore(StepRestore));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
             193, 1: Admin(AdminCommand::PurgeRecord(PurgeRecord));
             194, 1: Admin(AdminCommand::StartWriteEpoch(StartWriteEpoch));

@@ -81,6 +81,33 @@ impl Finder<'_> {
         }
     }
 
+    /// Every caller sees the hold, because it stops every tenant's jobs.
+    pub(super) fn restore_hold(&mut self) {
+        let (since, is_paused) = {
+            let cluster = &self.replica.memory().cluster;
+            (
+                cluster.hold().map(|it| it.pause.since),
+                cluster.paused.is_some(),
+            )
+        };
+        let Some(since) = since else { return };
+        // Late work is only a symptom of the hold, and the advice for it would not help.
+        self.found.retain(|_, it| {
+            it.cause() != Some(ProblemCause::Late)
+                && (is_paused || it.subject != Subject::ClusterPause)
+        });
+        let symptom = SystemSymptom::Held(self.now.since(since));
+        let mut problem = FoundProblem::of_system(
+            NO_TENANT,
+            Subject::RestoreHold,
+            ProblemCause::Paused,
+            symptom,
+        );
+        problem.next_step = NextStep::ShowRestore;
+        problem.shown.can_acknowledge = false;
+        self.add(problem);
+    }
+
     fn rejected_crontab(&mut self, why: &str) {
         let about = Concern {
             condition: "rejected".to_owned(),

@@ -48,7 +48,7 @@ rows! {
     N::Then(_) | N::ForExample(_) | N::IfStillNeeded(_) | N::WaitOr(_) | N::RunFewerJobs(_) => [],
     // These name a command that only reads.
     N::CheckProvider(_) | N::WaitForRerun(_) | N::SpeedUp(_) | N::AbortDeletion | N::ShowRun(_) | N::ExplainRun(_) | N::ExplainSchedule(_)
-    | N::Inspect(_) | N::ListProblems | N::Renew(Expiring::Calendar(..))
+    | N::Inspect(_) | N::ShowRestore | N::ListProblems | N::Renew(Expiring::Calendar(..))
     | N::Unblock(
         Awaited::Worker(Workers { .. }, _) | Awaited::Slot(_) | Awaited::Turn(_) | Awaited::Limit(_) | Awaited::ZeroLimit(_)
         | Awaited::Deletion(_) | Awaited::Access(_) | Awaited::Breaker(_),

@@ -24,6 +24,10 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
     use SystemSymptom as S;
     match symptom {
         S::ClusterPaused(pause) => format!("Everything is {}", paused(pause)),
+        S::Held(span) => format!(
+            "The cluster was restored {} ago and is held, so no job starts and no alert is sent",
+            rough(*span)
+        ),
         S::FiringLate(late) => format!("Schedules are firing {} late", rough(*late)),
         S::ClockUnconfirmed => UNCONFIRMED_CLOCK.to_owned(),
         S::BackupFailed(error) => format!("The scheduled backup failed {error}"),

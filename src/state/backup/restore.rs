@@ -1,5 +1,6 @@
 //! Converts the state in a backup into the initial state of a new cluster. It replaces the membership, moves log
-//! indexes forward and expires all leases. The normal rules handle work that became due since the backup.
+//! indexes forward and expires all leases. The normal rules handle work that became due since the backup, unless
+//! the restore holds the cluster.
 //!
 //! Invariants:
 //! 1. Every fencing token, id and revision of the new cluster exceeds all earlier ones, including those issued after
@@ -12,10 +13,12 @@ use bytes::Bytes;
 use crate::memory::{MemoryState, encode_membership};
 use crate::replica::log_index_of;
 use punctual_base::fault::Fault;
+use punctual_base::feature::RESTORE_RECORDS;
 use punctual_base::ids::{ExecutionId, Revision, TenantNo, TokenId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{SecretHash, Token, TokenSpec};
 use punctual_model::lease::Lease;
+use punctual_model::restore::{Restore, RestoreHold};
 use punctual_store::log::Position;
 use punctual_store::{Family, View, WriteBatch, keys, value};
 
@@ -37,6 +40,8 @@ pub struct NewClusterParams {
     pub members: Bytes,
     /// The current wall-clock time.
     pub wall: Timestamp,
+    /// Whether the cluster starts held. This raises the feature level of an older backup.
+    pub is_held: bool,
 }
 
 /// The writes that prepare a restored state, and a summary of their effect.
@@ -97,6 +102,7 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
     }
     state.cluster.id = new.cluster_id;
     state.cluster.recorded_members.clear();
+    record_restore(&mut state, new, token);
     if state.feed.retention.is_some() {
         // Feed consumers may have seen events that the restore undoes, so they must all start again.
         state.feed.from = token;
@@ -115,6 +121,29 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
         log_index: token,
         leased,
     })
+}
+
+/// Records the restore and its hold. A lower feature level is raised only for a hold, so that an older release can still
+/// read any other restored state.
+fn record_restore(state: &mut MemoryState, new: &NewClusterParams, log_index: u64) {
+    if new.is_held {
+        let has_schedules = state.usage.values().any(|it| it.schedules > 0);
+        let level = RESTORE_RECORDS.level();
+        state.cluster.raise_level(level, has_schedules);
+    }
+    if !state.cluster.has(RESTORE_RECORDS) {
+        return;
+    }
+    let restored_at = state.cluster.corrections.logged(new.wall);
+    state.cluster.restore = Some(Box::new(Restore {
+        restored_at,
+        state_at: state.applied.now,
+        log_index,
+        interrupted_jobs: punctual_base::width::to_u64(state.leases.len()),
+        skipped_jobs: 0,
+        hold: new.is_held.then(|| RestoreHold::new(restored_at)),
+        is_acknowledged: false,
+    }));
 }
 
 /// Computes the write that adds an admin token to a restored state, unless a token already has this secret.

@@ -142,6 +142,7 @@ fn restored(world: &StateFixture) -> (Arc<MemStore>, RestorePlan) {
         node: 4,
         members: Bytes::from_static(b"members"),
         wall: world.now.plus(Millis::days(1)),
+        is_held: false,
     };
     let renewed = plan_restore(&store as &dyn View, &new).expect("renewed");
     store.write(renewed.writes.clone()).expect("written");
@@ -260,6 +261,7 @@ fn an_empty_state_cannot_be_restored() {
         node: 1,
         members: Bytes::new(),
         wall: Timestamp::EPOCH,
+        is_held: false,
     };
     assert!(plan_restore(&MemStore::new(), &new).is_err());
 }

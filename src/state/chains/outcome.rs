@@ -2,7 +2,7 @@
 //!
 //! A backfill records no skips, because its scheduled time may already have an outcome.
 
-use super::{JoinCreation, report, report_skip};
+use super::{JoinCreation, backfills, joins, report, report_skip};
 use crate::context::{Context, adjust_count};
 use crate::firing::steps::{self, NewRun};
 use crate::firing::{backfill, skips};
@@ -18,6 +18,7 @@ use punctual_model::command::outcome::{Effect, GroupEvent};
 use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
 use punctual_model::notification::NoticeEvent;
+use punctual_model::restore::RestoreChoice;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord};
 use punctual_store::Family;
@@ -192,6 +193,40 @@ pub(super) fn supersede(
     skip_alone(context, schedule, status, &record)?;
     report_skip(context, schedule, &record)?;
     schedules::store_status(context, schedule, status)
+}
+
+/// Skips a chained run that is waiting in a restored cluster, if `choice` skips its schedule. A run stays while it can
+/// follow a parent that was not skipped.
+pub(crate) fn skip_restored(
+    context: &mut Context<'_>,
+    mut join: Join,
+    choice: &RestoreChoice,
+) -> Result<(), Fault> {
+    let mut states = join.parents.iter().map(|(_, state)| state);
+    let is_waiting = join.skipped_at.is_none()
+        && matches!(
+            first_state(&join),
+            Some(ParentState::Ended(..) | ParentState::Blocked)
+        )
+        && !states.any(|state| matches!(state, ParentState::Running(_)));
+    let found = schedules::load(context, join.tenant, &join.schedule)?;
+    let Some((schedule, mut status)) = found.filter(|(schedule, _)| {
+        is_waiting
+            && schedule.incarnation == join.incarnation
+            && choice.skips(Some((join.tenant, &join.schedule)), [schedule.queue])
+    }) else {
+        return Ok(());
+    };
+    record_deferred(context, &mut join, &schedule, &mut status)?;
+    if let Some(at) = join.run.nominal_at().filter(|_| join.backfill.is_none()) {
+        let record = SkipRecord::single(at, SkipReason::Paused, None);
+        skip_alone(context, &schedule, &mut status, &record)?;
+        note_decided(context, &mut status, Some(at));
+        schedules::store_status(context, &schedule, &status)?;
+    }
+    backfills::detach(context, &mut join)?;
+    joins::remove(context, join);
+    Ok(())
 }
 
 /// Runs the schedule, unless its own pause, overlap policy or quota prevents that. Returns `false` if a backfill was

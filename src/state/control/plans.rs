@@ -37,7 +37,7 @@ pub(super) fn open(
         .map_or(Ok(plan), |status| Err(ControlRefusal::Status(status))))
 }
 
-pub(super) fn store(
+pub(crate) fn store(
     context: &mut Context<'_>,
     plan: &ChangePlan,
     action: &str,

@@ -67,6 +67,7 @@ impl Apply for SubmitExecution {
             UniqueKeyDecision::Rejected(refusal) => return Err(refusal.into()),
             UniqueKeyDecision::Existing(id) => {
                 batches::check_existing_member(context, tenant, self.batch.as_ref(), &id)??;
+                crate::restore_hold::note_resubmitted(context, tenant, &id)?;
                 return Ok(submitted(Written::Existing, tenant, id));
             }
             UniqueKeyDecision::Replaceable(former, after) => (Some(*former), after),

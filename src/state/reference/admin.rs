@@ -92,6 +92,12 @@ impl Model {
             AdminCommand::StartWriteEpoch(c) => Ok(self.start_write_epoch(c)),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
             AdminCommand::ExpectBackups(c) => Ok(self.expect_backups(c.is_expected)),
+            // Only a restore creates a hold, and the model is never restored.
+            AdminCommand::ContinueRestore(_) => Ok(Outcome::Written {
+                written: Written::Unchanged,
+                revision: self.cluster.revision,
+            }),
+            AdminCommand::StepRestore(_) => Err(Refusal::Superseded),
             AdminCommand::PutStateLimits(c) => {
                 self.cluster.state_limits = c.limits;
                 Ok(Outcome::Done)

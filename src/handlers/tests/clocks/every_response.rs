@@ -62,6 +62,9 @@ const UNSEEN: &[&str] = &[
     "confirmBackupsOff",
     // It has only scheduled times, which a correction does not move.
     "rerunProblem",
+    // They have times only after a restore: see `restore_hold`.
+    "getRestore",
+    "continueRestore",
 ];
 
 /// The times in one response, each with its JSON pointer.

@@ -8,6 +8,7 @@ use punctual_model::command::Command;
 use punctual_model::command::admin::{
     ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
 };
+use punctual_model::restore::{ContinueRestore, RestoreChoice, StepRestore};
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4) {
@@ -17,6 +18,13 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
             if_unused: dice.once_in(2),
         };
         return command.into();
+    }
+    if model.cluster.has(feature::RESTORE_RECORDS) && dice.once_in(8) {
+        let choice = RestoreChoice::default();
+        return match dice.once_in(2) {
+            true => ContinueRestore { choice }.into(),
+            false => StepRestore { rows: 1 }.into(),
+        };
     }
     if dice.once_in(2) {
         let members = (1..4).filter_map(|node| dice.maybe(|dice| (node, dice.once_in(2))));

@@ -1,0 +1,157 @@
+//! Handles the endpoints of a restored cluster: the list of the work that would start, and the request to continue.
+
+use std::sync::Arc;
+
+use punctual_api::Api;
+use punctual_api::access::Permission;
+use punctual_api::reply::Reply;
+use punctual_api::request::Call;
+use punctual_api::restored_work::Listing;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::ScheduleId;
+use punctual_base::{limits, width};
+use punctual_model::command::outcome::Refusal;
+use punctual_model::restore::{self as stored, Restore, RestoreChoice};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::v1::{ContinueRestore, RestoreStatus};
+
+/// Default length of each list.
+const LISTED: u64 = 100;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/cluster/restore", "getRestore", handler!(get, Cpu))
+            .summary("cluster", "Shows the latest restore. While the cluster is held, also lists the work that would start.")
+            .reads()
+            .param("limit", "integer", "Maximum length of each list, from 1 to 1,000. The default is 100.")
+            .response::<RestoreStatus>(200, "The restore."),
+        Route::new("POST", "/v1/cluster/restore:continue", "continueRestore", handler!(proceed, Small))
+            .summary(
+                "cluster",
+                "Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is \
+                 handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.",
+            )
+            .writes()
+            .needs(Permission::Administer)
+            .request::<ContinueRestore>()
+            .response::<RestoreStatus>(200, "The restore. `continuing` is true if the cluster was held.")
+            .errors(&[Code::InvalidRequest]),
+    ]
+}
+
+fn status_of(restore: Option<&Restore>) -> RestoreStatus {
+    let mut status = RestoreStatus::default();
+    if let Some(restore) = restore {
+        status.restored_at = Some(restore.restored_at.into());
+        status.state_at = Some(restore.state_at.into());
+        status.held = restore.hold.is_some();
+        status.continuing = restore.hold.as_ref().is_some_and(|it| it.choice.is_some());
+        status.interrupted_jobs = restore.interrupted_jobs;
+        status.skipped_jobs = restore.skipped_jobs;
+    }
+    status
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let limit = call.number("limit", &limits::PAGE_SIZE)?.unwrap_or(LISTED);
+    let restore = api.replica.memory().cluster.restore.clone();
+    let mut status = status_of(restore.as_deref());
+    if let Some(restore) = restore.filter(|_| status.held && !status.continuing) {
+        let listing = Listing {
+            restored_at: restore.restored_at,
+            restored_index: restore.log_index,
+            // The cluster's time lags while it does not trust the clock, but the same times would be skipped.
+            now: api.leader.now().max(restore.restored_at),
+            limit: width::to_usize(limit),
+        };
+        let work = api.long_read(move |api| {
+            let (view, _, _) = api.replica.view();
+            Ok(listing.read(view.as_ref(), || api.replica.memory(), &api.compiler)?)
+        });
+        status.work = Some(work.await?);
+    }
+    Reply::json(200, &status)
+}
+
+async fn proceed(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: ContinueRestore = call.body()?;
+    let choice = choice_of(&api, &call, &body)?;
+    let purpose = api.write_context(&call, body.reason)?;
+    let before = api.state(&call).cluster.restore.clone();
+    let mut status = status_of(before.as_deref());
+    if !status.held {
+        return Reply::json(200, &status);
+    }
+    let command = stored::ContinueRestore { choice }.into();
+    let done = match api.submit(&call, &purpose, command).await? {
+        Err(Refusal::Superseded) => {
+            let detail =
+                "the cluster is already continuing with another choice; see `punctual audit list`";
+            return Err(Error::new(Code::InvalidRequest, detail));
+        }
+        done => done?,
+    };
+    status.continuing = true;
+    Ok(Reply::json(200, &status)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}
+
+/// Rejects an exception that matches nothing, because a misspelt name would run or skip the wrong work.
+fn choice_of(api: &Api, call: &Call, body: &ContinueRestore) -> Result<RestoreChoice, Error> {
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
+    let (schedules, queues) = (root.key("except_schedules"), root.key("except_queues"));
+    if !["run", "skip"].contains(&body.action.as_str()) {
+        issues.add(&root.key("action"), "invalid", "must be run or skip");
+    }
+    issues.length(
+        &schedules,
+        body.except_schedules.len(),
+        &limits::RESTORE_EXCEPTIONS,
+    );
+    issues.length(
+        &queues,
+        body.except_queues.len(),
+        &limits::RESTORE_EXCEPTIONS,
+    );
+    issues.finish()?;
+    let mut issues = ValidationErrors::default();
+    let mut choice = RestoreChoice {
+        is_skip: body.action == "skip",
+        keeps_future_jobs: body.keep_future_jobs == Some(true),
+        ..RestoreChoice::default()
+    };
+    let reader = api.state(call);
+    for (index, name) in body.except_schedules.iter().enumerate() {
+        let (tenant, id) = name.split_once('/').unwrap_or(("default", name));
+        let key = reader
+            .tenant_numbers
+            .get(tenant)
+            .copied()
+            .zip(ScheduleId::new(id).ok());
+        let found = key
+            .map(|(tenant, id)| reader.schedule(tenant, &id))
+            .transpose()?;
+        match found.flatten() {
+            Some((row, _)) => choice.except_schedules.extend([(row.tenant, row.id)]),
+            None => issues.add(
+                &schedules.index(index),
+                "invalid",
+                format!("the tenant {tenant:?} has no schedule {id:?}"),
+            ),
+        }
+    }
+    for (index, name) in body.except_queues.iter().enumerate() {
+        match reader.queue_numbers.get(name.as_str()) {
+            Some(queue) => choice.except_queues.extend([*queue]),
+            None => issues.add(
+                &queues.index(index),
+                "invalid",
+                format!("there is no queue {name:?}"),
+            ),
+        }
+    }
+    issues.finish().map(|()| choice)
+}

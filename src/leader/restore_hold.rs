@@ -1,0 +1,124 @@
+//! Ends the hold of a restored cluster once an admin has continued. It skips the schedules' missed times, and then
+//! proposes the steps that handle all other work.
+//!
+//! Invariant: each part can be repeated, so a new leader simply starts again.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock_correction::{pack, submit, task_of};
+use crate::command_queues::EncodedCommand;
+use crate::firing;
+use crate::handle::SharedLeaderState;
+use crate::inbox::Message;
+use punctual_base::fault::Fault;
+use punctual_base::rt::{AbortOnDrop, blocking};
+use punctual_model::restore::{Restore, StepRestore};
+use punctual_state::restore_hold::STEP_ROWS;
+use punctual_store::{Direction, Family, KeyRange, keys};
+
+/// How often a task checks the hold.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of schedules per page.
+const PAGE: usize = 128;
+/// Maximum number of rounds for one page. A schedule may have to be retimed, replanned and resumed before it is skipped.
+const ROUNDS_MAX: usize = 20;
+
+/// Starts the background task if the cluster is held.
+pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
+    if !shared.replica.memory().cluster.is_held() {
+        return None;
+    }
+    tracing::warn!(
+        "the cluster is held after a restore, and starts no job; see `punctual restore show`"
+    );
+    let (own, leadership) = (Arc::clone(shared), shared.inbox.epoch());
+    let task = async move {
+        if let Err(fault) = end_hold(&own, leadership).await {
+            own.inbox.push_result(leadership, Message::Failed(fault));
+        }
+    };
+    Some(shared.runtime.spawn("restore-hold", Box::pin(task)).into())
+}
+
+/// Returns when the cluster is not held.
+pub(crate) async fn ended(shared: &SharedLeaderState) {
+    let is_held = || shared.replica.memory().cluster.is_held();
+    while is_held() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn end_hold(shared: &Arc<SharedLeaderState>, leadership: u64) -> Result<(), Fault> {
+    let read = || shared.replica.memory().cluster.restore.clone();
+    while let Some(restore) = read() {
+        let Some(hold) = &restore.hold else {
+            let skipped_jobs = restore.skipped_jobs;
+            tracing::info!(skipped_jobs, "the hold has ended, and jobs start again");
+            break;
+        };
+        let Some(choice) = &hold.choice else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        let skips_any = choice.is_skip
+            || !choice.except_schedules.is_empty()
+            || !choice.except_queues.is_empty();
+        let is_skipped = !skips_any
+            || !hold.cursor.is_empty()
+            || skip_missed_times(shared, leadership, &restore).await?;
+        let step = pack(StepRestore { rows: STEP_ROWS }.into())?;
+        if !is_skipped || submit(shared, leadership, vec![step]).await != Some(true) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Skips the times that schedules missed before the restore. Returns `false` if it must be repeated.
+async fn skip_missed_times(
+    shared: &Arc<SharedLeaderState>,
+    leadership: u64,
+    restore: &Restore,
+) -> Result<bool, Fault> {
+    let restore = Arc::new(restore.clone());
+    let (mut left, mut rounds) = (Some(KeyRange::prefix(&[keys::STATUS])), 0);
+    while let Some(range) = left.clone() {
+        let (reading, restore) = (Arc::clone(shared), Arc::clone(&restore));
+        let read = blocking(shared.runtime.as_ref(), move || {
+            page(&reading, &restore, range)
+        });
+        let Some((commands, rest)) = read.await.transpose()? else {
+            return Ok(false);
+        };
+        rounds += 1;
+        if commands.is_empty() || rounds > ROUNDS_MAX {
+            (left, rounds) = (rest, 0);
+        } else if submit(shared, leadership, commands).await.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the commands for the first page of `range`, and the remaining range. Blocks on the disk.
+fn page(
+    shared: &SharedLeaderState,
+    restore: &Restore,
+    range: KeyRange,
+) -> Result<(Vec<EncodedCommand>, Option<KeyRange>), Fault> {
+    let (view, _, _) = shared.replica.view();
+    let (mut tasks, mut unread) = (Vec::new(), None);
+    view.scan(Family::Live, &range, Direction::Forward, &mut |key, _| {
+        if tasks.len() == PAGE {
+            unread = Some(key.to_vec());
+            return ControlFlow::Break(());
+        }
+        tasks.extend(key.strip_prefix(&[keys::STATUS]).and_then(task_of));
+        ControlFlow::Continue(())
+    })?;
+    let commands = firing::plan_skips(&shared.replica, &shared.rules, restore, &tasks)?;
+    let commands: Result<Vec<_>, _> = commands.into_iter().map(pack).collect();
+    Ok((commands?, unread.map(|from| KeyRange { from, ..range })))
+}

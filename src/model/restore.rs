@@ -1,0 +1,112 @@
+//! Defines the record of a cluster's latest restore, and the hold that keeps restored work from starting.
+//!
+//! Invariant: the restore itself writes the hold, so no leader ever sees the restored state without it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::policy::PauseInfo;
+use punctual_base::ids::{QueueNo, Revision, ScheduleId, TenantNo};
+use punctual_base::time::Timestamp;
+
+/// The latest restore of the cluster. It is stored from feature level 8.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// When the restore ran, on the cluster's replicated clock.
+    pub restored_at: Timestamp,
+    /// The time of the backup's state, on the same clock. Writes between this time and `restored_at` are lost.
+    pub state_at: Timestamp,
+    /// Everything in the backup has a lower log index, and everything since the restore has a higher one.
+    pub log_index: u64,
+    /// Number of jobs that were running in the backup.
+    pub interrupted_jobs: u64,
+    /// Number of jobs that were cancelled, because an admin continued by skipping.
+    pub skipped_jobs: u64,
+    /// Set while the cluster is held.
+    pub hold: Option<RestoreHold>,
+    /// Whether an admin has acknowledged the restore.
+    pub is_acknowledged: bool,
+}
+
+impl Restore {
+    /// Whether an object with this revision is from the backup of the restore at `log_index`, and no user has changed it
+    /// since.
+    #[must_use]
+    pub fn precedes(revision: Revision, log_index: u64) -> bool {
+        revision < Revision::new(log_index, 0)
+    }
+}
+
+/// Keeps a restored cluster from starting, expiring or skipping anything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreHold {
+    /// The hold as a pause, which is how it blocks leases and appears in explanations.
+    pub pause: PauseInfo,
+    /// Set once an admin has continued. The hold lasts until this choice is applied to all restored work.
+    pub choice: Option<RestoreChoice>,
+    /// The key of the next row to apply the choice to. Empty before the first.
+    #[serde(with = "serde_bytes")]
+    pub cursor: Vec<u8>,
+}
+
+impl RestoreHold {
+    #[must_use]
+    pub fn new(since: Timestamp) -> Self {
+        let reason = "the cluster is held after a restore; see `punctual restore show`";
+        Self {
+            pause: PauseInfo {
+                by: "restore".to_owned(),
+                reason: Some(reason.to_owned()),
+                since,
+                until: None,
+            },
+            choice: None,
+            cursor: Vec::new(),
+        }
+    }
+}
+
+/// Whether restored work runs or is skipped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreChoice {
+    /// Whether work is skipped. The opposite applies to the exceptions.
+    pub is_skip: bool,
+    pub except_schedules: BTreeSet<(TenantNo, ScheduleId)>,
+    pub except_queues: BTreeSet<QueueNo>,
+    /// Whether a job that was not yet due at the restore is kept in any case.
+    pub keeps_future_jobs: bool,
+}
+
+impl RestoreChoice {
+    /// Whether to skip work that belongs to this schedule and these queues.
+    #[must_use]
+    pub fn skips(
+        &self,
+        schedule: Option<(TenantNo, &ScheduleId)>,
+        queues: impl IntoIterator<Item = QueueNo>,
+    ) -> bool {
+        let is_named =
+            |(tenant, id): (_, &ScheduleId)| self.except_schedules.contains(&(tenant, id.clone()));
+        let is_exception = schedule.is_some_and(is_named)
+            || queues
+                .into_iter()
+                .any(|it| self.except_queues.contains(&it));
+        self.is_skip != is_exception
+    }
+}
+
+/// Decides what happens to the restored work. It changes nothing unless the cluster is held, and returns `Superseded` if
+/// another choice is being applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContinueRestore {
+    pub choice: RestoreChoice,
+}
+
+/// Applies the choice to the next rows, and ends the hold after the last. The leader skips the schedules' missed times
+/// before the first step, because that needs their rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepRestore {
+    /// Maximum number of rows to read.
+    pub rows: u32,
+}

@@ -1,0 +1,140 @@
+//! Defines the API types for the latest restore, and for the work that a held cluster would start.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Instant;
+
+/// Response body of `GET /v1/cluster/restore`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreStatus {
+    /// When the cluster was last restored; `null` if no restore is recorded.
+    pub restored_at: Option<Instant>,
+    /// The time of the restored state. Writes between this time and `restored_at` are lost.
+    pub state_at: Option<Instant>,
+    /// Whether the cluster is held, so that no job starts.
+    pub held: bool,
+    /// Whether an admin has continued. The hold ends once the choice is applied to all work.
+    pub continuing: bool,
+    /// The number of jobs that were running in the backup. Their leases end, and their retry policies apply.
+    pub interrupted_jobs: u64,
+    /// The number of jobs that continuing has cancelled.
+    pub skipped_jobs: u64,
+    /// The work that would start; `null` unless the cluster is held and waits for an admin.
+    pub work: Option<RestoredWork>,
+}
+
+/// The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoredWork {
+    /// The schedules with missed runs, infrequent ones first.
+    pub schedules: Vec<MissedRuns>,
+    /// The number of such schedules.
+    pub schedule_count: u64,
+    /// Whether counting stopped early, so that more schedules may have missed runs.
+    pub at_least: bool,
+    /// The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
+    /// are never skipped.
+    pub queues: Vec<UnfinishedJobs>,
+    /// The number of such pairs of a tenant and a queue.
+    pub queue_count: u64,
+    /// The number of unfinished jobs in all queues.
+    pub job_count: u64,
+    /// The number of batches that have not ended.
+    pub batch_count: u64,
+    /// The bulk operations that were running.
+    pub operations: Vec<UnfinishedChange>,
+    /// The number of such operations.
+    pub operation_count: u64,
+    /// The plans that were approved or partly applied.
+    pub plans: Vec<UnfinishedChange>,
+    /// The number of such plans.
+    pub plan_count: u64,
+}
+
+/// The scheduled times that a schedule has missed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MissedRuns {
+    /// The schedule's tenant.
+    pub tenant: String,
+    /// The schedule's id.
+    pub schedule: String,
+    /// The schedule's queue.
+    pub queue: String,
+    /// The number of times that are due.
+    pub missed: u64,
+    /// How many of them were due before the restore, and so may already have run. Only these can be skipped.
+    pub before_restore: u64,
+    /// How many of them the schedule's policy for missed runs would start.
+    pub would_start: u64,
+    /// Whether counting stopped early.
+    pub at_least: bool,
+    /// The first missed time.
+    pub first_at: Option<Instant>,
+    /// The last missed time.
+    pub last_at: Option<Instant>,
+}
+
+/// A tenant's unfinished jobs in one queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UnfinishedJobs {
+    /// The tenant.
+    pub tenant: String,
+    /// The queue.
+    pub queue: String,
+    /// Jobs that wait only for a worker.
+    pub ready: u64,
+    /// Jobs whose old lease has not ended yet.
+    pub running: u64,
+    /// Jobs that wait for another attempt.
+    pub retrying: u64,
+    /// Jobs that wait for their time, or for other jobs.
+    pub delayed: u64,
+}
+
+/// A bulk operation or a plan that has not ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UnfinishedChange {
+    /// The operation's id, or the plan's hash.
+    pub id: String,
+    /// The operation's tenant; `null` for a plan.
+    pub tenant: Option<String>,
+    /// The operation's action and filter, or the plan's status.
+    pub description: String,
+    /// The number of items that are done.
+    pub done: u64,
+    /// The number of all items.
+    pub total: u64,
+}
+
+/// Request body of `POST /v1/cluster/restore:continue`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ContinueRestore {
+    /// `run` or `skip`: what happens to the work from the backup. Required.
+    pub action: String,
+    /// Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
+    /// 1,000.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub except_schedules: Vec<String>,
+    /// Queues whose jobs and schedules get the other action. At most 1,000.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub except_queues: Vec<String>,
+    /// Never skip a delayed job that was not yet due at the restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_future_jobs: Option<bool>,
+    /// A reason for the audit log, at most 1 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
