@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::BadSetting;
-use super::keys::{Key, Scope, key};
+use super::keys::{Files, Key, Scope, key};
 use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_calendar::{CompiledRule, ZoneData};
@@ -123,6 +123,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"backups\"",
         range: "a directory, relative to the working directory",
+        files: Files::Written,
         set: |c, v| text(v).map(|t| c.backup.directory = Some(PathBuf::from(t))),
         get: |c| path_of(c.backup.directory.as_deref()),
         ..shared(
@@ -143,6 +144,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "[\"rclone\",\"rcat\",\"remote:backups/{name}.tar\"]",
         range: "a program and its arguments, in which {name} is the backup's name",
+        files: Files::InCommand,
         set: |c, v| list_of(v).map(|words| c.backup.command = words),
         get: |c| list(&c.backup.command).filter(|_| !c.backup.command.is_empty()),
         ..shared(
@@ -164,6 +166,7 @@ pub(super) const KEYS: &[Key] = &[
         example: "[\"/etc/punctual/rclone.conf\"]",
         range: "files and directories, relative to the working directory; 10,000 files and 16MiB in all",
         since: "0.6.0",
+        files: Files::Read,
         set: |c, v| list_of(v).map(|paths| c.backup.files = paths),
         get: |c| {
             let paths = c.backup.files.iter().map(|it| it.display().to_string());

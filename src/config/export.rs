@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::keys::{Key, keys};
+use super::keys::{Files, Key, keys};
 use super::{Environment, ServeConfig};
 
 impl ServeConfig {
@@ -18,28 +18,22 @@ impl ServeConfig {
         };
         environment.fit_memory(&mut defaults, |_| false);
 
-        let mut config = self.clone();
-        let optional = [
-            &mut config.authority_file,
-            &mut config.http_calls.secrets,
-            &mut config.oidc.client_secret_file,
-            &mut config.oidc.ca_file,
-            &mut config.backup.directory,
-        ];
-        let paths = optional.into_iter().flatten();
-        for path in paths
-            .chain(&mut config.backup.files)
-            .chain([&mut config.data_dir])
-        {
-            *path = absolute(path).unwrap_or_else(|_| path.clone());
-        }
         let line = |key: &Key| {
-            let value = match key.path {
+            let mut value = match key.path {
                 "http_calls.proxy" => {
-                    super::toml_values::quoted(config.http_calls.proxy.as_ref()?.with_credentials())
+                    super::toml_values::quoted(self.http_calls.proxy.as_ref()?.with_credentials())
                 }
-                _ => (key.get)(&config),
+                _ => (key.get)(self),
             }?;
+            if !matches!(key.files, Files::None | Files::InCommand) {
+                let mut parsed: toml::Value = value.parse().ok()?;
+                for path in key.paths_in(&mut parsed) {
+                    if let Ok(whole) = absolute(Path::new(path.as_str())) {
+                        *path = whole.display().to_string();
+                    }
+                }
+                value = parsed.to_string();
+            }
             let is_changed = (key.get)(&defaults).as_ref() != Some(&value);
             is_changed.then(|| format!("{} = {value}\n", key.path))
         };

@@ -2,12 +2,15 @@
 //!
 //! Invariant: each key's `default` matches [`ServeConfig::default`].
 
+mod attributes;
 mod oidc;
 mod sections;
 
 use std::path::PathBuf;
 
 use toml::de::DeValue;
+
+pub use attributes::{Files, Owner};
 
 use super::toml_values::{
     address, boolean, bytes, clock, count, host_port, hosts, integer, list, name, path_of, plain,
@@ -38,6 +41,10 @@ pub struct Key {
     pub range: &'static str,
     /// Whether all nodes must agree.
     pub scope: Scope,
+    /// Whether the value belongs to one machine.
+    pub owner: Owner,
+    /// Whether the value names files.
+    pub files: Files,
     /// The version that added the key.
     pub since: &'static str,
     /// Stores a value, or says what is wrong with it.
@@ -65,6 +72,8 @@ pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key
         example: "",
         range: "",
         scope: Scope::Node,
+        owner: Owner::Cluster,
+        files: Files::None,
         since: "0.1.0",
         set: |_, _| Ok(()),
         get: |_| None,
@@ -87,6 +96,7 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
+        owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.dev = b),
         get: |c| plain(c.dev),
         ..key(
@@ -100,6 +110,7 @@ const TOP: &[Key] = &[
     Key {
         default: "\"system\"",
         range: "\"system\", \"manual\" (manual only with dev)",
+        owner: Owner::Machine,
         set: |c, v| clock(v).map(|m| c.clock = m),
         get: |c| quoted(c.clock.as_str()),
         ..key(
@@ -141,6 +152,7 @@ const TOP: &[Key] = &[
     Key {
         default: "1",
         range: "1 to 1,000,000",
+        owner: Owner::Setup,
         set: |c, v| integer(v, 1, 1_000_000).map(|n| c.node_id = n),
         get: |c| plain(c.node_id),
         ..key(
@@ -152,6 +164,7 @@ const TOP: &[Key] = &[
         default: "false",
         range: "true, false",
         since: "0.2.0",
+        owner: Owner::Setup,
         set: |c, v| boolean(v).map(|b| c.node_id_from_hostname = b),
         get: |c| plain(c.node_id_from_hostname),
         ..key(
@@ -163,6 +176,7 @@ const TOP: &[Key] = &[
         default: "\"punctual\"",
         range: "1 to 64 of a-z, 0-9, '.', '_', '-'",
         scope: Scope::Cluster,
+        owner: Owner::Setup,
         set: |c, v| name(v).map(|t| c.cluster_name = t),
         get: |c| quoted(&c.cluster_name),
         ..key(
@@ -173,6 +187,8 @@ const TOP: &[Key] = &[
     Key {
         default: "\"./punctual-data\"",
         range: "a directory on a local disk, one per node; relative to the working directory",
+        owner: Owner::Setup,
+        files: Files::Written,
         set: |c, v| text(v).map(|t| c.data_dir = PathBuf::from(t)),
         get: |c| path_of(Some(&c.data_dir)),
         ..key(
@@ -183,6 +199,7 @@ const TOP: &[Key] = &[
     Key {
         example: "\"2GiB\"",
         range: "0 to 1TiB; 0 for none",
+        owner: Owner::Hardware,
         set: |c, v| bytes(v, 0, 1 << 40).map(|n| c.disk_reserve = Some(n)),
         get: |c| c.disk_reserve.and_then(size_of),
         ..key(
@@ -212,6 +229,7 @@ const TOP: &[Key] = &[
     Key {
         default: "\"127.0.0.1:7070\"",
         range: "address:port",
+        owner: Owner::Setup,
         set: |c, v| address(v).map(|a| c.listen = a),
         get: |c| quoted(c.listen),
         ..key(
@@ -222,6 +240,7 @@ const TOP: &[Key] = &[
     Key {
         example: "\"http://10.0.0.1:7070\"",
         range: "an http or https URL without a path",
+        owner: Owner::Setup,
         set: |c, v| url(v).map(|u| c.api_url = Some(u)),
         get: |c| quoted(c.own_api_url()),
         ..key(
@@ -263,6 +282,7 @@ const TOP: &[Key] = &[
     Key {
         example: "\"127.0.0.1:7170\"",
         range: "address:port, required with [[peers]]; an address other than loopback needs a peer secret or [peer_tls]",
+        owner: Owner::Setup,
         set: |c, v| address(v).map(|a| c.peer_listen = Some(a)),
         get: |c| c.peer_listen.and_then(quoted),
         ..key(
@@ -274,6 +294,7 @@ const TOP: &[Key] = &[
         example: "\"jobs-1.example:7170\"",
         range: "host:port",
         since: "0.4.0",
+        owner: Owner::Setup,
         set: |c, v| host_port(v).map(|a| c.peer_addr = Some(a)),
         get: |c| quoted(c.peer_addr.as_ref()?),
         ..key(
@@ -288,6 +309,7 @@ const TOP: &[Key] = &[
         example: "\"this-is-no-secret-make-your-own-one\"",
         range: "32 to 256 characters without spaces; or two secrets separated by a space",
         scope: Scope::Cluster,
+        owner: Owner::Machine,
         set: |c, v| secrets(v).map(|s| c.peer_secrets = s),
         ..key(
             "peer_secret",
@@ -301,6 +323,8 @@ const TOP: &[Key] = &[
     Key {
         example: "\"peer-secret\"",
         range: "a file, relative to the working directory",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.peer_secret_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_secret_file.as_deref()),
         ..key(
@@ -311,6 +335,7 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
+        owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.peer_port_unprotected = b),
         get: |c| plain(c.peer_port_unprotected),
         ..key(
@@ -324,6 +349,7 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
+        owner: Owner::Setup,
         set: |c, v| boolean(v).map(|b| c.join = b),
         get: |c| plain(c.join),
         ..key(
@@ -339,6 +365,7 @@ const TOP: &[Key] = &[
         range: "true, false; needs a peer secret or [peer_tls]",
         scope: Scope::Cluster,
         since: "0.2.0",
+        owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.auto_join = b),
         get: |c| plain(c.auto_join),
         ..key(
@@ -411,6 +438,9 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
+        // A backup can date from the minutes in which this was set to replace a lost token, when only the old `listen`
+        // kept the node safe.
+        owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.insecure_no_auth = b),
         get: |c| plain(c.insecure_no_auth),
         ..key(
@@ -425,6 +455,8 @@ const TOP: &[Key] = &[
         example: "\"admin-token\"",
         range: "a file, relative to the working directory",
         scope: Scope::Cluster,
+        owner: Owner::Setup,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.admin_token_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.admin_token_file.as_deref()),
         ..key(
@@ -440,6 +472,8 @@ const TOP: &[Key] = &[
         example: "\"authority.pem\"",
         range: "a file, relative to the working directory; not with [tls] or [peer_tls]",
         since: "0.5.0",
+        owner: Owner::Setup,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.authority_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.authority_file.as_deref()),
         ..key(

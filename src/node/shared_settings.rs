@@ -5,29 +5,8 @@ use std::path::{Path, PathBuf};
 use punctual_api::Api;
 use punctual_api::invitations::recovery_recipient;
 use punctual_api::node_settings::{InheritedBackup, NodeSettings};
-use punctual_config::keys::{Key, Scope, keys};
+use punctual_config::keys::{Key, Owner, Scope, keys};
 use punctual_config::{PACKAGED_BACKUPS, ServeConfig};
-
-/// The keys that `join` writes, and those whose values a node fits to its own machine.
-const NOT_MISSED: [&str; 17] = [
-    "node_id",
-    "cluster_name",
-    "data_dir",
-    "listen",
-    "api_url",
-    "peer_listen",
-    "peer_addr",
-    "authority_file",
-    "admin_token_file",
-    "join",
-    "http_calls.",
-    "backup.",
-    "node_id_from_hostname",
-    "disk_reserve",
-    "store.",
-    "bounds.connections_max",
-    "bounds.waiting_claims_max",
-];
 
 /// The keys whose values may differ between nodes. A node that lacks one, or a restore from its backup, does not know the
 /// name that clients use.
@@ -48,26 +27,21 @@ pub(super) fn publish(config: &ServeConfig, api: &Api) {
 fn summarise(config: &ServeConfig) -> NodeSettings {
     let defaults = ServeConfig::default();
     let is_left_out = |key: &&Key| {
-        let is_listed =
-            |it: &&str| key.path == *it || (it.ends_with('.') && key.path.starts_with(it));
+        let is_inherited = key.path.starts_with("http_calls.") || key.path.starts_with("backup.");
         let is_secret_set = key.path == "peer_secret"
             && config.peer_secrets.are_set()
             && config.peer_secret_file.is_none();
-        !NOT_MISSED.iter().any(is_listed)
+        matches!(key.owner, Owner::Cluster | Owner::Machine)
+            && !is_inherited
             && (is_secret_set || (key.get)(config) != (key.get)(&defaults))
     };
     let shared = keys().filter(|key| {
         (key.scope == Scope::Cluster && key.path != "admin_token_file")
             || SET_ON_ALL_OR_NONE.contains(&key.path)
     });
-    let files = [
-        &config.http_calls.secrets,
-        &config.oidc.client_secret_file,
-        &config.oidc.ca_file,
-        &config.peer_secret_file,
-        &config.console_tls.certificate_file,
-        &config.console_tls.key_file,
-    ];
+    let mut files = config.files_read();
+    files.retain(|(key, _)| key.owner != Owner::Setup && !key.path.starts_with("backup."));
+    files.dedup_by(|a, b| a.1 == b.1);
     NodeSettings {
         shared: shared
             .map(|key| (key.path.to_owned(), comparable(key, config)))
@@ -77,7 +51,7 @@ fn summarise(config: &ServeConfig) -> NodeSettings {
             .filter(is_left_out)
             .map(|key| key.path.to_owned())
             .collect(),
-        files: names(files.into_iter().flatten().cloned()),
+        files: names(files.into_iter().map(|(_, path)| path)),
         console_url: config.console_url.clone(),
     }
 }

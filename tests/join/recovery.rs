@@ -16,13 +16,13 @@ impl Machine {
     }
 
     /// Saves the key that this `init` command prints, and returns the option that names its file.
-    fn save_key(&self, init: &str, on: &Self, name: &str) -> String {
+    pub(super) fn save_key(&self, init: &str, on: &Self, name: &str) -> String {
         let result = self.json(init);
         on.write(name, result["recovery_key"].as_str().expect("a key"));
         format!("--recovery-key-file {}", on.path(name))
     }
 
-    fn back_up(&self, to: &Self) -> String {
+    pub(super) fn back_up(&self, to: &Self) -> String {
         // Unlike `backup create`, this waits for a node that is starting.
         self.run("queue list");
         let backup = self.json(&format!("backup create {}", to.path("manual")));

@@ -55,15 +55,14 @@ impl Bundle {
             members,
             left_out: Vec::new(),
         };
-        let config = bundle.config()?;
-        let named = [
-            &config.oidc.client_secret_file,
-            &config.oidc.ca_file,
-            &config.http_calls.secrets,
-        ];
-        let listed = config.backup.files.iter();
-        for path in listed.chain(named.into_iter().flatten()) {
-            if let Err(why) = files::add(&mut bundle.files, path) {
+        let mut named = bundle.config()?.files_read();
+        named.retain(|(key, _)| key.is_restored());
+        // These come first, because the check of their size counts no others.
+        named.sort_by_key(|(key, _)| key.path != "backup.files");
+        for (_, path) in named {
+            if let Err(why) = files::add(&mut bundle.files, &path)
+                && !bundle.left_out.contains(&why)
+            {
                 tracing::warn!("the backup lacks files that the settings name: {why}");
                 bundle.left_out.push(why);
             }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Key, Scope, key};
+use super::{Files, Key, Scope, key};
 use crate::toml_values::{
     boolean, list_of, path_of, plain, quoted, span, span_of, tables_of, text,
 };
@@ -38,6 +38,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"oidc-secret\"",
         range: "a file, relative to the working directory",
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.oidc.client_secret_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.oidc.client_secret_file.as_deref()),
         ..shared(
@@ -58,6 +59,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"oidc-ca.pem\"",
         range: "a file, relative to the working directory",
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.oidc.ca_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.oidc.ca_file.as_deref()),
         ..shared(
@@ -138,6 +140,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "[{ audience = \"punctual\", claims = { sub = \"app:*\" }, issuer = \"https://ci.example.com\", name = \"ci\", roles = [\"producer\"] }]",
         range: "tables with the keys shown below, and optionally tenants, queues, payloads, collections, providers, jwks_url, ca_file and bearer_file",
+        files: Files::ReadIn(&["ca_file", "bearer_file"]),
         set: |c, v| list_of(v).map(|rules| c.oidc.machines = rules),
         get: |c| tables_of(&c.oidc.machines),
         ..shared(

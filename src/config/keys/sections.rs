@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Key, Scope, key};
+use super::{Files, Key, Owner, Scope, key};
 use crate::toml_values::{
     boolean, bytes, count, host_patterns, list, log_format, path_of, plain, quoted, size_of, span,
     span_of, text,
@@ -29,6 +29,8 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"certificate.pem\"",
         range: "a file, relative to the working directory; together with tls.key_file",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.tls.certificate_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.tls.certificate_file.as_deref()),
         ..key(
@@ -43,6 +45,8 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"key.pem\"",
         range: "a file, relative to the working directory; together with tls.certificate_file",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.tls.key_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.tls.key_file.as_deref()),
         ..key(
@@ -56,6 +60,8 @@ pub(super) const KEYS: &[Key] = &[
         example: "\"fullchain.pem\"",
         range: "a file, relative to the working directory; needs console_tls.key_file, console_url and authority_file",
         since: "0.6.0",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.console_tls.certificate_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.console_tls.certificate_file.as_deref()),
         ..key(
@@ -71,6 +77,8 @@ pub(super) const KEYS: &[Key] = &[
         example: "\"privkey.pem\"",
         range: "a file, relative to the working directory; together with console_tls.certificate_file",
         since: "0.6.0",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.console_tls.key_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.console_tls.key_file.as_deref()),
         ..key(
@@ -83,6 +91,8 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"peer-ca.pem\"",
         range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.peer_ca_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_ca_file.as_deref()),
         ..key(
@@ -97,6 +107,8 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"peer.pem\"",
         range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.peer_tls.certificate_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_tls.certificate_file.as_deref()),
         ..key(
@@ -110,6 +122,8 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"peer-key.pem\"",
         range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
+        owner: Owner::Machine,
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.peer_tls.key_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_tls.key_file.as_deref()),
         ..key(
@@ -194,6 +208,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         default: "\"128MiB\"",
         range: "8MiB to 256GiB",
+        owner: Owner::Hardware,
         set: |c, v| bytes(v, 8 << 20, 256 << 30).map(|n| c.store.cache_bytes = n),
         get: |c| size_of(c.store.cache_bytes),
         ..key(
@@ -204,6 +219,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         default: "\"64MiB\"",
         range: "4MiB to 4GiB",
+        owner: Owner::Hardware,
         set: |c, v| bytes(v, 4 << 20, 4 << 30).map(|n| c.store.write_buffer_bytes = n),
         get: |c| size_of(c.store.write_buffer_bytes),
         ..key(
@@ -216,6 +232,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         default: "20000",
         range: "16 to 1,000,000",
+        owner: Owner::Hardware,
         set: |c, v| count(v, 16, 1_000_000).map(|n| c.bounds.connections_max = n),
         get: |c| plain(c.bounds.connections_max),
         ..key(
@@ -229,6 +246,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         default: "16384",
         range: "1 to 1,000,000",
+        owner: Owner::Hardware,
         set: |c, v| count(v, 1, 1_000_000).map(|n| c.bounds.waiting_claims_max = n),
         get: |c| plain(c.bounds.waiting_claims_max),
         ..key(
@@ -315,6 +333,7 @@ pub(super) const KEYS: &[Key] = &[
     Key {
         example: "\"secrets\"",
         range: "a directory, relative to the working directory; the same content on every node",
+        files: Files::Read,
         set: |c, v| text(v).map(|t| c.http_calls.secrets = Some(PathBuf::from(t))),
         get: |c| path_of(c.http_calls.secrets.as_deref()),
         ..key(

@@ -9,37 +9,9 @@ use crate::machine::Machine;
 use crate::node::render_config;
 use punctual_backup::recovery::Bundle;
 use punctual_config::ServeConfig;
+use punctual_config::keys::keys;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
-
-/// The keys that describe the old node itself. A backup may also date from the minutes in which `insecure_no_auth` was set
-/// to replace a lost token, when only the old `listen` kept the node safe.
-const NOT_RESTORED: [&str; 16] = [
-    "node_id",
-    "node_id_from_hostname",
-    "cluster_name",
-    "data_dir",
-    "listen",
-    "api_url",
-    "peer_listen",
-    "peer_addr",
-    "peer_secret_file",
-    "peer_port_unprotected",
-    "join",
-    "auto_join",
-    "authority_file",
-    "console_tls",
-    "admin_token_file",
-    "insecure_no_auth",
-];
-const WITH_PATHS: [(&str, &str); 6] = [
-    ("http_calls", "secrets"),
-    ("oidc", "client_secret_file"),
-    ("oidc", "ca_file"),
-    ("backup", "directory"),
-    ("backup", "command"),
-    ("backup", "files"),
-];
 
 /// Writes the backup's files. Returns the text of the node's configuration, which lacks `[backup]` as on a node that has
 /// joined, and all its settings.
@@ -64,12 +36,7 @@ pub(crate) fn settings(
         }
     }
     put_back(machine, &files, &mut moves, output)?;
-    for (section, key) in WITH_PATHS {
-        if let Some(value) = table.get_mut(section).and_then(|it| it.get_mut(key)) {
-            relocate(value, &moves);
-        }
-    }
-    table.retain(|key, _| !NOT_RESTORED.contains(&key));
+    adapt(&mut table, &moves);
     let http_calls = match table.remove("http_calls") {
         Some(Value::Table(keys)) => keys.to_string(),
         _ => String::new(),
@@ -98,13 +65,33 @@ pub(crate) fn settings(
             "warning: the backup lacks files that the settings name, because on the old node {why}"
         ));
     }
+    for (key, path) in config.files_read() {
+        if key.is_restored() && !path.exists() {
+            output.note(&format!(
+                "warning: {} names {}, which neither the backup nor this machine has; add the file, or remove that setting",
+                key.path,
+                path.display()
+            ));
+        }
+    }
     Ok((text, config))
 }
 
-fn relocate(value: &mut Value, moves: &Moves) {
-    match value {
-        Value::String(text) => *text = moves.apply(text),
-        Value::Array(items) => items.iter_mut().for_each(|it| relocate(it, moves)),
-        _ => {}
+/// Removes the keys that belong to the old machine, and makes the others name their files' new places.
+fn adapt(table: &mut Table, moves: &Moves) {
+    for key in keys() {
+        let (section, name) = match key.path.split_once('.') {
+            Some((section, name)) => (table.get_mut(section).and_then(Value::as_table_mut), name),
+            None => (Some(&mut *table), key.path),
+        };
+        let Some(section) = section else { continue };
+        if !key.is_restored() {
+            section.remove(name);
+        } else if let Some(value) = section.get_mut(name) {
+            for path in key.paths_in(value) {
+                *path = moves.apply(path);
+            }
+        }
     }
+    table.retain(|_, value| !value.as_table().is_some_and(Table::is_empty));
 }
