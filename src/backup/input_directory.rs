@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,11 +25,14 @@ use punctual_store::StateStore;
 use punctual_store::log::identity::NodeIdentity;
 use punctual_store::log::{LogStore, divergence_marker};
 
+/// Begins the name of a temporary copy.
+const TEMPORARY: &str = "punctual-backup-copy-";
+
 /// A backup directory. A temporary one is deleted when this value is dropped.
 #[derive(Debug)]
 pub struct Source {
     pub path: PathBuf,
-    _temporary: Option<TempDir>,
+    _temporary: Option<Temporary>,
 }
 
 impl Source {
@@ -113,14 +117,52 @@ fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
     Ok(())
 }
 
+/// A temporary directory, which is locked for as long as its process uses it.
+#[derive(Debug)]
+struct Temporary {
+    directory: TempDir,
+    _lock: File,
+}
+
+impl Temporary {
+    fn path(&self) -> &Path {
+        self.directory.path()
+    }
+}
+
 /// Creates a temporary directory that only its owner can read, because it will hold payloads.
-fn temporary_directory() -> Result<TempDir, Fault> {
+fn temporary_directory() -> Result<Temporary, Fault> {
+    remove_abandoned(&std::env::temp_dir());
+    let failed = |e| Fault::storage("create a directory in TMPDIR", e);
     let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
     let created = tempfile::Builder::new()
-        .prefix("punctual-")
+        .prefix(TEMPORARY)
         .permissions(private)
         .tempdir();
-    created.map_err(|e| Fault::storage("create a directory in TMPDIR", e))
+    let directory = created.map_err(failed)?;
+    let lock = File::open(directory.path()).map_err(failed)?;
+    // On a file system without locks, no directory counts as abandoned.
+    let _may_be_unsupported = lock.lock();
+    Ok(Temporary {
+        directory,
+        _lock: lock,
+    })
+}
+
+/// Deletes the copies that this user's interrupted commands have left, because a repeat needs their space.
+fn remove_abandoned(parent: &Path) {
+    let user = nix::unistd::geteuid().as_raw();
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        let path = entry.path();
+        // An empty directory may be so new that it is not locked yet.
+        let is_abandoned = entry.file_name().to_string_lossy().starts_with(TEMPORARY)
+            && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == user)
+            && fs::read_dir(&path).is_ok_and(|mut it| it.next().is_some())
+            && File::open(&path).is_ok_and(|it| it.try_lock().is_ok());
+        if is_abandoned {
+            let _stays = fs::remove_dir_all(path);
+        }
+    }
 }
 
 fn unpack(archive: &Path, to: &Path) -> Result<PathBuf, Fault> {
@@ -209,5 +251,24 @@ fn replay_log(data_dir: &Path, replica: &Replica) -> Result<(), Fault> {
             return Err(Fault::corrupt(what));
         }
         replica.apply(entries)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_copy_that_no_process_uses_is_deleted() {
+        let parent = tempfile::tempdir().unwrap();
+        let names = [format!("{TEMPORARY}left"), format!("{TEMPORARY}used"), "punctual-notes".into()];
+        let paths = names.map(|name| parent.path().join(name));
+        for path in &paths {
+            fs::create_dir_all(path.join(FOLDER)).unwrap();
+        }
+        let used = File::open(&paths[1]).unwrap();
+        used.lock().unwrap();
+        remove_abandoned(parent.path());
+        assert_eq!(paths.map(|it| it.exists()), [false, true, true]);
     }
 }

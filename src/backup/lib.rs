@@ -34,6 +34,7 @@ pub use clients::Clients;
 pub use input_directory::Source;
 pub use receive::Incoming;
 pub use restore::{
-    RestoreError, RestoreOptions, Restored, check_holdable, check_restorable, restore, restore_with,
+    RestoreError, RestoreOptions, Restored, check_holdable, check_restorable, restore,
+    restore_unfinished, restore_with,
 };
 pub use scheduled::on_schedule;

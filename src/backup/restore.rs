@@ -2,7 +2,8 @@
 //! states.
 //!
 //! Invariants:
-//! 1. The data directory must be empty, and no node can start in it until the restore is complete and synced.
+//! 1. The data directory must be empty or hold an interrupted restore. No node can start in it until the restore is
+//!    complete and synced.
 //! 2. A backup that is damaged, inconsistent or from a newer release is rejected.
 
 use std::path::Path;
@@ -142,8 +143,25 @@ pub fn restore_with(
     config: &ServeConfig,
     wall: Timestamp,
     draw: u64,
-    RestoreOptions { admin, is_held }: RestoreOptions<'_>,
+    options: RestoreOptions<'_>,
 ) -> Result<Restored, RestoreError> {
+    let (restored, data) = restore_unfinished(path, config, wall, draw, options)?;
+    data.restored()?;
+    Ok(restored)
+}
+
+/// Like [`restore_with`], but the restore counts as interrupted, and can be repeated, until the caller calls
+/// [`DataDir::restored`].
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_unfinished(
+    path: &Path,
+    config: &ServeConfig,
+    wall: Timestamp,
+    draw: u64,
+    RestoreOptions { admin, is_held }: RestoreOptions<'_>,
+) -> Result<(Restored, DataDir), RestoreError> {
     if is_held {
         check_holdable(config)?;
     }
@@ -193,11 +211,11 @@ pub fn restore_with(
         node: config.node_id,
     };
     identity.claim(data.path())?;
-    data.restored()?;
-    Ok(Restored {
+    let restored = Restored {
         manifest,
         renewed,
         work,
         is_held,
-    })
+    };
+    Ok((restored, data))
 }

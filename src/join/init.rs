@@ -9,7 +9,7 @@ use crate::complete_backups;
 use crate::first_start::JOINER_MARKER;
 use crate::machine::{AUTHORITY, Access, CERTIFICATE, CONFIG, Machine, SERVERS};
 use crate::node::{Node, existing_config, has_data, prepare_data_dir, render_config};
-use crate::restore::{Backup, check_hold, was_held, was_restored_from};
+use crate::restore::{Backup, check_hold, finish, prepare_for_restore, was_held, was_restored_from};
 use punctual_api::invitations::greeting;
 use punctual_backup::recovery::RecoveryKey;
 use punctual_http::tls::authority::Authority;
@@ -158,8 +158,8 @@ fn repeat(
     let signer = node.config.authority_file.as_deref();
     let signer = signer.filter(|_| !args.allow_unsigned);
     let (backup, bundle) = Backup::open(machine, data, path, key, signer)?;
-    prepare_data_dir(machine, data)?;
-    backup.restore(machine, &node.config, args.hold, output)?;
+    prepare_for_restore(machine, data)?;
+    let restoring = backup.restore(machine, &node.config, args.hold, output)?;
     if bundle.is_some() {
         output.note(&format!(
             "this node keeps its own settings; to get the backup's instead, move {} away before you restore",
@@ -172,6 +172,7 @@ fn repeat(
         bundle.as_ref().map(|it| &it.members[..]),
         output,
     )?;
+    finish(&restoring)?;
     Ok(true)
 }
 
@@ -202,7 +203,10 @@ async fn set_up(
             machine.path(SERVERS).display()
         )));
     }
-    prepare_data_dir(machine, &machine.data_dir)?;
+    match backup {
+        Some(_) => prepare_for_restore(machine, &machine.data_dir)?,
+        None => prepare_data_dir(machine, &machine.data_dir)?,
+    }
     let members = bundle.as_ref().map(|it| &it.members[..]);
     let old = crate::restore::old_ports(members.unwrap_or_default(), address, args.port);
     let ports = Ports {
@@ -229,9 +233,10 @@ async fn set_up(
     check_hold(args.hold, &config)?;
     let mut node = Node { config, authority };
     node.write_secrets(machine, &token)?;
-    match &backup {
-        Some(backup) => backup.restore(machine, &node.config, args.hold, output)?,
-        None => machine.write(machine.data_dir.join(FOUNDER_MARKER), "", Access::Node)?,
+    let restore = |it: &Backup| it.restore(machine, &node.config, args.hold, output);
+    let restoring = backup.as_ref().map(restore).transpose()?;
+    if restoring.is_none() {
+        machine.write(machine.data_dir.join(FOUNDER_MARKER), "", Access::Node)?;
     }
     let mut settings = node.config.backup.clone();
     if let Some(directory) = &args.backups {
@@ -249,6 +254,7 @@ async fn set_up(
         backup.name_clients(machine, &node, members, output)?;
     }
     machine.write(CONFIG, &text, Access::Config)?;
+    restoring.as_ref().map(finish).transpose()?;
     // The key comes last, so that no failure leaves a key in effect that was never shown.
     if args.backups.is_some() {
         let needs_key = node.authority.recovery_recipient.is_none();

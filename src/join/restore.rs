@@ -19,6 +19,7 @@ use punctual_backup::{Clients, RestoreOptions, Source};
 use punctual_base::rt::{Runtime as _, SystemClock, TokioRuntime};
 use punctual_base::time::Clock as _;
 use punctual_config::ServeConfig;
+use punctual_node::DataDir;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
@@ -30,7 +31,21 @@ const RESTORED_HELD: &str = "restored-held";
 const NAMES_SHOWN: usize = 100;
 
 pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {
-    std::fs::read_to_string(data_dir.join(RESTORED_FROM)).is_ok_and(|it| backup == Path::new(&it))
+    let source = std::fs::read_to_string(data_dir.join(RESTORED_FROM));
+    source.is_ok_and(|it| backup == Path::new(&it)) && !DataDir::is_half_restored(data_dir)
+}
+
+/// Like [`prepare_data_dir`], but accepts the remains of an interrupted restore, which the next one deletes.
+pub(crate) fn prepare_for_restore(machine: &Machine, data_dir: &Path) -> Result<(), Failure> {
+    match DataDir::is_half_restored(data_dir) {
+        true => Ok(()),
+        false => prepare_data_dir(machine, data_dir),
+    }
+}
+
+/// Lets a node start in the restored directory. Until then, the command can be repeated from the beginning.
+pub(crate) fn finish(data: &DataDir) -> Result<(), Failure> {
+    data.restored().map_err(|why| Failure::other(why.to_string()))
 }
 
 pub(crate) fn was_held(data_dir: &Path) -> bool {
@@ -81,7 +96,7 @@ impl Backup {
     ) -> Result<(Self, Option<Bundle>), Failure> {
         // This fails at once, whereas checking a large backup takes minutes.
         if has_data(data_dir)? {
-            prepare_data_dir(machine, data_dir)?;
+            prepare_for_restore(machine, data_dir)?;
         }
         // The signature comes first, so that RocksDB never parses a forged file.
         let opened = match key {
@@ -99,14 +114,15 @@ impl Backup {
         Ok((backup, bundle))
     }
 
-    /// Also adds this machine's admin token, because the old ones may have been lost with their machines.
+    /// Also adds this machine's admin token, because the old ones may have been lost with their machines. The caller
+    /// must [`finish`] the restore.
     pub(crate) fn restore(
         &self,
         machine: &Machine,
         config: &ServeConfig,
         is_held: bool,
         output: &Output,
-    ) -> Result<(), Failure> {
+    ) -> Result<DataDir, Failure> {
         let read =
             |path: &PathBuf| punctual_base::text::read_secret(path).map_err(file_error(path));
         let token = config.admin_token_file.as_ref().map(read).transpose()?;
@@ -115,7 +131,7 @@ impl Backup {
             std::sync::Arc::new(SystemClock),
         )
         .random_u64();
-        let restored = punctual_backup::restore_with(
+        let restored = punctual_backup::restore_unfinished(
             &self.source.path,
             config,
             SystemClock.wall(),
@@ -125,7 +141,7 @@ impl Backup {
                 is_held,
             },
         );
-        let restored = restored.map_err(|why| Failure::other(why.to_string()))?;
+        let (restored, data) = restored.map_err(|why| Failure::other(why.to_string()))?;
         output.note(&format!(
             "restored the state of {}; later writes are lost, and jobs that already ran can run again",
             restored.manifest.log_time
@@ -146,7 +162,8 @@ impl Backup {
             self.given.to_string_lossy().as_bytes(),
             Access::Node,
         )?;
-        machine.give_to_node(&config.data_dir)
+        machine.give_to_node(&config.data_dir)?;
+        Ok(data)
     }
 
     /// Says whether hosts and applications find and trust `node` by themselves, and otherwise how to reconnect them. The

@@ -10,6 +10,9 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// Name of the marker file that exists while a restore is in progress and the data is incomplete.
 const RESTORING: &str = "restoring";
+/// The entries that a restore writes, besides temporary files. A repeat deletes no others, because a user may have
+/// put them there.
+const RESTORED: [&str; 7] = ["state", "log", "witness", "witness-spare", "identity", "restored-from", "restored-held"];
 
 /// A locked data directory; unlocked when dropped.
 pub struct DataDir {
@@ -37,7 +40,7 @@ pub enum DataDirError {
     },
     /// A restore was interrupted.
     #[error(
-        "data directory {0}: a restore was interrupted, so the data is incomplete; empty the directory and restore again"
+        "data directory {0}: a restore was interrupted, so the data is incomplete; repeat the restore"
     )]
     HalfRestored(PathBuf),
     /// A restore needs an empty directory.
@@ -54,13 +57,20 @@ impl DataDir {
     /// [`DataDirError`].
     pub fn lock(path: &Path) -> Result<Self, DataDirError> {
         let data = Self::hold(path)?;
-        match path.join(RESTORING).exists() {
+        match Self::is_half_restored(path) {
             true => Err(DataDirError::HalfRestored(path.to_owned())),
             false => Ok(data),
         }
     }
 
-    /// Locks an empty directory for a restore. No node can start in it until [`Self::restored`] is called.
+    /// Whether a restore into `path` has begun, and has not finished.
+    #[must_use]
+    pub fn is_half_restored(path: &Path) -> bool {
+        path.join(RESTORING).exists()
+    }
+
+    /// Locks a directory for a restore. It must be empty, apart from the remains of an interrupted restore, which are
+    /// deleted. No node can start in it until [`Self::restored`] is called.
     ///
     /// # Errors
     /// [`DataDirError`].
@@ -71,15 +81,24 @@ impl DataDir {
             source,
         };
         let data = Self::hold(path)?;
-        if path.join(RESTORING).exists() {
-            return Err(DataDirError::HalfRestored(path.to_owned()));
-        }
+        let (is_repeat, mut remains) = (Self::is_half_restored(path), Vec::new());
         for entry in fs::read_dir(path).map_err(unusable)? {
-            let name = entry.map_err(unusable)?.file_name();
+            let entry = entry.map_err(unusable)?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_ours = RESTORED.contains(&name.trim_end_matches(".new")) || name.starts_with(".tmp");
+            if is_repeat && is_ours {
+                remains.push(entry);
             // A newly formatted file system already contains `lost+found`.
-            if name != "LOCK" && name != "lost+found" {
+            } else if !["LOCK", "lost+found", RESTORING].contains(&name.as_str()) {
                 return Err(DataDirError::NotEmpty(path.to_owned()));
             }
+        }
+        for entry in remains {
+            let removed = match entry.file_type().is_ok_and(|it| it.is_dir()) {
+                true => fs::remove_dir_all(entry.path()),
+                false => fs::remove_file(entry.path()),
+            };
+            removed.map_err(unusable)?;
         }
         fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(unusable)?;
         let marked = File::create(path.join(RESTORING)).and_then(|file| file.sync_all());
@@ -166,10 +185,13 @@ mod tests {
         let path = dir.path().join("data");
         drop(DataDir::begin_restore(&path).expect("an empty one"));
         let half = DataDir::lock(&path).err().expect("refused").to_string();
-        assert!(half.contains("restore again"), "{half}");
+        assert!(half.contains("repeat the restore"), "{half}");
+        fs::create_dir_all(path.join("state/1")).expect("written");
+        fs::write(path.join("backup.tar"), "x").expect("written");
         assert!(DataDir::begin_restore(&path).is_err());
-        fs::remove_dir_all(&path).expect("emptied");
-        let data = DataDir::begin_restore(&path).expect("an empty one");
+        assert!(path.join("state/1").exists());
+        fs::remove_file(path.join("backup.tar")).expect("it was kept");
+        let data = DataDir::begin_restore(&path).expect("a repeat");
         fs::write(path.join("state"), "x").expect("written");
         data.restored().expect("ended");
         drop(data);

@@ -202,3 +202,29 @@ fn a_backup_of_the_settings_directory_is_restored_file_by_file() {
     assert!(new.read("backup-defaults.toml").ends_with(&files(&new)));
     assert!(!new.has("restored"));
 }
+
+#[test]
+fn an_interrupted_restore_is_repeated_directly() {
+    let [old, new, safe] = [(); 3].map(|()| Machine::new());
+    let key = old.save_key(&format!("{INIT} --backups {}", old.ports), &safe, "key");
+    let node = old.start(INIT);
+    old.run("schedule put nightly --every 1d");
+    let backup = old.back_up(&safe);
+    drop(node);
+    let restore = format!("{INIT} --restore {backup} {key}");
+    // The second file is written after all the data.
+    new.interrupt(&format!("{restore} --hold"), &["admin-token", "backup-defaults.toml"]);
+    assert!(new.has("data/restoring") && new.has("data/identity"));
+    new.run(&format!("{restore} {}", new.ports));
+
+    let config = new.path("punctual.toml");
+    for repeat in [restore, format!("backup restore {backup} --config {config}")] {
+        // A restore leaves this file if it is killed just before its end.
+        new.write("data/restoring", "");
+        new.fails(&format!("serve --config {config}"), "repeat the restore");
+        new.run(&repeat);
+        assert!(!new.has("data/restoring"));
+    }
+    let _node = new.start(INIT);
+    new.run("schedule get nightly");
+}
