@@ -169,6 +169,32 @@ fn a_failed_upload_is_reported_and_retried_and_the_upload_verifies() {
 }
 
 #[test]
+fn a_backup_on_request_tests_the_upload_and_uploads_that_cease_are_reported() {
+    let command = r#"command = ["sh", "-c", "cat > remote/{name}.tar"]"#;
+    let mut node = Node::start(command);
+    node.wait_for_status(|status| status.contains("backup.command failed"));
+    assert!(node.run("backup now").contains("the backup failed on node 1"));
+    fs::create_dir(node.path("remote")).expect("a directory");
+    let done = node.run("backup now");
+    assert!(done.contains("on node 1), uploaded"), "{done}");
+    let name = node.next_backup("");
+    assert_eq!(node.files("remote"), [format!("{name}.tar")]);
+    let page = node.http("GET /cluster", "");
+    for shown in [&name, "backups</code> on node 1", "<dd>uploaded", "next backup", "Back up now"] {
+        assert!(page.contains(shown), "{shown}: {page}");
+    }
+
+    let settings = fs::read_to_string(node.path("node.toml")).expect("a file");
+    fs::write(node.path("node.toml"), settings.replace(command, "")).expect("a file");
+    node.serve();
+    node.wait_for_status(|status| status.contains("no longer uploaded"));
+    assert!(node.run("backup now").contains("on node 1), not uploaded"));
+    assert!(node.run("status").contains("no longer uploaded"));
+    node.run("backup confirm-off --uploads");
+    node.wait_for_status(|status| status.contains("nothing needs attention"));
+}
+
+#[test]
 fn a_command_that_hangs_runs_out_of_time() {
     let node = Node::start("timeout = \"2s\"\ncommand = [\"sleep\", \"60\"]");
     node.wait_for_status(|status| status.contains("longer than backup.timeout"));

@@ -1,4 +1,4 @@
-//! Decides whether the cluster expects scheduled backups, and whether one is missing.
+//! Decides whether the cluster expects scheduled backups, and whether a backup or its upload is missing.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::Api;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
-use punctual_model::cluster::ClusterState;
+use punctual_model::cluster::{BackupAttempt, ClusterState};
 use punctual_problems::facts::MissingBackup;
 
 /// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
@@ -31,6 +31,20 @@ impl BackupSchedule {
         };
         let fire = self.rule.next(cluster.corrections.shown(latest.started_at));
         fire.map(|it| it.nominal)
+    }
+
+    /// When the leader should start a backup, as users see it. That can be before the schedule's next time.
+    #[must_use]
+    pub fn due_at(&self, cluster: &ClusterState) -> Option<Timestamp> {
+        // Until its first upload, a new command protects nothing, and nobody knows whether it works.
+        let awaits_upload = |last: &&BackupAttempt| self.uploads && last.is_uploaded == Some(false);
+        let repeat = match &cluster.failed_backup {
+            Some(failed) => Some(failed.started_at.plus(RETRY)),
+            None => (cluster.last_backup.as_ref().filter(awaits_upload)).map(|it| it.started_at),
+        };
+        let early = repeat.into_iter().chain(cluster.backup_requested_at);
+        let early = early.map(|at| cluster.corrections.shown(at));
+        early.chain(self.next(cluster)).min()
     }
 
     /// How long the next backup has been due, once it should have succeeded or failed. A node that dies during each
@@ -86,5 +100,7 @@ pub fn missing(api: &Api) -> Option<MissingBackup> {
         name: last.name.clone(),
         node: last.node,
     });
+    let has_ceased = cluster.expects_uploads() && !schedule.uploads;
     lost.or_else(|| schedule.overdue(cluster, now).map(MissingBackup::Overdue))
+        .or_else(|| has_ceased.then_some(MissingBackup::NoUpload(api.config.node)))
 }

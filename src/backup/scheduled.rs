@@ -1,4 +1,4 @@
-//! Takes backups on the leader, on the schedule in its configuration.
+//! Takes backups on the leader, on the schedule in its configuration and when an admin asks for one.
 //!
 //! The last result is replicated, so a new leader neither repeats nor skips a backup. Old backups are deleted only
 //! after a new one has been verified and uploaded.
@@ -75,14 +75,8 @@ fn modified_at(path: &Path) -> Option<Timestamp> {
 
 /// Whether a backup is due at the cluster's time `now`.
 fn is_due(schedule: &BackupSchedule, cluster: &ClusterState, now: Timestamp) -> bool {
-    let (next, failed) = (schedule.next(cluster), cluster.failed_backup.as_ref());
-    // Until its first upload, a new command protects nothing, and nobody knows whether it works.
-    let awaits_upload = |last: &BackupAttempt| schedule.uploads && last.is_uploaded == Some(false);
-    next.is_some_and(|at| at <= cluster.corrections.shown(now))
-        || match failed {
-            Some(failed) => now.since(failed.started_at) >= RETRY,
-            None => cluster.last_backup.as_ref().is_some_and(awaits_upload),
-        }
+    let due = schedule.due_at(cluster);
+    due.is_some_and(|at| at <= cluster.corrections.shown(now))
 }
 
 /// Borrows the memory of the verifying process from the store's cache, because a container's limit includes child
@@ -132,12 +126,20 @@ impl BackupScheduler {
                 is_uploaded: (self.api.replica.memory().cluster)
                     .has(feature::EXPECTED_BACKUPS)
                     .then_some(taken.is_ok() && !self.config.command.is_empty()),
+                directory: self.kept_in().filter(|_| taken.is_ok() && self.config.keep > 0),
                 name: taken.unwrap_or_default(),
             };
             if !self.record(RecordBackup { attempt }.into()).await {
                 tokio::time::sleep(UNRECORDED_PAUSE).await;
             }
         }
+    }
+
+    /// The directory to record with a backup that stays on this node.
+    fn kept_in(&self) -> Option<String> {
+        let is_recorded = (self.api.replica.memory().cluster).has(feature::EXPECTED_UPLOADS);
+        let directory = std::path::absolute(&self.directory).ok()?;
+        is_recorded.then(|| directory.display().to_string())
     }
 
     async fn record(&self, command: Command) -> bool {
@@ -180,7 +182,7 @@ impl BackupScheduler {
         let copy = self.directory.join(name);
         let is_here = self.on_disk(move || Ok(copy.is_dir())).await == Ok(true);
         if let Some(mut attempt) = last.filter(|_| is_here) {
-            attempt.node = self.api.config.node;
+            (attempt.node, attempt.directory) = (self.api.config.node, self.kept_in());
             self.record(RecordBackup { attempt }.into()).await;
             return false;
         }
@@ -329,6 +331,7 @@ mod tests {
             name: String::new(),
             error: error.map(str::to_owned),
             is_uploaded: None,
+            directory: None,
         };
         let mut cluster = ClusterState::default();
         assert!(is_due(&schedule, &cluster, at("05T12:00")));

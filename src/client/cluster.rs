@@ -195,6 +195,24 @@ impl Client {
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
+    /// Confirms that uploads of backups were switched off on purpose, so that missing ones are no longer a problem.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn confirm_uploads_off(&self) -> Result<Answer<punctual_wire::BackupStatus>, Error> {
+        self.call(Call::new(Method::Post, "/v1/cluster/backup:confirm-uploads-off"))
+            .await
+    }
+
+    /// Makes the leader take a backup now and upload it. Does not wait for the backup.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn request_backup(&self) -> Result<Answer<punctual_wire::BackupStatus>, Error> {
+        self.call(Call::new(Method::Post, "/v1/cluster/backup:request"))
+            .await
+    }
+
     /// Takes a snapshot on the node that receives the request.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
 //! Reports the results of scheduled backups, for the status endpoint, the overview and metrics. Also lets an admin
-//! confirm that they are off.
+//! request one, or confirm that backups or their uploads are off.
 
 use std::sync::Arc;
 
@@ -8,9 +8,11 @@ use punctual_api::expected_backups::are_expected;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_model::command::admin::ExpectBackups;
-use punctual_validate::problem::Error;
-use punctual_wire::BackupStatus;
+use punctual_base::time::Timestamp;
+use punctual_model::command::Command;
+use punctual_model::command::admin::{ConfirmUploadsOff, ExpectBackups, RequestBackup};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::{BackupStatus, Instant};
 
 pub(super) fn route() -> Route {
     Route::new(
@@ -21,7 +23,7 @@ pub(super) fn route() -> Route {
     )
     .summary(
         "cluster",
-        "Shows the last good scheduled backup, and why the latest attempt failed.",
+        "Shows the last good scheduled backup, the next one, and why the latest attempt failed.",
     )
     .reads()
     .scoped()
@@ -31,26 +33,62 @@ pub(super) fn route() -> Route {
     )
 }
 
-pub(super) fn confirm_off_route() -> Route {
-    Route::new(
-        "POST",
-        "/v1/cluster/backup:confirm-off",
-        "confirmBackupsOff",
-        handler!(confirm_off, Small),
-    )
-    .summary(
-        "cluster",
-        "Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again.",
-    )
-    .asks_leader()
-    .response::<BackupStatus>(200, "The status, as the leader sees it.")
+pub(super) fn write_routes() -> [Route; 3] {
+    let write = |path, id, handler, summary| {
+        Route::new("POST", path, id, handler)
+            .summary("cluster", summary)
+            .asks_leader()
+            .response::<BackupStatus>(200, "The status, as the leader sees it.")
+    };
+    [
+        write(
+            "/v1/cluster/backup:request",
+            "requestBackup",
+            handler!(request, Small),
+            "Makes the leader take a backup now and upload it, like a scheduled one. The response does not wait for \
+             the backup.",
+        )
+        .errors(&[Code::BackupUnavailable]),
+        write(
+            "/v1/cluster/backup:confirm-off",
+            "confirmBackupsOff",
+            handler!(confirm_off, Small),
+            "Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again.",
+        ),
+        write(
+            "/v1/cluster/backup:confirm-uploads-off",
+            "confirmUploadsOff",
+            handler!(confirm_uploads_off, Small),
+            "Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again.",
+        ),
+    ]
+}
+
+async fn request(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if api.backup_schedule.get().is_none() {
+        let detail = format!(
+            "the leader, node {}, has no backup schedule; set [backup] on every node, or download a backup with \
+             `punctual backup create DIR`",
+            api.config.node
+        );
+        return Err(Error::new(Code::BackupUnavailable, detail));
+    }
+    submit(&api, &call, RequestBackup {}.into(), true).await
 }
 
 async fn confirm_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let context = api.write_context(&call, None)?;
     let command = ExpectBackups { is_expected: false }.into();
-    let done = api.submit_or_fail(&call, &context, command).await?;
-    Ok(Reply::json(200, &status_of(&api, false))?
+    submit(&api, &call, command, false).await
+}
+
+async fn confirm_uploads_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    submit(&api, &call, ConfirmUploadsOff {}.into(), true).await
+}
+
+async fn submit(api: &Arc<Api>, call: &Call, command: Command, stays_on: bool) -> Result<Reply, Error> {
+    let context = api.write_context(call, None)?;
+    let done = api.submit_or_fail(call, &context, command).await?;
+    Ok(Reply::json(200, &status_of(api, stays_on && are_expected(api)))?
         .at_index(done.index)
         .replayed(done.is_replayed))
 }
@@ -81,7 +119,15 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
         status.age_ms = Some(now.since(last.started_at).0);
         status.node = Some(last.node);
         status.name = Some(last.name.clone());
+        status.uploaded = last.is_uploaded;
+        status.directory.clone_from(&last.directory);
     }
+    let cluster = &state.cluster;
+    let due = api.backup_schedule.get().and_then(|it| it.due_at(cluster));
+    // The first backup is due at once.
+    let due = due.map(|at| if at == Timestamp::MIN { cluster.corrections.shown(now) } else { at });
+    status.next_at = due.map(Instant);
+    status.requested_at = cluster.backup_requested_at.map(Into::into);
     let failed = state.cluster.failed_backup.as_ref();
     status.error =
         failed.and_then(|it| Some(format!("on node {}: {}", it.node, it.error.as_ref()?)));

@@ -123,7 +123,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(backup::routes());
     rows.extend(restore::routes());
     rows.push(backup_status::route());
-    rows.push(backup_status::confirm_off_route());
+    rows.extend(backup_status::write_routes());
     rows.extend(system::routes());
     rows
 }

@@ -82,6 +82,11 @@ pub struct ClusterState {
     pub backup_expectation: Option<BackupExpectation>,
     /// The latest restore, if it happened at feature level 8 or later.
     pub restore: Option<Box<Restore>>,
+    /// `Some(true)` once a backup has been uploaded, and `Some(false)` after an admin has confirmed that uploads are off.
+    /// See [`ClusterState::expects_uploads`].
+    pub uploads_expected: Option<bool>,
+    /// When an admin asked for a backup that has no result yet.
+    pub backup_requested_at: Option<Timestamp>,
 }
 
 /// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
@@ -115,6 +120,8 @@ pub struct BackupAttempt {
     pub error: Option<String>,
     /// Whether `backup.command` stored a copy elsewhere. `None` if that was not recorded.
     pub is_uploaded: Option<bool>,
+    /// The directory in which the node keeps the backup. `None` if it keeps no copy, or if that was not recorded.
+    pub directory: Option<String>,
 }
 
 impl ClusterState {
@@ -158,6 +165,13 @@ impl ClusterState {
                 has_schedules && !self.has(indexes_more) && indexes_more.is_in(to);
         }
         self.raised_to = self.raised_to.max(to);
+    }
+
+    /// Whether backups should be uploaded, because an earlier one was. That may have been before the upgrade.
+    #[must_use]
+    pub fn expects_uploads(&self) -> bool {
+        let was_uploaded = || self.last_backup.as_ref()?.is_uploaded;
+        self.has(feature::EXPECTED_UPLOADS) && self.uploads_expected.or_else(was_uploaded) == Some(true)
     }
 
     /// The version of the cluster's stored data (its feature level), which every member supports. It determines what
@@ -221,6 +235,8 @@ impl Default for ClusterState {
             has_unexamined_outcomes: false,
             backup_expectation: None,
             restore: None,
+            uploads_expected: None,
+            backup_requested_at: None,
         }
     }
 }

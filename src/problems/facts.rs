@@ -85,6 +85,8 @@ pub enum MissingBackup {
     Overdue(Millis),
     /// The only copy of the newest backup was on a node that is no longer a member.
     OnRemovedNode { name: String, node: u64 },
+    /// Backups were uploaded before, but this node leads and has no command for that.
+    NoUpload(u64),
 }
 
 #[derive(Debug, Default)]

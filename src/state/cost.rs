@@ -137,6 +137,8 @@ impl<'a> Cost<'a> {
             | Admin::PutLogLimit(_)
             | Admin::PutStateLimits(_)
             | Admin::ExpectBackups(_)
+            | Admin::RequestBackup(_)
+            | Admin::ConfirmUploadsOff(_)
             | Admin::StartWriteEpoch(_) => self,
             Admin::PutThrottle(_) | Admin::PromoteParked(_) => self,
             Admin::SetMute(_) | Admin::AcknowledgeProblem(_) => self,

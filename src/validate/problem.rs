@@ -127,6 +127,7 @@ codes! {
     MembershipRefused: "membership_refused", 409, false, "The membership change is not possible in this cluster.";
     UpgradeUnfinished: "upgrade_unfinished", 409, true,
         "The request uses a feature that is available only after all nodes are upgraded.";
+    BackupUnavailable: "backup_unavailable", 409, false, "The leader takes no backups at present.";
     SsoNotConfigured: "sso_not_configured", 409, false, "Single sign-on is not configured.";
     ClockNotManual: "clock_not_manual", 409, false, "This node was not started with a manual clock.";
     EventsGone: "events_gone", 410, false, "The change feed cannot resume from this position without a gap.";

@@ -24,4 +24,12 @@ pub struct BackupStatus {
     pub name: Option<String>,
     /// Why the latest attempt failed; `null` if it succeeded.
     pub error: Option<String>,
+    /// Whether `backup.command` uploaded the last good backup; `null` if that is not known.
+    pub uploaded: Option<bool>,
+    /// The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known.
+    pub directory: Option<String>,
+    /// When the next backup is due under the responding node's schedule. While a backup runs, this is in the past.
+    pub next_at: Option<Instant>,
+    /// When an admin asked for a backup that has no result yet.
+    pub requested_at: Option<Instant>,
 }

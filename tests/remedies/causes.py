@@ -239,6 +239,14 @@ def backups_switched_off(scene: Scene, _: Subject) -> None:
     scene.start()
 
 
+def uploads_switched_off(scene: Scene, _: Subject) -> None:
+    backups = {"PUNCTUAL_BACKUP_SCHEDULE": "0 8 * * *", "PUNCTUAL_BACKUP_DIRECTORY": str(scene.folder / "backups")}
+    scene.start(**backups, PUNCTUAL_BACKUP_COMMAND='["wc", "-c"]')
+    scene.go(8)
+    scene.until("an upload", lambda: scene.call("GET", "/v1/cluster/backup/status").get("uploaded"))
+    scene.start(**backups)
+
+
 def old_zone_data(scene: Scene, _: Subject) -> None:
     # A TZif file (RFC 8536) with one local time type and no transitions. It has a block for 32 bits and one for 64.
     block = b"TZif2" + bytes(15) + struct.pack(">6I", 0, 0, 0, 0, 1, 4) + struct.pack(">iBB", 0, 0, 0) + b"UTC\0"

@@ -132,6 +132,7 @@ ROWS = {
     "forgotten_pause": Row(c.forgotten_pause, command="schedule resume", **OTHER_READER),
     "failing_channel": Row(c.failing_channel, command="channel test", **OTHER_READER),
     "backups_switched_off": Row(c.backups_switched_off, command="backup confirm-off"),
+    "uploads_switched_off": Row(c.uploads_switched_off, command="backup confirm-off --uploads"),
     "old_zone_data": Row(c.old_zone_data, command="tzdata put"),
     "expiring_token": Row(c.expiring_token, command="token rotate", has_token=True),
 }

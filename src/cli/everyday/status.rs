@@ -4,8 +4,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::{format_time, millis};
 use crate::output::Output;
-use punctual_base::time::Millis;
-use punctual_base::time::duration::rough;
+use crate::servers::scheduled_backups::last_backup;
 use punctual_client::{Call, Client, Method};
 use punctual_wire::BackupStatus;
 use punctual_wire::v1::{OpenProblems, Overview, RestoreStatus};
@@ -65,14 +64,4 @@ pub(crate) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         }
     });
     Ok(Code::Ok)
-}
-
-fn last_backup(backup: &BackupStatus) -> String {
-    match (&backup.name, backup.age_ms, backup.node) {
-        (Some(name), Some(age), Some(node)) => format!(
-            "last good backup: {} ago ({name}, on node {node})",
-            rough(Millis(age))
-        ),
-        _ => "last good backup: none yet".to_owned(),
-    }
 }

@@ -11,7 +11,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::servers::serve::secrets_of_environment;
-use crate::servers::store;
+use crate::servers::{scheduled_backups, store};
 use punctual_backup::recovery::{self, RecoveryKey};
 use punctual_backup::{
     Found, Incoming, RestoreOptions, Restored, Source, check_with_cache, list, restore_with,
@@ -40,6 +40,8 @@ pub(crate) enum BackupCommand {
         #[arg(long)]
         stale: bool,
     },
+    /// Make the leader take a backup now and upload it, like a scheduled one. Waits up to two hours for the result.
+    Now,
     /// List the backups in a directory.
     List {
         /// Directory that contains the backups.
@@ -62,7 +64,11 @@ pub(crate) enum BackupCommand {
     /// Restore a backup as the data directory of a new cluster's first node.
     Restore(RestoreArgs),
     /// Confirm that scheduled backups were switched off on purpose, so that missing ones are no longer a problem.
-    ConfirmOff,
+    ConfirmOff {
+        /// Confirm only that backups are no longer uploaded.
+        #[arg(long)]
+        uploads: bool,
+    },
 }
 
 /// The arguments of `punctual backup restore`.
@@ -108,7 +114,10 @@ pub(crate) async fn run(
             cache_bytes,
             recovery_key_file,
         } => verify(&backup, cache_bytes, recovery_key_file.as_deref(), output),
-        BackupCommand::ConfirmOff => confirm_off(&connection.client()?, output).await,
+        BackupCommand::Now => scheduled_backups::take_now(&connection.client()?, output).await,
+        BackupCommand::ConfirmOff { uploads } => {
+            scheduled_backups::confirm_off(&connection.client()?, uploads, output).await
+        }
         BackupCommand::Restore(args) => run_restore(&args, output),
     }
 }
@@ -177,17 +186,6 @@ async fn create(
             manifest.log_time
         )),
     }
-    Ok(Code::Ok)
-}
-
-async fn confirm_off(client: &Client, output: &Output) -> Result<Code, Failure> {
-    let answer = client.confirm_backups_off().await?;
-    output.response(&answer, |status| {
-        output.line("scheduled backups are no longer expected");
-        if status.scheduled {
-            output.note("warning: the leader still has a backup schedule, and its next backup makes them expected again; remove the schedule from every node");
-        }
-    });
     Ok(Code::Ok)
 }
 

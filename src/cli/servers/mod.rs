@@ -5,5 +5,6 @@ pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod restore;
+pub(crate) mod scheduled_backups;
 pub(crate) mod serve;
 pub(crate) mod store;

@@ -30,6 +30,8 @@ pub(super) const REPEATS: &[(&str, &str, bool, Kind)] = &[
     ("GET", "/v1/cluster/backup", false, Other),
     ("GET", "/v1/cluster/backup/status", false, Hedged),
     ("POST", "/v1/cluster/backup:confirm-off", true, Other),
+    ("POST", "/v1/cluster/backup:confirm-uploads-off", true, Other),
+    ("POST", "/v1/cluster/backup:request", true, Other),
     ("GET", "/v1/cluster/connection", false, Hedged),
     ("GET", "/v1/cluster/log", false, Hedged),
     ("POST", "/v1/cluster/members", true, Other),

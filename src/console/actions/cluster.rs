@@ -27,6 +27,12 @@ pub(super) const ACTIONS: &[Action] = &[
         &[],
     ),
     action(
+        "requestBackup",
+        "Back up now",
+        "The backup was requested. Its result will appear under Backups.",
+        &[],
+    ),
+    action(
         "takeSnapshot",
         "Take a snapshot",
         "The snapshot was taken.",

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::Health;
 use punctual_wire::v1::{AuditRecord, Cluster, Member};
+use punctual_wire::{BackupStatus, Health};
 
 use super::{PagedList, list, render};
 use crate::layout::{Button, Layout};
@@ -19,6 +19,8 @@ struct ClusterPage<'a> {
     health: Health,
     members: Vec<(&'a Member, Button)>,
     actions: Vec<Button>,
+    /// `None` if the status cannot be read, as without a leader.
+    backup: Option<BackupStatus>,
 }
 
 /// Describes how many node failures the cluster can tolerate.
@@ -67,6 +69,12 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     };
     let is_unsure = it.clock.as_ref().is_some_and(|clock| !clock.confirmed);
     let clock = is_unsure.then(|| visitor.button("acceptClock", &[]));
+    let backup: Option<BackupStatus> = match visitor.is_scoped() || visitor.has_no_leader() {
+        true => None,
+        false => visitor.try_get("/v1/cluster/backup/status", &[]).await,
+    };
+    let can_back_up = backup.as_ref().is_some_and(|it| it.next_at.is_some());
+    let back_up = can_back_up.then(|| visitor.button("requestBackup", &[]));
     let calls = ["transferLeadership", "takeSnapshot", hold];
     render(&ClusterPage {
         f: &Layout::new(visitor, "Cluster", "Cluster").await.every(5),
@@ -83,8 +91,10 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
             .collect(),
         actions: clock
             .into_iter()
+            .chain(back_up)
             .chain(calls.map(|call| visitor.button(call, &[])))
             .collect(),
+        backup,
     })
 }
 

@@ -24,7 +24,7 @@ const ANY: &str = "#/components/schemas/Json";
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Member", &["status"]),
     ("Attempt", &["lease_expires_at"]),
-    ("BackupStatus", &["expected"]),
+    ("BackupStatus", &["expected", "uploaded", "directory", "next_at", "requested_at"]),
     ("Batch", &["hosts"]),
     (
         "JoinSettings",

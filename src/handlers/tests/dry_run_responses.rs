@@ -418,6 +418,8 @@ const UNCOMPARED: &[(&str, &str, &str)] = &[
     ("acceptClock", "", "confirmed"),
     ("takeSnapshot", "", ""),
     ("confirmBackupsOff", "", r#""expected":false"#),
+    ("confirmUploadsOff", "", r#""expected":false"#),
+    ("requestBackup", "", "no backup schedule"),
     ("advanceClock", r#"{"by":"1d"}"#, "2026-03-02"),
     ("revokeToken", "", ""),
 ];

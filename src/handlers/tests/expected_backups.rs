@@ -42,8 +42,14 @@ async fn record(node: &TestNode, on: u64, is_uploaded: bool) {
         name: "nightly".to_owned(),
         error: None,
         is_uploaded: Some(is_uploaded),
+        directory: None,
     };
     submit(node, RecordBackup { attempt }.into()).await;
+}
+
+async fn confirm_uploads_off(node: &TestNode) {
+    let path = "/v1/cluster/backup:confirm-uploads-off";
+    node.ask("POST", path, "").await.must(200);
 }
 
 /// The `backup` problem as JSON text, or an empty string.
@@ -121,9 +127,45 @@ async fn a_backup_without_a_result_becomes_overdue_after_its_timeout() {
 async fn a_backup_on_a_removed_node_is_a_problem_unless_it_was_uploaded() {
     let node = with_schedule();
     record(&node, REMOVED, true).await;
+    confirm_uploads_off(&node).await;
     assert_eq!(problem(&node).await, "");
     record(&node, REMOVED, false).await;
     assert!(problem(&node).await.contains("nightly, was on node 9"));
+}
+
+#[tokio::test]
+async fn uploads_that_cease_are_a_problem_until_they_are_confirmed_off() {
+    let node = with_schedule();
+    let own = node.api.config.node;
+    record(&node, own, false).await;
+    assert_eq!(problem(&node).await, "");
+    for _ in 0..2 {
+        record(&node, own, true).await;
+        record(&node, own, false).await;
+        let found = problem(&node).await;
+        assert!(found.contains("no longer uploaded") && found.contains("confirm-off --uploads"), "{found}");
+        confirm_uploads_off(&node).await;
+        record(&node, own, false).await;
+        assert_eq!(problem(&node).await, "");
+    }
+}
+
+#[tokio::test]
+async fn a_requested_backup_is_due_until_a_later_one_has_a_result() {
+    let request = "/v1/cluster/backup:request";
+    TestNode::leading().ask("POST", request, "").await.must(409);
+    let node = with_schedule();
+    let status = async || node.ask("GET", "/v1/cluster/backup/status", "").await.must(200).body;
+    record(&node, node.api.config.node, false).await;
+    let (running, nightly) = (node.api.replica.memory().cluster.last_backup.clone(), status().await);
+    node.wait(Millis::secs(1));
+    let asked = node.ask("POST", request, "").await.must(200).body;
+    assert!(asked["requested_at"].is_string() && asked["next_at"] == asked["requested_at"], "{asked}");
+    submit(&node, RecordBackup { attempt: running.unwrap() }.into()).await;
+    assert_eq!(status().await["requested_at"], asked["requested_at"]);
+    record(&node, node.api.config.node, false).await;
+    let done = status().await;
+    assert_eq!((&done["requested_at"], &done["next_at"]), (&Value::Null, &nightly["next_at"]));
 }
 
 #[tokio::test]

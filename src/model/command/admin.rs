@@ -105,6 +105,10 @@ pub enum AdminCommand {
     ContinueRestore(crate::restore::ContinueRestore),
     /// Applies that decision to some of the work.
     StepRestore(crate::restore::StepRestore),
+    /// Asks the leader for a backup now.
+    RequestBackup(RequestBackup),
+    /// Records that backups are no longer uploaded, on purpose.
+    ConfirmUploadsOff(ConfirmUploadsOff),
     /// Sets the limits on the in-memory state.
     PutStateLimits(PutStateLimits),
     /// Records that a client has abandoned its earlier writes.
@@ -379,6 +383,14 @@ pub struct RecordBackup {
 pub struct ExpectBackups {
     pub is_expected: bool,
 }
+
+/// Asks for a backup that starts after this command, whichever node leads by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestBackup {}
+
+/// Records that uploads of backups were switched off on purpose. The next upload makes them expected again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmUploadsOff {}
 
 /// Sets or removes the limits on the in-memory state. Existing executions and schedules are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

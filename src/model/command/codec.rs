@@ -246,6 +246,8 @@ macro_rules! commands {
             199, 1: Admin(AdminCommand::ExpectBackups(ExpectBackups));
             284, 1: Admin(AdminCommand::ContinueRestore(ContinueRestore));
             285, 1: Admin(AdminCommand::StepRestore(StepRestore));
+            289, 1: Admin(AdminCommand::RequestBackup(RequestBackup));
+            290, 1: Admin(AdminCommand::ConfirmUploadsOff(ConfirmUploadsOff));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
             193, 1: Admin(AdminCommand::PurgeRecord(PurgeRecord));
             194, 1: Admin(AdminCommand::StartWriteEpoch(StartWriteEpoch));

@@ -27,6 +27,7 @@ impl Finder<'_> {
         problem.incident = match &facts.missing_backup {
             None => problem.shown.count.to_string(),
             Some(MissingBackup::NoSchedule(_)) => "unscheduled".to_owned(),
+            Some(MissingBackup::NoUpload(_)) => "not-uploaded".to_owned(),
             Some(MissingBackup::Overdue(_)) => "overdue".to_owned(),
             Some(MissingBackup::OnRemovedNode { node, .. }) => format!("removed-{node}"),
         };

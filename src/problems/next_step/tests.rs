@@ -43,7 +43,7 @@ rows! {
     // Both recommend `tzdata put`.
     N::UpdateZoneData | N::Renew(Expiring::ZoneData(_)) => ["old_zone_data"],
     N::Renew(Expiring::Token(_)) => ["expiring_token"],
-    N::ResumeBackups(_) => ["backups_switched_off"],
+    N::ResumeBackups(_) => ["backups_switched_off", "uploads_switched_off"],
     // These only add words to other steps.
     N::Then(_) | N::ForExample(_) | N::IfStillNeeded(_) | N::WaitOr(_) | N::RunFewerJobs(_) => [],
     // These name a command that only reads.

@@ -373,15 +373,18 @@ impl Advice<'_> {
             }
             N::SetPeerAddress => self
                 .say("set peer_listen and peer_addr in the node's configuration, and restart it"),
+            N::ResumeBackups(MissingBackup::NoUpload(_)) => self
+                .say("set backup.command on every node, and restart them")
+                .command("; if uploads were switched off on purpose, run ", "backup confirm-off --uploads"),
             N::ResumeBackups(missing) => self
                 .say(match missing {
-                    MissingBackup::NoSchedule(_) => "set [backup] on every node, and restart them",
                     MissingBackup::Overdue(_) => {
                         "check the leader's log for restarts during a backup"
                     }
                     MissingBackup::OnRemovedNode { .. } => {
                         "wait five minutes for a new backup, and set backup.command to keep copies elsewhere"
                     }
+                    _ => "set [backup] on every node, and restart them",
                 })
                 .command(
                     "; if backups were switched off on purpose, run ",

@@ -34,6 +34,9 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::BackupMissing(MissingBackup::NoSchedule(node)) => {
             format!("No backups are taken, because the leader, node {node}, has no backup schedule")
         }
+        S::BackupMissing(MissingBackup::NoUpload(node)) => format!(
+            "Backups are no longer uploaded, because the leader, node {node}, has no backup.command"
+        ),
         S::BackupMissing(MissingBackup::Overdue(late)) => {
             format!("The scheduled backup is {} overdue", rough(*late))
         }

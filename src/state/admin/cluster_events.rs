@@ -5,11 +5,12 @@ use crate::apply::{Apply, ApplyResult, NO_TENANT, store_outcome};
 use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
+use punctual_base::feature;
 use punctual_base::ids::TenantNo;
 use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::Idempotency;
 use punctual_model::command::admin::{
-    ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, StartWriteEpoch,
+    ConfirmUploadsOff, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RequestBackup, StartWriteEpoch,
 };
 use punctual_model::command::outcome::Outcome;
 
@@ -73,6 +74,12 @@ impl Apply for RecordBackup {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let cluster = context.cluster_mut();
+        let is_upload = self.attempt.is_uploaded == Some(true);
+        if cluster.expects_uploads() || (is_upload && cluster.has(feature::EXPECTED_UPLOADS)) {
+            cluster.uploads_expected = Some(true);
+        }
+        // A backup that was already running may lack writes that preceded the request.
+        (cluster.backup_requested_at).take_if(|at| *at <= self.attempt.started_at);
         match self.attempt.error {
             Some(_) => cluster.failed_backup = Some(self.attempt.clone()),
             None => {
@@ -95,8 +102,39 @@ impl Apply for ExpectBackups {
         let (is_expected, since) = (self.is_expected, context.now);
         context.cluster_mut().backup_expectation = Some(BackupExpectation { is_expected, since });
         if !is_expected {
+            let cluster = context.cluster_mut();
+            cluster.uploads_expected = cluster.has(feature::EXPECTED_UPLOADS).then_some(false);
+            cluster.backup_requested_at = None;
             context.audit(NO_TENANT, "backup.confirm_off", "cluster".to_owned())?;
         }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for RequestBackup {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        context.cluster_mut().backup_requested_at = Some(context.now);
+        context.audit(NO_TENANT, "backup.request", "cluster".to_owned())?;
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for ConfirmUploadsOff {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        context.cluster_mut().uploads_expected = Some(false);
+        context.audit(NO_TENANT, "backup.confirm_uploads_off", "cluster".to_owned())?;
         Ok(Outcome::Done)
     }
 }

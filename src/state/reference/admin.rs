@@ -91,6 +91,8 @@ impl Model {
             AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),
             AdminCommand::StartWriteEpoch(c) => Ok(self.start_write_epoch(c)),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
+            AdminCommand::RequestBackup(_) => Ok(self.request_backup()),
+            AdminCommand::ConfirmUploadsOff(_) => Ok(self.confirm_uploads_off()),
             AdminCommand::ExpectBackups(c) => Ok(self.expect_backups(c.is_expected)),
             // Only a restore creates a hold, and the model is never restored.
             AdminCommand::ContinueRestore(_) => Ok(Outcome::Written {

@@ -1,6 +1,7 @@
 //! Models the recording of membership changes and scheduled backups.
 
 use super::Model;
+use punctual_base::feature;
 use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::admin::{RecordBackup, RecordMembers};
 use punctual_model::command::outcome::Outcome;
@@ -33,12 +34,37 @@ impl Model {
         let since = self.now;
         self.cluster.backup_expectation = Some(BackupExpectation { is_expected, since });
         if !is_expected {
+            if self.cluster.has(feature::EXPECTED_UPLOADS) {
+                self.cluster.uploads_expected = Some(false);
+                self.cluster.backup_requested_at = None;
+            }
             self.audit(0, "backup.confirm_off", "cluster".to_owned());
         }
         Outcome::Done
     }
 
+    pub(super) fn request_backup(&mut self) -> Outcome {
+        self.cluster.backup_requested_at = Some(self.now);
+        self.audit(0, "backup.request", "cluster".to_owned());
+        Outcome::Done
+    }
+
+    pub(super) fn confirm_uploads_off(&mut self) -> Outcome {
+        self.cluster.uploads_expected = Some(false);
+        self.audit(0, "backup.confirm_uploads_off", "cluster".to_owned());
+        Outcome::Done
+    }
+
     pub(super) fn record_backup(&mut self, command: &RecordBackup) -> Outcome {
+        let cluster = &mut self.cluster;
+        let earlier = cluster.last_backup.as_ref().filter(|_| cluster.uploads_expected.is_none());
+        let has_upload = (earlier.into_iter().chain([&command.attempt])).any(|it| it.is_uploaded == Some(true));
+        if cluster.has(feature::EXPECTED_UPLOADS) && has_upload {
+            cluster.uploads_expected = Some(true);
+        }
+        if cluster.backup_requested_at <= Some(command.attempt.started_at) {
+            cluster.backup_requested_at = None;
+        }
         let attempt = Some(command.attempt.clone());
         self.cluster.failed_backup = attempt.clone().filter(|it| it.error.is_some());
         if self.cluster.failed_backup.is_none() {

@@ -15,6 +15,8 @@ pub(super) const MATRIX: &[(&str, &str)] = &[
     ("completeLeases", "wa"),
     ("confirmBackupsOff", "a"),
     ("continueRestore", "a"),
+    ("confirmUploadsOff", "a"),
+    ("requestBackup", "a"),
     ("createBatch", "poa"),
     ("createOperation", "poa"),
     ("createSchedule", "poa"),

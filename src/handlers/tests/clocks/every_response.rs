@@ -58,8 +58,10 @@ const UNSEEN: &[&str] = &[
     "listUnmanagedJobs",
     // Its times are not converted: see `Run::record`.
     "listAuditChain",
-    // It has times only on a node with a backup schedule, and then the same as the backup status.
+    // These have times only on a node with a backup schedule, and then the same as the backup status.
     "confirmBackupsOff",
+    "confirmUploadsOff",
+    "requestBackup",
     // It has only scheduled times, which a correction does not move.
     "rerunProblem",
     // They have times only after a restore: see `restore_hold`.
@@ -151,6 +153,7 @@ impl Run {
             name: "backup".to_owned(),
             error: None,
             is_uploaded: None,
+            directory: None,
         };
         let record = Envelope::leader(RecordBackup { attempt }.into());
         api.leader.submit(vec![record]).await.unwrap();

@@ -6,7 +6,7 @@ use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{
-    ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
+    ConfirmUploadsOff, RequestBackup, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
 };
 use punctual_model::restore::{ContinueRestore, RestoreChoice, StepRestore};
 
@@ -48,12 +48,20 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
         let is_expected = dice.once_in(2);
         return ExpectBackups { is_expected }.into();
     }
+    let expects_uploads = model.cluster.has(feature::EXPECTED_UPLOADS);
+    if expects_uploads && dice.once_in(2) {
+        return match dice.once_in(2) {
+            true => RequestBackup {}.into(),
+            false => ConfirmUploadsOff {}.into(),
+        };
+    }
     let attempt = BackupAttempt {
         started_at: model.now,
         node: 1,
         name: "nightly".to_owned(),
         error: dice.maybe(|_| "the disk is full".to_owned()),
         is_uploaded: expects_backups.then(|| dice.once_in(2)),
+        directory: expects_uploads.then(|| "/backups".to_owned()),
     };
     RecordBackup { attempt }.into()
 }
