@@ -173,14 +173,23 @@ fn a_backup_on_request_tests_the_upload_and_uploads_that_cease_are_reported() {
     let command = r#"command = ["sh", "-c", "cat > remote/{name}.tar"]"#;
     let mut node = Node::start(command);
     node.wait_for_status(|status| status.contains("backup.command failed"));
-    assert!(node.run("backup now").contains("the backup failed on node 1"));
+    assert!(
+        node.run("backup now")
+            .contains("the backup failed on node 1")
+    );
     fs::create_dir(node.path("remote")).expect("a directory");
     let done = node.run("backup now");
     assert!(done.contains("on node 1), uploaded"), "{done}");
     let name = node.next_backup("");
     assert_eq!(node.files("remote"), [format!("{name}.tar")]);
     let page = node.http("GET /cluster", "");
-    for shown in [&name, "backups</code> on node 1", "<dd>uploaded", "next backup", "Back up now"] {
+    for shown in [
+        &name,
+        "backups</code> on node 1",
+        "<dd>uploaded",
+        "next backup",
+        "Back up now",
+    ] {
         assert!(page.contains(shown), "{shown}: {page}");
     }
 

@@ -49,6 +49,8 @@ restore:
   from: ""
   # The number of the pod whose volume the job mounts at /data.
   pod: 0
+  # Start the restored cluster held, so that no job starts before `punctual restore continue`.
+  hold: false
 
 # The node derives its cache size and connection limit from the memory limit.
 resources:

@@ -156,7 +156,9 @@ fn remove_abandoned(parent: &Path) {
         let path = entry.path();
         // An empty directory may be so new that it is not locked yet.
         let is_abandoned = entry.file_name().to_string_lossy().starts_with(TEMPORARY)
-            && entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == user)
+            && entry
+                .metadata()
+                .is_ok_and(|it| it.is_dir() && it.uid() == user)
             && fs::read_dir(&path).is_ok_and(|mut it| it.next().is_some())
             && File::open(&path).is_ok_and(|it| it.try_lock().is_ok());
         if is_abandoned {
@@ -261,7 +263,11 @@ mod tests {
     #[test]
     fn only_a_copy_that_no_process_uses_is_deleted() {
         let parent = tempfile::tempdir().unwrap();
-        let names = [format!("{TEMPORARY}left"), format!("{TEMPORARY}used"), "punctual-notes".into()];
+        let names = [
+            format!("{TEMPORARY}left"),
+            format!("{TEMPORARY}used"),
+            "punctual-notes".into(),
+        ];
         let paths = names.map(|name| parent.path().join(name));
         for path in &paths {
             fs::create_dir_all(path.join(FOLDER)).unwrap();

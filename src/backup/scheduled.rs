@@ -126,7 +126,9 @@ impl BackupScheduler {
                 is_uploaded: (self.api.replica.memory().cluster)
                     .has(feature::EXPECTED_BACKUPS)
                     .then_some(taken.is_ok() && !self.config.command.is_empty()),
-                directory: self.kept_in().filter(|_| taken.is_ok() && self.config.keep > 0),
+                directory: self
+                    .kept_in()
+                    .filter(|_| taken.is_ok() && self.config.keep > 0),
                 name: taken.unwrap_or_default(),
             };
             if !self.record(RecordBackup { attempt }.into()).await {

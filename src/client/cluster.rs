@@ -200,8 +200,11 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub async fn confirm_uploads_off(&self) -> Result<Answer<punctual_wire::BackupStatus>, Error> {
-        self.call(Call::new(Method::Post, "/v1/cluster/backup:confirm-uploads-off"))
-            .await
+        self.call(Call::new(
+            Method::Post,
+            "/v1/cluster/backup:confirm-uploads-off",
+        ))
+        .await
     }
 
     /// Makes the leader take a backup now and upload it. Does not wait for the backup.

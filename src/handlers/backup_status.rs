@@ -85,12 +85,19 @@ async fn confirm_uploads_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     submit(&api, &call, ConfirmUploadsOff {}.into(), true).await
 }
 
-async fn submit(api: &Arc<Api>, call: &Call, command: Command, stays_on: bool) -> Result<Reply, Error> {
+async fn submit(
+    api: &Arc<Api>,
+    call: &Call,
+    command: Command,
+    stays_on: bool,
+) -> Result<Reply, Error> {
     let context = api.write_context(call, None)?;
     let done = api.submit_or_fail(call, &context, command).await?;
-    Ok(Reply::json(200, &status_of(api, stays_on && are_expected(api)))?
-        .at_index(done.index)
-        .replayed(done.is_replayed))
+    Ok(
+        Reply::json(200, &status_of(api, stays_on && are_expected(api)))?
+            .at_index(done.index)
+            .replayed(done.is_replayed),
+    )
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -125,7 +132,13 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
     let cluster = &state.cluster;
     let due = api.backup_schedule.get().and_then(|it| it.due_at(cluster));
     // The first backup is due at once.
-    let due = due.map(|at| if at == Timestamp::MIN { cluster.corrections.shown(now) } else { at });
+    let due = due.map(|at| {
+        if at == Timestamp::MIN {
+            cluster.corrections.shown(now)
+        } else {
+            at
+        }
+    });
     status.next_at = due.map(Instant);
     status.requested_at = cluster.backup_requested_at.map(Into::into);
     let failed = state.cluster.failed_backup.as_ref();

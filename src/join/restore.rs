@@ -45,7 +45,8 @@ pub(crate) fn prepare_for_restore(machine: &Machine, data_dir: &Path) -> Result<
 
 /// Lets a node start in the restored directory. Until then, the command can be repeated from the beginning.
 pub(crate) fn finish(data: &DataDir) -> Result<(), Failure> {
-    data.restored().map_err(|why| Failure::other(why.to_string()))
+    data.restored()
+        .map_err(|why| Failure::other(why.to_string()))
 }
 
 pub(crate) fn was_held(data_dir: &Path) -> bool {

@@ -171,7 +171,8 @@ impl ClusterState {
     #[must_use]
     pub fn expects_uploads(&self) -> bool {
         let was_uploaded = || self.last_backup.as_ref()?.is_uploaded;
-        self.has(feature::EXPECTED_UPLOADS) && self.uploads_expected.or_else(was_uploaded) == Some(true)
+        self.has(feature::EXPECTED_UPLOADS)
+            && self.uploads_expected.or_else(was_uploaded) == Some(true)
     }
 
     /// The version of the cluster's stored data (its feature level), which every member supports. It determines what

@@ -12,7 +12,15 @@ use nix::fcntl::{Flock, FlockArg};
 const RESTORING: &str = "restoring";
 /// The entries that a restore writes, besides temporary files. A repeat deletes no others, because a user may have
 /// put them there.
-const RESTORED: [&str; 7] = ["state", "log", "witness", "witness-spare", "identity", "restored-from", "restored-held"];
+const RESTORED: [&str; 7] = [
+    "state",
+    "log",
+    "witness",
+    "witness-spare",
+    "identity",
+    "restored-from",
+    "restored-held",
+];
 
 /// A locked data directory; unlocked when dropped.
 pub struct DataDir {
@@ -85,7 +93,8 @@ impl DataDir {
         for entry in fs::read_dir(path).map_err(unusable)? {
             let entry = entry.map_err(unusable)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_ours = RESTORED.contains(&name.trim_end_matches(".new")) || name.starts_with(".tmp");
+            let is_ours =
+                RESTORED.contains(&name.trim_end_matches(".new")) || name.starts_with(".tmp");
             if is_repeat && is_ours {
                 remains.push(entry);
             // A newly formatted file system already contains `lost+found`.

@@ -61,14 +61,19 @@ fn a_restore_brings_back_every_key_of_the_cluster_with_its_files_and_none_of_the
     let (top, _) = written.split_once("[http_calls]").expect("a section");
     let mut text = top.to_owned();
     let is_set = |key: &&Key| {
-        key.owner != Owner::Setup && !EXCLUDED.contains(&key.path.split('.').next().expect("a name"))
+        key.owner != Owner::Setup
+            && !EXCLUDED.contains(&key.path.split('.').next().expect("a name"))
     };
     for key in keys().filter(is_set) {
-        let value = value_of(key).replace("URL", &url).replace("HOME", &old_home);
+        let value = value_of(key)
+            .replace("URL", &url)
+            .replace("HOME", &old_home);
         text += &format!("{} = {value}\n", key.path);
     }
     old.write("punctual.toml", &text);
-    let files = ServeConfig::parse(&text).expect("valid settings").files_read();
+    let files = ServeConfig::parse(&text)
+        .expect("valid settings")
+        .files_read();
     for (key, path) in files.iter().filter(|(key, _)| is_set(key)) {
         let made = match path.extension().and_then(|it| it.to_str()) {
             _ if key.range.starts_with("a directory") => fs::create_dir(path),
@@ -87,10 +92,16 @@ fn a_restore_brings_back_every_key_of_the_cluster_with_its_files_and_none_of_the
 
     let restore = format!("{INIT} {} --restore {backup} {key_option}", new.ports);
     let notes = new.notes(&restore);
-    assert!(!notes.contains("lacks") && !notes.contains("neither"), "{notes}");
+    assert!(
+        !notes.contains("lacks") && !notes.contains("neither"),
+        "{notes}"
+    );
     let (after, defaults) = (settings_of(&new), ServeConfig::default());
     // `serve` overrides the Raft timing, as for every test's node.
-    for key in keys().filter(is_set).filter(|it| !it.path.starts_with("raft.")) {
+    for key in keys()
+        .filter(is_set)
+        .filter(|it| !it.path.starts_with("raft."))
+    {
         let [before, after, default] = [&before, &after, &defaults].map(key.get);
         assert_ne!(before, default, "{}", key.path);
         let moved = before.map(|it| it.replace(&old_home, &new_home));
@@ -98,10 +109,18 @@ fn a_restore_brings_back_every_key_of_the_cluster_with_its_files_and_none_of_the
         assert_eq!(after, expected, "{}", key.path);
     }
     assert_eq!(after.raft.heartbeat.as_millis(), 400);
-    for ((key, path), content) in files.iter().zip(contents).filter(|((key, _), _)| is_set(key)) {
+    for ((key, path), content) in files
+        .iter()
+        .zip(contents)
+        .filter(|((key, _), _)| is_set(key))
+    {
         let place = path.display().to_string().replace(&old_home, &new_home);
         assert_eq!(fs::exists(&place).ok(), Some(key.is_restored()), "{place}");
-        assert_eq!(fs::read(&place).ok(), content.filter(|_| key.is_restored()), "{place}");
+        assert_eq!(
+            fs::read(&place).ok(),
+            content.filter(|_| key.is_restored()),
+            "{place}"
+        );
     }
     assert!(new.has("issuer.pem") && new.has("bearer"));
     let _node = new.start(INIT);

@@ -213,12 +213,18 @@ fn an_interrupted_restore_is_repeated_directly() {
     drop(node);
     let restore = format!("{INIT} --restore {backup} {key}");
     // The second file is written after all the data.
-    new.interrupt(&format!("{restore} --hold"), &["admin-token", "backup-defaults.toml"]);
+    new.interrupt(
+        &format!("{restore} --hold"),
+        &["admin-token", "backup-defaults.toml"],
+    );
     assert!(new.has("data/restoring") && new.has("data/identity"));
     new.run(&format!("{restore} {}", new.ports));
 
     let config = new.path("punctual.toml");
-    for repeat in [restore, format!("backup restore {backup} --config {config}")] {
+    for repeat in [
+        restore,
+        format!("backup restore {backup} --config {config}"),
+    ] {
         // A restore leaves this file if it is killed just before its end.
         new.write("data/restoring", "");
         new.fails(&format!("serve --config {config}"), "repeat the restore");

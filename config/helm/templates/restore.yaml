@@ -1,6 +1,7 @@
 {{- if (.Values.restore).from }}
 {{- $name := include "punctual.name" . }}
 {{- $from := .Values.restore.from }}
+{{- $hold := .Values.restore.hold }}
 {{- $pod := printf "%s-%d" $name (int .Values.restore.pod) }}
 {{- if ge (int .Values.restore.pod) (int .Values.replicas) }}
 {{- fail "restore.pod must be lower than replicas; pods are counted from 0" }}
@@ -30,10 +31,10 @@ spec:
       containers:
         - name: restore
           {{- if hasPrefix "/" $from }}
-          command: [punctual, backup, restore]
+          command: [punctual, backup, restore{{ if $hold }}, --hold{{ end }}]
           {{- else }}
           {{- $_ := required "restore.from must be an absolute path, unless backup.rclone.secretName is set" ((.Values.backup).rclone).secretName }}
-          command: [sh, -c, 'rclone copyto -- "$0" /tmp/backup.tar && exec punctual backup restore /tmp/backup.tar']
+          command: [sh, -c, 'rclone copyto -- "$0" /tmp/backup.tar && exec punctual backup restore{{ if $hold }} --hold{{ end }} /tmp/backup.tar']
           {{- end }}
           args: [{{ $from | replace "$" "$$" | quote }}]
           {{- include "punctual.container" . | nindent 10 }}

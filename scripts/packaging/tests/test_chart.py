@@ -183,6 +183,14 @@ def test_a_change_that_stops_the_rolling_restart_is_detected(chart, old, new, ch
     assert nodes_in_cluster(chart, documents, new)["metadata"].get("annotations", {}).get("punctual/restart-all-pods") == change
 
 
+@pytest.mark.parametrize("source", ["/data/node", "remote:punctual/a.tar"])
+@pytest.mark.parametrize("hold", [True, False, None])
+def test_a_restore_is_held_only_on_request(chart: str, source: str, hold: bool | None) -> None:
+    job = only(render(chart, {**RESTORE, "restore": {"from": source, "hold": hold}}), "Job")
+    command = " ".join(job["spec"]["template"]["spec"]["containers"][0]["command"])
+    assert ("backup restore --hold" in command) == bool(hold)
+
+
 def test_nodes_do_not_start_after_a_failed_restore(chart):
     def start(**status):
         job = {"apiVersion": "batch/v1", "kind": "Job", "status": status}

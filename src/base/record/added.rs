@@ -343,7 +343,6 @@ const ROWS: &[Added] = &[
     row("LostRun", "Missed", 0, 8),
     row("LostRun", "Outdated", 0, 8),
     row("MissedRun", "", 0, 8),
-    row("ClusterState", "", 28, 8),
     row("BackupAttempt", "", 5, 8),
     row("RequestBackup", "", 0, 8),
     row("ConfirmUploadsOff", "", 0, 8),

@@ -22,7 +22,9 @@ pub(super) async fn take_now(client: &Client, output: &Output) -> Result<Code, F
     let deadline = Instant::now() + WAIT_MAX;
     while answer.value.requested_at.is_some() {
         if Instant::now() >= deadline {
-            return Err(Failure::other("the backup has no result after two hours; see `punctual status`"));
+            return Err(Failure::other(
+                "the backup has no result after two hours; see `punctual status`",
+            ));
         }
         tokio::time::sleep(POLL).await;
         let status = Call::new(Method::Get, "/v1/cluster/backup/status");
@@ -32,16 +34,24 @@ pub(super) async fn take_now(client: &Client, output: &Output) -> Result<Code, F
         return Err(Failure::other(format!("the backup failed {error}")));
     }
     if !answer.value.expected {
-        return Err(Failure::other("backups were switched off meanwhile; see `punctual status`"));
+        return Err(Failure::other(
+            "backups were switched off meanwhile; see `punctual status`",
+        ));
     }
     output.response(&answer, |status| output.line(&last_backup(status)));
     Ok(Code::Ok)
 }
 
-pub(super) async fn confirm_off(client: &Client, only_uploads: bool, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn confirm_off(
+    client: &Client,
+    only_uploads: bool,
+    output: &Output,
+) -> Result<Code, Failure> {
     if only_uploads {
         let answer = client.confirm_uploads_off().await?;
-        output.response(&answer, |_| output.line("uploads of backups are no longer expected"));
+        output.response(&answer, |_| {
+            output.line("uploads of backups are no longer expected")
+        });
         return Ok(Code::Ok);
     }
     let answer = client.confirm_backups_off().await?;

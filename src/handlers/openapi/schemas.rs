@@ -24,7 +24,16 @@ const ANY: &str = "#/components/schemas/Json";
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Member", &["status"]),
     ("Attempt", &["lease_expires_at"]),
-    ("BackupStatus", &["expected", "uploaded", "directory", "next_at", "requested_at"]),
+    (
+        "BackupStatus",
+        &[
+            "expected",
+            "uploaded",
+            "directory",
+            "next_at",
+            "requested_at",
+        ],
+    ),
     ("Batch", &["hosts"]),
     (
         "JoinSettings",

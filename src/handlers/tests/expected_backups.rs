@@ -143,7 +143,10 @@ async fn uploads_that_cease_are_a_problem_until_they_are_confirmed_off() {
         record(&node, own, true).await;
         record(&node, own, false).await;
         let found = problem(&node).await;
-        assert!(found.contains("no longer uploaded") && found.contains("confirm-off --uploads"), "{found}");
+        assert!(
+            found.contains("no longer uploaded") && found.contains("confirm-off --uploads"),
+            "{found}"
+        );
         confirm_uploads_off(&node).await;
         record(&node, own, false).await;
         assert_eq!(problem(&node).await, "");
@@ -155,17 +158,38 @@ async fn a_requested_backup_is_due_until_a_later_one_has_a_result() {
     let request = "/v1/cluster/backup:request";
     TestNode::leading().ask("POST", request, "").await.must(409);
     let node = with_schedule();
-    let status = async || node.ask("GET", "/v1/cluster/backup/status", "").await.must(200).body;
+    let status = async || {
+        node.ask("GET", "/v1/cluster/backup/status", "")
+            .await
+            .must(200)
+            .body
+    };
     record(&node, node.api.config.node, false).await;
-    let (running, nightly) = (node.api.replica.memory().cluster.last_backup.clone(), status().await);
+    let (running, nightly) = (
+        node.api.replica.memory().cluster.last_backup.clone(),
+        status().await,
+    );
     node.wait(Millis::secs(1));
     let asked = node.ask("POST", request, "").await.must(200).body;
-    assert!(asked["requested_at"].is_string() && asked["next_at"] == asked["requested_at"], "{asked}");
-    submit(&node, RecordBackup { attempt: running.unwrap() }.into()).await;
+    assert!(
+        asked["requested_at"].is_string() && asked["next_at"] == asked["requested_at"],
+        "{asked}"
+    );
+    submit(
+        &node,
+        RecordBackup {
+            attempt: running.unwrap(),
+        }
+        .into(),
+    )
+    .await;
     assert_eq!(status().await["requested_at"], asked["requested_at"]);
     record(&node, node.api.config.node, false).await;
     let done = status().await;
-    assert_eq!((&done["requested_at"], &done["next_at"]), (&Value::Null, &nightly["next_at"]));
+    assert_eq!(
+        (&done["requested_at"], &done["next_at"]),
+        (&Value::Null, &nightly["next_at"])
+    );
 }
 
 #[tokio::test]

@@ -10,7 +10,8 @@ use punctual_base::ids::TenantNo;
 use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::Idempotency;
 use punctual_model::command::admin::{
-    ConfirmUploadsOff, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RequestBackup, StartWriteEpoch,
+    ConfirmUploadsOff, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RequestBackup,
+    StartWriteEpoch,
 };
 use punctual_model::command::outcome::Outcome;
 
@@ -134,7 +135,11 @@ impl Apply for ConfirmUploadsOff {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         context.cluster_mut().uploads_expected = Some(false);
-        context.audit(NO_TENANT, "backup.confirm_uploads_off", "cluster".to_owned())?;
+        context.audit(
+            NO_TENANT,
+            "backup.confirm_uploads_off",
+            "cluster".to_owned(),
+        )?;
         Ok(Outcome::Done)
     }
 }

@@ -57,8 +57,12 @@ impl Model {
 
     pub(super) fn record_backup(&mut self, command: &RecordBackup) -> Outcome {
         let cluster = &mut self.cluster;
-        let earlier = cluster.last_backup.as_ref().filter(|_| cluster.uploads_expected.is_none());
-        let has_upload = (earlier.into_iter().chain([&command.attempt])).any(|it| it.is_uploaded == Some(true));
+        let earlier = cluster
+            .last_backup
+            .as_ref()
+            .filter(|_| cluster.uploads_expected.is_none());
+        let has_upload =
+            (earlier.into_iter().chain([&command.attempt])).any(|it| it.is_uploaded == Some(true));
         if cluster.has(feature::EXPECTED_UPLOADS) && has_upload {
             cluster.uploads_expected = Some(true);
         }

@@ -6,7 +6,8 @@ use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{
-    ConfirmUploadsOff, RequestBackup, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RestrictQueue, StartWriteEpoch,
+    ConfirmUploadsOff, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RequestBackup,
+    RestrictQueue, StartWriteEpoch,
 };
 use punctual_model::restore::{ContinueRestore, RestoreChoice, StepRestore};
 
