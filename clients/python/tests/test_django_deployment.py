@@ -112,12 +112,19 @@ def test_the_outbox_from_its_migration_to_the_result(postgres, node):
                 tasks.echo.enqueue("rolled back")
                 raise KeyError
         assert tasks.echo.get_result(kept.id) == kept
-        worker = site.worker("--no-sync")
+        code, output = site.manage("punctual_worker", "--no-relay", "--monitor-outbox", "shop")
+        assert code == 1 and "also pass --relay" in output, output
+        worker = site.worker("--no-sync", "--monitor-outbox", "shop")
         assert finished(kept).return_value == [["kept"], {}]
+        until(lambda: site.client.list_schedules(site.tenant, queue="outbox-relay-shop")["items"])
         postgres.restart()
         connection.close()
         assert finished(tasks.echo.enqueue("later")).return_value == [["later"], {}]
-        assert len(site.executions(state="succeeded")) == 2 and not site.executions(state="ready")
+        succeeded, ready = (
+            [one for one in site.executions(state=state) if one["queue"] != "outbox-relay-shop"]
+            for state in ("succeeded", "ready")
+        )
+        assert len(succeeded) == 2 and not ready
         worker.terminate()
         assert worker.wait(PATIENCE) == 0
 

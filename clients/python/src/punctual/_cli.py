@@ -20,6 +20,8 @@ from .app import App
 from .errors import Error
 from .worker import Worker
 
+MONITOR_HELP = "report a problem if the outbox's rows are stuck or no relay runs; NAME tells outboxes apart"
+
 
 class _UsageError(Exception):
     pass
@@ -55,6 +57,7 @@ def _parser() -> argparse.ArgumentParser:
     add_sync_arguments(sync)
     relay.add_argument("database", nargs="?", default="", help="a connection string (default: the PG* variables)")
     relay.add_argument("--table", default=outbox.TABLE, help=f"the outbox table (default: {outbox.TABLE})")
+    relay.add_argument("--monitor", metavar="NAME", help=MONITOR_HELP)
     return parser
 
 
@@ -233,7 +236,7 @@ def run_sync(app: App, arguments: argparse.Namespace) -> None:
 def _relay(arguments: argparse.Namespace) -> None:
     _configure_logging(arguments.log_level)
     try:
-        relay = outbox.Relay(arguments.database, table=arguments.table)
+        relay = outbox.Relay(arguments.database, table=arguments.table, monitor=arguments.monitor)
     except (ImportError, ValueError) as error:
         raise _UsageError(error) from error
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -15,6 +15,7 @@ import time
 import uuid
 from typing import Any, Callable
 
+from ._outbox_monitor import Monitor
 from ._protocol import Backoff, json_text
 from ._validation import check_submission
 from .client import Client
@@ -28,6 +29,18 @@ _ROWS_MAX = 200
 _BODY_BYTES_MAX = 1 << 20
 _REJECTED_RETRY_SECONDS = 60
 _UNAVAILABLE_RETRY_SECONDS = 1
+# Not 'infinity', which some drivers cannot read.
+_NEVER_SECONDS = 100 * 365 * 86_400
+# The database disconnects a frozen relay after a minute, which unlocks its rows. The second setting is for a relay that
+# freezes while it receives them. A shorter limit of the database's own stays.
+_LIMIT_LOCKS = (
+    "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) "
+    "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) "
+    "not between '1ms' and '1min'"
+)
+# The server would repeat these for a day under the row's idempotency key. The second follows a relay in another language,
+# which encodes the body differently. Without the key, the execution id still prevents a duplicate.
+_ERRORS_OF_OLD_KEY = ("unique_key_held", "idempotency_conflict")
 _LABELS_MAX = 32
 # A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.
 _SAME_TASK_LABEL = {"punctual.unique": "same-task"}
@@ -144,22 +157,34 @@ class Relay:
 
     `database`: a connection string, which needs psycopg 3, or a function that returns a new psycopg 2 or 3 connection.
     `interval`: seconds between polls of an empty outbox.
-    A row that the server rejects stays in the table with the cause in `error`, and is retried every minute.
+    `monitor`: a name for this outbox. With it, Punctual reports a problem if rows are stuck or no relay runs.
+    `tenant`: the tenant of that problem. Default: PUNCTUAL_TENANT, else "default".
+    A row that the server rejects stays in the table with the cause in `error`. It is retried every minute, unless its
+    `execution_id` belongs to a different job.
     """
 
     def __init__(
-        self, database: str | Callable[[], Any], client: Client | None = None, *, table: str = TABLE, interval: float = 0.2
+        self,
+        database: str | Callable[[], Any],
+        client: Client | None = None,
+        *,
+        table: str = TABLE,
+        interval: float = 0.2,
+        monitor: str | None = None,
+        tenant: str | None = None,
     ) -> None:
         self._connect = _connector(database) if isinstance(database, str) else database
         self._client = client or Client()
         self._table, self._interval = _checked(table), interval
+        self._monitor = None if monitor is None else Monitor(self._client, tenant, monitor, self._table)
         self._is_stopped = False
         self._unrecorded: dict[str, str | Exception] = {}
 
     def run(self) -> None:
         """Relays until `stop` is called. After an error of the database, it waits and connects again.
 
-        It raises only if it could never have worked: for a missing table or privilege, or a malformed connection string.
+        It raises only if it could never have worked: for a missing table or privilege, a malformed connection string, or
+        a monitor that the server rejects.
         """
         backoff, has_worked = Backoff(), False
         while not self._is_stopped:
@@ -171,6 +196,8 @@ class Relay:
                     while not self._is_stopped:
                         is_full = self.relay_once(connection) == _ROWS_MAX
                         backoff.failures, has_worked = 0, True
+                        if self._monitor:
+                            self._monitor.poll(connection)
                         self._pause(0 if is_full else self._interval)
             except Exception as error:
                 if not _is_database_error(error) or (_is_database_error(error, "ProgrammingError") and not has_worked):
@@ -187,8 +214,11 @@ class Relay:
         """Relays one batch in one transaction, and returns the number of rows that it handled."""
         # If submitting takes longer than the database's idle timeout, the same batch would otherwise be repeated for ever.
         if self._unrecorded:
+            with connection.cursor() as cursor:
+                cursor.execute(_LIMIT_LOCKS)
             self._record(connection, self._unrecorded)
         with connection.cursor() as cursor:
+            cursor.execute(_LIMIT_LOCKS)
             cursor.execute(
                 f"select id::text, tenant, body::text, traceparent, error from {self._table} "
                 f"where send_at <= now() order by send_at limit {_ROWS_MAX} for update skip locked"
@@ -205,11 +235,10 @@ class Relay:
             if sent := [row_id for row_id in outcomes if row_id not in failures]:
                 cursor.execute(f"delete from {self._table} where id = any(%s::uuid[])", (sent,))
             for row_id, error in failures.items():
-                seconds = _UNAVAILABLE_RETRY_SECONDS if isinstance(error, Unavailable) else _REJECTED_RETRY_SECONDS
                 cursor.execute(
                     f"update {self._table} set error = %s, send_at = clock_timestamp() + %s * interval '1 second' "
                     "where id = %s::uuid",
-                    (str(error).replace("\0", "")[:2_000], seconds, row_id),
+                    (str(error).replace("\0", "")[:2_000], _retry_seconds(error), row_id),
                 )
         connection.commit()
         self._unrecorded = {}
@@ -225,8 +254,7 @@ class Relay:
             except (ValueError, RecursionError) as error:
                 outcomes[row_id] = Error(f"the row is not a valid submission: {error}")
                 continue
-            if submissions[row_id].requires_same_task and "unique_key_held" in (last_error or ""):
-                # Under the old key, the server would repeat for a day that the other task's job exists.
+            if (last_error or "").startswith(_ERRORS_OF_OLD_KEY):
                 submissions[row_id].idempotency_key = None
         # A row that a quota holds back is not waited for, because the other rows are locked meanwhile.
         results = _submit_all(self._client, list(submissions.values()), once_within=10.0)
@@ -268,6 +296,13 @@ def _outcome(row_id: str, submission: Submission, result: str | Error) -> str | 
     if isinstance(result, str) and result != submission.body["execution_id"]:
         log.info("outbox row %s created no execution, because %s holds its unique key", row_id, result)
     return result
+
+
+def _retry_seconds(error: Exception) -> int:
+    # A retry would succeed once the other job has left the history, and so run the duplicate days later.
+    if isinstance(error, Refused) and error.code == "id_conflict":
+        return _NEVER_SECONDS
+    return _UNAVAILABLE_RETRY_SECONDS if isinstance(error, Unavailable) else _REJECTED_RETRY_SECONDS
 
 
 def _is_database_error(error: BaseException, *names: str) -> bool:

@@ -24,6 +24,7 @@ class Command(ProjectCommand):
         switch = argparse.BooleanOptionalAction
         parser.add_argument("--reload", action=switch, help="restart when the code changes (default: if DEBUG is on)")
         parser.add_argument("--relay", action=switch, help='submit the rows of the outbox (default: if ENQUEUE is "outbox")')
+        parser.add_argument("--monitor-outbox", metavar="NAME", help=_cli.MONITOR_HELP)
 
     def execute(self, *args: Any, **options: Any) -> Any:
         # Before the system checks, which may open the pool.
@@ -45,12 +46,14 @@ class Command(ProjectCommand):
 
             worker._background.append(watch_supervisor)
         if project.backend.config.mode == "outbox" if arguments.relay is None else arguments.relay:
-            _run_with_relay(worker, project)
+            _run_with_relay(worker, project, arguments.monitor_outbox)
+        elif arguments.monitor_outbox is not None:
+            raise Error("--monitor-outbox needs a relay; also pass --relay")
         else:
             worker.run()
 
 
-def _run_with_relay(worker: Worker, project: Project) -> None:
+def _run_with_relay(worker: Worker, project: Project, monitor: str | None) -> None:
     database = project.backend._outbox_connection().alias
 
     def connect() -> Any:
@@ -63,8 +66,13 @@ def _run_with_relay(worker: Worker, project: Project) -> None:
             relay.run()
         except ProgrammingError as error:
             worker._give_up(Error(f"cannot read the outbox; run manage.py migrate: {error}"))
+        except Error as error:
+            worker._give_up(error)
 
-    relay = outbox.Relay(connect, project.client)
+    try:
+        relay = outbox.Relay(connect, project.client, monitor=monitor, tenant=project.tenant)
+    except ValueError as error:
+        raise Error(str(error)) from None
     worker._background.append(relay_outbox)
     try:
         worker.run()
