@@ -9,7 +9,11 @@ import (
 	"strings"
 )
 
-const defaultOutboxTable = "punctual_outbox"
+const (
+	defaultOutboxTable = "punctual_outbox"
+	// With this label, the relay keeps a row, with an error, while a job of another task holds its unique key.
+	sameTaskLabel, sameTask = "punctual.unique", "same-task"
+)
 
 var isTableName = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`).MatchString
 
@@ -46,7 +50,7 @@ create index if not exists %[2]s_send_at on %[1]s (send_at);
 }
 
 // EnqueueTx inserts a call of the task into the outbox table, so that the job exists only if the transaction commits.
-// The relay (python -m punctual relay) submits committed rows. A call that the server would reject fails before any SQL runs,
+// A relay (see WorkerConfig.Relay) submits committed rows. A call that the server would reject fails before any SQL runs,
 // so the transaction stays usable.
 //
 // It returns the id that the execution will have. If the call's unique key is taken by then, no execution gets that id.
@@ -78,8 +82,7 @@ func (t Task[Args, Result]) insert(ctx context.Context, client *Client, tx Tx, a
 	}
 	tenant, body := t.tenant(client), t.defaults.body(t.name, payload)
 	if body.Unique != nil && t.defaults.OnConflict == "" && len(body.Labels) < labelsMax {
-		// The relay then keeps the row, with an error, while a job of another task holds the key.
-		body.Labels = merged(body.Labels, map[string]string{"punctual.unique": "same-task"})
+		body.Labels = merged(body.Labels, map[string]string{sameTaskLabel: sameTask})
 	}
 	if err := validate(tenant, &body); err != nil {
 		return "", err

@@ -55,6 +55,8 @@ type WorkerConfig struct {
 	// ConfirmSingly starts jobs on their last attempt one at a time, each after a request of its own, so that a crash costs at
 	// most one job an attempt that it never began. By default, all jobs that have a free slot start together.
 	ConfirmSingly bool
+	// Relay makes the worker also submit the jobs of [Task.EnqueueTx]. Default: another process does.
+	Relay *RelayConfig
 }
 
 // Worker runs handlers for the jobs of some queues, each job in a goroutine of its own.
@@ -162,13 +164,24 @@ func (w *Worker) Run(ctx context.Context) error {
 	for _, s := range sessions {
 		go func(s *session) { ended <- s.run(running.Done()) }(s)
 	}
+	relayed := make(chan error, 1)
+	go func() { relayed <- w.runRelay(running, drain) }()
 	if err = w.keepInSync(running); err != nil {
 		drain()
 	}
 	for range sessions {
 		err = firstError(err, <-ended)
 	}
-	return err
+	drain()
+	return firstError(err, <-relayed)
+}
+
+func (w *Worker) runRelay(ctx context.Context, drain func()) error {
+	if w.config.Relay == nil {
+		return nil
+	}
+	defer drain()
+	return (&relay{RelayConfig: *w.config.Relay, client: w.client, log: w.config.Logger}).run(ctx)
 }
 
 func (w *Worker) checkQueueSlots() error {

@@ -12,6 +12,7 @@ import { sendWithTypes, TYPES_LABEL, WORKER_LABELS } from "./older-formats.js";
 import { DEFAULT_OPTIONS, isRetried, nonRetryableEntry, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
 import type { PeriodicOptions, TaskOptions, WithErrorClasses } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
+import { Relay, type RelayOptions } from "./relay.js";
 import { InvalidArguments, validate, validateTyped, type StandardSchema } from "./schema.js";
 import type { Log } from "./session.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
@@ -27,9 +28,10 @@ const APP_OPTIONS = optionNames(
 );
 const RUN_OPTIONS = optionNames(
   [...WORKER_OPTIONS].filter((name) => name !== "kinds" && name !== "client").join(" "),
-  "syncSchedules queueSlots",
+  "syncSchedules queueSlots relay",
 );
 const BULK_OPTIONS = optionNames(TASK_OPTIONS, "maxSize maxWait");
+const RELAY_OPTIONS = optionNames("pool monitor");
 const SYNC_OPTIONS = optionNames("prune cancel force");
 
 /** For each app, the function that gives the stored form of a task's result. The test fake needs it too. */
@@ -66,6 +68,8 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   queueSlots?: Record<string, number>;
   /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;
+  /** Also submits the jobs of `addToOutbox`. Any number of relays may run at once. Default: another process does. */
+  relay?: RelayOptions;
 }
 
 interface Definition {
@@ -275,6 +279,8 @@ export class App {
   async run(options: RunOptions = {}): Promise<void> {
     if (this.#workers.length > 0) throw new TypeError("the app is already running");
     reportUnknown("run", options, RUN_OPTIONS);
+    reportUnknown("relay", options.relay, RELAY_OPTIONS);
+    const relay = options.relay && new Relay(this, options.relay, options.log ?? console);
     const workers = (this.#workers = this.#newWorkers(options));
     this.#log = options.log ?? console;
     const ended = new AbortController();
@@ -296,9 +302,10 @@ export class App {
         this.#schedules.declared.size > 0 && this.#schedules.keepInSync(log, ended.signal).catch(giveUp),
         this.#schedules.warnOfUndeclared(log, ended.signal).catch(giveUp),
       ];
+      const relaying = relay?.run(ended.signal).catch(giveUp);
       await Promise.all(workers.map((worker) => worker.run().catch(giveUp)));
       ended.abort();
-      await Promise.all(syncing || []);
+      await Promise.all([...(syncing || []), relaying]);
     } catch (error) {
       errors.push(error);
     }

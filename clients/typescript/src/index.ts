@@ -12,6 +12,7 @@ export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
 export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
 export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions, WithErrorClasses } from "./options.js";
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
+export type { RelayConnection, RelayOptions } from "./relay.js";
 export { scheduleId, SchedulesRejected } from "./schedules.js";
 export type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";

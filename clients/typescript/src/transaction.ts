@@ -7,7 +7,9 @@ import { checkSubmission, LABELS_MAX } from "./limits.js";
 
 const TABLE = "punctual_outbox";
 /** Makes the relay keep a row, with an error, while a job of another task holds its unique key. */
-const SAME_TASK_LABEL = { "punctual.unique": "same-task" };
+export const SAME_TASK_LABEL = { "punctual.unique": "same-task" };
+export const NO_SEQUENCE =
+  "the outbox cannot add a job to a sequence, because it relays rows in any order; enqueue after the commit";
 
 /** A client of node-postgres, or any object that runs a statement with `$1` parameters in your transaction. */
 export interface Transaction {
@@ -16,7 +18,7 @@ export interface Transaction {
 
 /** The SQL that creates the outbox table, for a migration. */
 export function outboxSchema(table = TABLE): string {
-  return `create table if not exists ${checked(table)} (
+  return `create table if not exists ${checkedTable(table)} (
     id uuid primary key default gen_random_uuid(),
     tenant text not null default 'default',
     body json not null,
@@ -29,7 +31,7 @@ create index if not exists ${table.split(".").at(-1)}_send_at on ${table} (send_
 `;
 }
 
-function checked(table: string): string {
+export function checkedTable(table = TABLE): string {
   if (/^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$/.test(table)) return table;
   throw new TypeError(`"${table}" is not a valid table name; write name or schema.name with a-z, 0-9 and _`);
 }
@@ -53,10 +55,7 @@ export async function insertRow(
     );
   if ("totalCount" in transaction)
     throw new TypeError("a pool would insert the job outside your transaction; pass the client from pool.connect()");
-  if (submission.sequence)
-    throw new TypeError(
-      "the outbox cannot add a job to a sequence, because it relays rows in any order; enqueue after the commit",
-    );
+  if (submission.sequence) throw new TypeError(NO_SEQUENCE);
   checkSubmission(submission);
   const { unique, labels } = submission;
   const isMarked = needsSameTask && unique && Object.keys(labels ?? {}).length < LABELS_MAX;
@@ -64,7 +63,7 @@ export async function insertRow(
   const id = randomUUID();
   // The casts keep a driver from encoding the JSON text a second time.
   await transaction.query(
-    `insert into ${checked(table)} (id, tenant, body, traceparent) ` +
+    `insert into ${checkedTable(table)} (id, tenant, body, traceparent) ` +
       "values (cast(cast($1 as text) as uuid), $2, cast(cast($3 as text) as json), $4)",
     [id, tenant, encode(body), traceparent ?? null],
   );

@@ -1,0 +1,233 @@
+/**
+ * The outbox's relay. It locks rows, submits them, deletes them and commits. If it dies in between, another relay submits them
+ * again. A row's id is both the idempotency key and the execution id, so the server creates one execution for each row.
+ */
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { SubmitExecution } from "./calls.js";
+import { connections, submissionPath, type Client } from "./client.js";
+import { Backoff, notPunctual, PunctualError, refusal, Refused, Unavailable } from "./errors.js";
+import { decode, encode, isObject } from "./json.js";
+import { Monitor } from "./relay-monitor.js";
+import type { Log } from "./session.js";
+import { checkedTable, NO_SEQUENCE, SAME_TASK_LABEL } from "./transaction.js";
+
+const ROWS_MAX = 200;
+const REQUESTS_MAX = 16;
+const INTERVAL_MS = 200;
+const TRY_MS = 10_000;
+/** No request of a batch starts after this time, so that the batch ends before the database disconnects the relay. */
+const SUBMIT_MS = 30_000;
+/** A connection that a failover or a firewall has dropped never responds. */
+const BATCH_MS = 120_000;
+/** Not 'infinity', which some drivers cannot read. */
+const NEVER_SECONDS = 100 * 365 * 86_400;
+/**
+ * The database disconnects a frozen relay after a minute, which unlocks its rows. The second setting is for a relay that
+ * freezes while it receives them. A shorter limit of the database's own stays.
+ */
+const LIMIT_LOCKS =
+  "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
+  "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) not between '1ms' and '1min'";
+/**
+ * The server would repeat these errors for a day under the row's idempotency key. The second follows a relay in another
+ * language, which encodes the body differently. Without the key, the execution id still prevents a duplicate.
+ */
+const ERROR_OF_OLD_KEY = /^(unique_key_held|idempotency_conflict)/;
+
+/** A connection from a pool of node-postgres, or another driver's connection in that form. */
+export interface RelayConnection {
+  query(sql: string, values: string[]): PromiseLike<{ rows: unknown[] }>;
+  /** Returns the connection to its pool, or closes it if `destroy` is true. */
+  release(destroy: boolean): void;
+  on?(event: "error", listener: () => void): unknown;
+  off?(event: "error", listener: () => void): unknown;
+}
+
+export interface RelayOptions {
+  /** The application's `Pool` of node-postgres. The relay borrows one connection at a time. */
+  pool: { connect(): PromiseLike<RelayConnection> };
+  /** A name for this outbox. With it, Punctual reports a problem if rows are stuck or no relay runs. */
+  monitor?: string;
+}
+
+interface Row {
+  id: string;
+  tenant: string;
+  body: string;
+  traceparent: string | null;
+  error: string | null;
+}
+
+/** The error of each row by id, or nothing for a row that was submitted. */
+type Outcomes = Map<string, Error | undefined>;
+
+export class Relay {
+  readonly #client: Client;
+  readonly #pool: RelayOptions["pool"];
+  readonly #table: string;
+  readonly #log: Log;
+  readonly #monitor: Monitor | undefined;
+  /** If submitting takes longer than the database's idle timeout, the same batch would otherwise be repeated for ever. */
+  #unrecorded: Outcomes | undefined;
+
+  constructor(app: { client: Client; tenant: string; outboxTable?: string }, { pool, monitor }: RelayOptions, log: Log) {
+    if (typeof pool?.connect !== "function" || "escapeLiteral" in pool)
+      throw new TypeError("the relay needs a Pool of node-postgres, as in relay: { pool }");
+    this.#client = app.client;
+    this.#pool = pool;
+    this.#table = checkedTable(app.outboxTable);
+    this.#log = log;
+    this.#monitor = monitor === undefined ? undefined : new Monitor(app.client, app.tenant, monitor, this.#table, log);
+  }
+
+  /** Relays until the signal aborts, and finishes its batch. Throws only if it could never have worked. */
+  async run(signal: AbortSignal): Promise<void> {
+    const backoff = new Backoff();
+    for (let hasWorked = false; !signal.aborted; ) {
+      let pause: number;
+      try {
+        pause = (await this.#borrow((connection) => this.#relayOnce(connection))) === ROWS_MAX ? 0 : INTERVAL_MS;
+        backoff.failures = 0;
+        hasWorked = true;
+        await this.#monitor?.poll((sql) => this.#borrow(async (connection) => (await connection.query(sql, [])).rows));
+      } catch (error) {
+        if (error instanceof Refused) throw error;
+        // PostgreSQL's class 42 has a missing table, column or privilege.
+        if (!hasWorked && isObject(error) && String(error["code"]).startsWith("42"))
+          throw new PunctualError(`cannot read the outbox ${this.#table}: ${error}`, { cause: error });
+        pause = backoff.next();
+        this.#log.warn(`cannot use the outbox's database; trying again in ${Math.round(pause)} ms: ${error}`);
+      }
+      await sleep(pause, undefined, { signal }).catch(() => undefined);
+    }
+  }
+
+  async #borrow<T>(use: (connection: RelayConnection) => Promise<T>): Promise<T> {
+    const connection = await this.#pool.connect();
+    // Without a listener, node-postgres ends the process when the database closes a borrowed connection.
+    const ignore = (): void => undefined;
+    connection.on?.("error", ignore);
+    let timer: NodeJS.Timeout | undefined;
+    const timeout = new Promise<never>((_, reject) => {
+      timer = setTimeout(() => reject(new Error("the database has not responded for two minutes")), BATCH_MS);
+    });
+    let result: T;
+    try {
+      result = await Promise.race([use(connection), timeout]);
+    } catch (error) {
+      connection.release(true);
+      throw error;
+    } finally {
+      clearTimeout(timer);
+    }
+    connection.off?.("error", ignore);
+    connection.release(false);
+    return result;
+  }
+
+  /** Relays one batch in one transaction, and returns its number of rows. */
+  async #relayOnce(connection: RelayConnection): Promise<number> {
+    await connection.query("begin", []);
+    await connection.query(LIMIT_LOCKS, []);
+    if (!this.#unrecorded) {
+      const { rows } = await connection.query(
+        `select id::text, tenant, body::text, traceparent, error from ${this.#table} ` +
+          `where send_at <= now() order by send_at limit ${ROWS_MAX} for update skip locked`,
+        [],
+      );
+      this.#unrecorded = await this.#submitAll(rows as Row[]);
+    }
+    const outcomes = this.#unrecorded;
+    await this.#record(connection, outcomes);
+    this.#unrecorded = undefined;
+    return outcomes.size;
+  }
+
+  /** Tries each row once. It does not wait for a row that a quota holds back, because the others are locked meanwhile. */
+  async #submitAll(rows: Row[]): Promise<Outcomes> {
+    const outcomes: Outcomes = new Map();
+    const [waiting, deadline] = [rows.values(), performance.now() + SUBMIT_MS];
+    let outage: Error | undefined;
+    const submitWaiting = async (): Promise<void> => {
+      for (const row of waiting) {
+        if (performance.now() > deadline) outage ??= new Unavailable("the rows before this one took too long");
+        const error = outage ?? (await this.#submit(row).catch((failure: Error) => failure));
+        if (error instanceof Unavailable && error.elsewhere) outage = error;
+        outcomes.set(row.id, error);
+      }
+    };
+    await Promise.all(Array.from({ length: REQUESTS_MAX }, submitWaiting));
+    return outcomes;
+  }
+
+  /** Expects any content, because any program may have written the row. */
+  async #submit(row: Row): Promise<undefined> {
+    const fields = decode(row.body);
+    if (!isObject(fields) || Array.isArray(fields))
+      throw new Error("the row is not a valid submission: body must be a JSON object");
+    const { execution_id: givenId, kind, sequence, unique, labels } = fields as SubmitExecution;
+    if (sequence) throw new Error(NO_SEQUENCE);
+    const ownId = `outbox-${row.id}`;
+    const needsKind = unique && labels?.["punctual.unique"] === SAME_TASK_LABEL["punctual.unique"];
+    const key = ERROR_OF_OLD_KEY.test(row.error ?? "") ? randomUUID() : row.id;
+    const [, traceparent, tracestate] = /^([0-9a-f-]{55})(?: ([ -~]+))?$/.exec(row.traceparent ?? "") ?? [];
+    const headers = {
+      "idempotency-key": key,
+      ...(!needsKind && { prefer: "return=minimal" }),
+      ...(traceparent && { traceparent }),
+      ...(tracestate && { tracestate }),
+    };
+    const body = givenId ? row.body : withId(row.body, fields, ownId);
+    const request = { method: "POST", target: submissionPath(row.tenant), headers, body };
+    let response: unknown;
+    try {
+      response = await connections.get(this.#client)!.send(request, { deadline: performance.now() + TRY_MS, once: true });
+    } catch (error) {
+      // Only this row can have created an execution with its id.
+      if (isIdConflict(error) && (givenId || ownId) === ownId) return;
+      throw error;
+    }
+    if (!isObject(response) || !response["execution_id"]) throw notPunctual(200, "the response has no execution_id");
+    if (!needsKind || response["kind"] === kind) return;
+    const holder = `job ${response["execution_id"]} of the task ${response["kind"]}`;
+    throw refusal(409, "unique_key_held", `${kind} was not enqueued, because ${holder} holds the unique key "${unique.key}"`);
+  }
+
+  /** Deletes the rows that were submitted, postpones the others, and commits. */
+  async #record(connection: RelayConnection, outcomes: Outcomes): Promise<void> {
+    const sent = [...outcomes.keys()].filter((id) => !outcomes.get(id));
+    const failed = [...outcomes].filter((outcome): outcome is [string, Error] => outcome[1] !== undefined);
+    if (sent.length > 0) {
+      const sql = `delete from ${this.#table} where id = any(cast(string_to_array($1, ',') as uuid[]))`;
+      await connection.query(sql, [sent.join(",")]);
+    }
+    for (const [id, error] of failed) {
+      await connection.query(
+        `update ${this.#table} set error = left($1, 2000), ` +
+          `send_at = clock_timestamp() + interval '${retrySeconds(error)} seconds' where id = cast(cast($2 as text) as uuid)`,
+        [error.message.replaceAll("\0", ""), id],
+      );
+    }
+    await connection.query("commit", []);
+    const [first] = failed;
+    if (first) this.#log.warn(`${failed.length} outbox rows were not submitted, such as ${first[0]}: ${first[1].message}`);
+  }
+}
+
+/** Keeps the row's own text where it can, because JavaScript would change numbers such as 1.0. */
+function withId(text: string, fields: Record<string, unknown>, id: string): string {
+  if ("execution_id" in fields || Object.keys(fields).length === 0) return encode({ ...fields, execution_id: id });
+  return `{"execution_id":"${id}",${text.trimStart().slice(1)}`;
+}
+
+function retrySeconds(error: Error): number {
+  // A retry would succeed once the other job has left the history, and so run the duplicate days later.
+  if (isIdConflict(error)) return NEVER_SECONDS;
+  return error instanceof Unavailable ? 1 : 60;
+}
+
+function isIdConflict(error: unknown): boolean {
+  return error instanceof Refused && error.code === "id_conflict";
+}
