@@ -7,21 +7,26 @@ import signal
 import subprocess
 import tempfile
 from pathlib import Path
+from typing import Any
 
-from conftest import PATIENCE, free_port, until
+from test_rules import PATIENCE, free_address, until
+
+
+def free_port():
+    return free_address().rpartition(":")[2]
 
 
 class Postgres:
     def __enter__(self):
-        self._programs, self.port = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent, str(free_port())
+        self._programs, self.port = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent, free_port()
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
         # Not under pytest's directory, which the user postgres cannot enter. PostgreSQL does not run as root.
         self._data = tempfile.TemporaryDirectory()
-        self._place = {"cwd": self._data.name, "user": "postgres" if os.geteuid() == 0 else None}
+        self._place: dict[str, Any] = {"cwd": self._data.name, "user": "postgres" if os.geteuid() == 0 else None}
         if self._place["user"]:
             shutil.chown(self._data.name, "postgres")
         options = "--no-sync --auth trust --username postgres --encoding UTF8 --no-locale ."
-        subprocess.run([self._programs / "initdb", *options.split()], check=True, **self._place)
+        subprocess.run([self._programs / "initdb", *options.split()], check=True, stdout=subprocess.DEVNULL, **self._place)
         self._start()
         return self
 
@@ -38,7 +43,7 @@ class Postgres:
     @contextlib.contextmanager
     def pgbouncer(self):
         """Yields a URL whose clients all share one server connection, in transaction mode."""
-        port = str(free_port())
+        port = free_port()
         Path(self._data.name, "pool.ini").write_text(
             f"[databases]\npostgres = host=127.0.0.1 port={self.port} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\n"
             f"listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n"
