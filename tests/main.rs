@@ -8,6 +8,7 @@ mod console;
 mod cron;
 mod dev_clock;
 mod docs;
+mod held_restore;
 mod http_jobs;
 mod https;
 mod import;

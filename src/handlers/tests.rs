@@ -61,6 +61,7 @@ mod reported_bugs;
 mod request_dispatch;
 mod request_edge_cases;
 mod rerun;
+mod restore_hold;
 mod schedule_firing;
 mod schedule_groups;
 mod schedule_upserts;

@@ -12,6 +12,7 @@
 pub(crate) mod clocks;
 mod fake_members;
 mod log_recorder;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -356,17 +357,19 @@ impl FakeCluster {
     }
 
     fn with(seed: u64, nodes: usize, clock: PausedClock, memory: MemoryLimit) -> Self {
-        let clock = Arc::new(clock);
+        let stores = (0..nodes).map(|_| MemStore::default());
+        Self::over(seed, stores.collect(), clock, memory)
+    }
+
+    fn over(seed: u64, stores: Vec<MemStore>, clock: PausedClock, memory: MemoryLimit) -> Self {
+        let (nodes, clock) = (stores.len(), Arc::new(clock));
         let job_us = if clock.is_manual() { 0 } else { 2_000 };
         let own_clocks: Vec<_> = (0..nodes).map(|_| NodeClock::of(&clock)).collect();
         let verdict = Arc::new(FixedClockAgreement::default());
-        let open = |_| {
-            let store = Arc::new(MemStore::default());
-            Arc::new(Replica::open(store).expect("an empty store opens"))
-        };
+        let open = |store| Arc::new(Replica::open(Arc::new(store)).expect("the store opens"));
         let shared = Arc::new(FakeClusterState {
             log: Mutex::new(FakeLog::default()),
-            replicas: (0..nodes).map(open).collect(),
+            replicas: stores.into_iter().map(open).collect(),
             changes: (0..nodes).map(|_| RevisionCounter::default()).collect(),
             appended: Notify::new(),
             rng: SeededRng::new(seed ^ 0xC0),
