@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::Api;
 use punctual_base::time::Millis;
-use punctual_raft::MemberFault;
+use punctual_raft::{MemberFault, Unfit};
 
 /// Members report their clocks every second. One whose latest report is older than this counts as unreachable.
 pub const REPORT_MAX_AGE: Millis = Millis::secs(10);
@@ -48,6 +48,13 @@ pub async fn leader_problem(api: &Api) -> Option<String> {
             "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
         ),
         Some(id) if api.consensus.is_unreachable(id) => cannot_connect(id),
+        Some(id) if id != status.id && api.consensus.unfit(status.id) == Some(Unfit::NoSpace) => {
+            match tokio::time::timeout(CONFIRM_TIMEOUT, api.consensus.read_barrier()).await {
+                Ok(Ok(_)) => return None,
+                _ => "this node's disk is almost full, so it gets no new data from the leader"
+                    .to_owned(),
+            }
+        }
         Some(id) if reaches_most && is_confirmed && api.consensus.member_fault(id).is_none() => {
             return None;
         }

@@ -200,6 +200,8 @@ pub const SEQUENCES: Feature = Feature(7);
 pub const PROBLEM_RERUNS: Feature = Feature(8);
 /// The cluster remembers that it expects uploads of its backups, and where each backup lies. Admins can request a backup.
 pub const EXPECTED_UPLOADS: Feature = Feature(8);
+/// The cluster can permit a damaged node to repair itself.
+pub const SELF_REPAIR: Feature = Feature(8);
 /// Schedules, groups and one-off jobs find the same statuses in their errors, also after the word `error`.
 pub const ERROR_STATUSES: Feature = Feature(8);
 /// The command that removes a completed schedule says whether the schedule's problem is acknowledged.

@@ -390,6 +390,20 @@ const TOP: &[Key] = &[
         )
     },
     Key {
+        default: "false",
+        range: "true, false",
+        since: "0.7.0",
+        set: |c, v| boolean(v).map(|b| c.auto_repair = b),
+        get: |c| plain(c.auto_repair),
+        ..key(
+            "auto_repair",
+            &[
+                "Let a node that finds damaged data set it aside and copy the state again, once the other",
+                "voters have permitted that. It needs auto_replace, and a peer secret or peer TLS.",
+            ],
+        )
+    },
+    Key {
         example: "4",
         range: "2 to 1,000",
         scope: Scope::Cluster,

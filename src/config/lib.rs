@@ -107,6 +107,8 @@ pub struct ServeConfig {
     pub join: bool,
     /// Whether a node that restarts with an empty disk becomes a voter again automatically.
     pub auto_replace: bool,
+    /// Whether a damaged node sets its data aside and rejoins.
+    pub auto_repair: bool,
     /// Whether a node in `peers` that is not yet a member joins the running cluster automatically.
     pub auto_join: bool,
     /// Start even if the log has lost acknowledged entries. Allowed only for a single node.
@@ -335,6 +337,7 @@ impl Default for ServeConfig {
             peers: Vec::new(),
             join: false,
             auto_replace: true,
+            auto_repair: false,
             auto_join: false,
             accept_data_loss: false,
             insecure_no_auth: false,

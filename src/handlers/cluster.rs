@@ -186,6 +186,7 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<v1::Member> {
                 false => report.map(|it| it.supported_level),
             },
             status: Some(word.to_owned()),
+            unfit: api.consensus.unfit(id).map(|it| it.as_str().to_owned()),
         })
     };
     let voters = status

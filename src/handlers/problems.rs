@@ -64,9 +64,11 @@ pub(crate) fn system_facts(api: &Api, rights: &CallerPermissions) -> Result<Syst
 
 fn cluster_facts(api: &Api) -> ClusterFacts {
     let status = api.consensus.status();
+    let is_damaged = |node| api.consensus.unfit(node).is_some_and(|it| it.is_damage());
     let mut nodes = vec![NodeFacts {
         id: status.id,
         warnings: own_warnings(api),
+        is_damaged: is_damaged(status.id),
         ..NodeFacts::default()
     }];
     for member in cluster::members(api, &status)
@@ -77,6 +79,7 @@ fn cluster_facts(api: &Api) -> ClusterFacts {
         nodes.push(NodeFacts {
             id: member.node,
             fault,
+            is_damaged: is_damaged(member.node),
             missing_entries: status
                 .last_log
                 .unwrap_or(0)

@@ -154,7 +154,8 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         ),
     ];
     if api.replica.store().damage().is_some() {
-        let detail = "part of the state cannot be read; the log names the file. Check the disk, and restore a backup";
+        let detail =
+            "part of the state cannot be read; the log names the file, and says what to do";
         checks.push(check("state", false, detail));
     }
     if api.config.login == AuthMode::Required {

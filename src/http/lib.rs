@@ -20,6 +20,7 @@
 )]
 
 mod connections;
+mod damaged;
 mod framing;
 mod http2_server;
 mod known_headers;
@@ -32,6 +33,7 @@ pub mod tls;
 #[cfg(test)]
 mod tests;
 
+pub use damaged::serve_damaged;
 pub use standby::StandbyServer;
 
 use std::convert::Infallible;

@@ -8,7 +8,9 @@ use crate::address::{Address, Endpoints, Ports};
 use crate::complete_backups;
 use crate::first_start::JOINER_MARKER;
 use crate::machine::{AUTHORITY, Access, CERTIFICATE, CONFIG, Machine, SERVERS};
-use crate::node::{Node, existing_config, has_data, prepare_data_dir, render_config};
+use crate::node::{
+    Node, existing_config, has_data, prepare_data_dir, render_config, with_auto_repair,
+};
 use crate::restore::{
     Backup, check_hold, finish, prepare_for_restore, was_held, was_restored_from,
 };
@@ -230,7 +232,8 @@ async fn set_up(
             &endpoints,
             (1, "punctual"),
             "require_secret_list = true",
-        )?,
+        )
+        .map(|(text, config)| (with_auto_repair(&text), config))?,
     };
     check_hold(args.hold, &config)?;
     let mut node = Node { config, authority };

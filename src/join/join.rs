@@ -9,7 +9,7 @@ use crate::first_start::{JOINER_MARKER, admin_client};
 use crate::inherited::{name_left_out, write_backup_defaults};
 use crate::invitation::{Redemption, VerifiedCluster, use_up};
 use crate::machine::{Access, CONFIG, Machine, PENDING, SERVERS};
-use crate::node::{Node, prepare_data_dir, render_config};
+use crate::node::{Node, prepare_data_dir, render_config, with_auto_repair};
 use punctual_api::invitations::{InvitationText, greeting};
 use punctual_base::text;
 use punctual_base::time::Millis;
@@ -186,7 +186,7 @@ async fn set_up_node(
             "the cluster's response lacks a node's settings; install the same release on all machines",
         ));
     };
-    let (file, config) = render_config(
+    let (mut file, config) = render_config(
         machine,
         &endpoints,
         (id, name),
@@ -203,6 +203,9 @@ async fn set_up_node(
     name_left_out(machine, &settings, output);
     let node = Node { config, authority };
     node.write_secrets(machine, &redemption.token)?;
+    if can_repair(&node, &server_list(&settings.servers)?).await {
+        file = with_auto_repair(&file);
+    }
     machine.write(
         machine.data_dir.join(JOINER_MARKER),
         &server_list(&settings.servers)?,
@@ -214,4 +217,14 @@ async fn set_up_node(
         output.note("a cluster of two nodes stops if either fails, so add a third");
     }
     Ok(node)
+}
+
+/// Whether the cluster is known to have the feature level for `auto_repair`. Below it, a downgrade must stay possible.
+async fn can_repair(node: &Node, servers: &str) -> bool {
+    let Ok(client) = admin_client(&node.config, servers, &node.authority.certificate()) else {
+        return false;
+    };
+    let cluster = client.call_once::<Cluster>(Call::new(Method::Get, "/v1/cluster"));
+    let level = cluster.await.map(|it| it.value.feature_level);
+    level.is_ok_and(|level| punctual_base::feature::SELF_REPAIR.is_in(level))
 }

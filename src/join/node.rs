@@ -122,6 +122,14 @@ pub(crate) fn render_config(
     Ok((text, config))
 }
 
+/// Turns `auto_repair` on in the text of a new configuration. Releases before feature level 8 reject that key.
+pub(crate) fn with_auto_repair(text: &str) -> String {
+    let join = "\njoin = true\n";
+    let repair =
+        "# Set damaged data aside, and copy it again from the other nodes.\nauto_repair = true\n";
+    text.replacen(join, &format!("{join}{repair}"), 1)
+}
+
 impl Node {
     /// The node that was set up on this machine, if any. It must have this `address`.
     pub(crate) fn existing(

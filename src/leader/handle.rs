@@ -268,10 +268,11 @@ impl Leader {
         let task = shared.runtime.spawn("leader", Box::pin(follow));
         let prefetch = burst_prefetch::run(Arc::clone(&shared));
         let prefetch = shared.runtime.spawn("prefetch", Box::pin(prefetch));
-        Arc::new(Self {
-            shared,
-            _tasks: [task.into(), prefetch.into()],
-        })
+        let _tasks = [task.into(), prefetch.into()];
+        let leader = Arc::new(Self { shared, _tasks });
+        let writer = crate::repair_permits::writer(Arc::downgrade(&leader));
+        leader.shared.consensus.set_permit_writer(writer);
+        leader
     }
 
     /// The node's memory budget. It also applies while the node is a follower.

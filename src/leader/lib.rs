@@ -46,6 +46,7 @@ pub mod peer_clocks;
 pub mod problem_lookup;
 pub mod ready_queue;
 pub mod recent_activity;
+mod repair_permits;
 pub mod replanning;
 mod restore_hold;
 pub mod row_weight;

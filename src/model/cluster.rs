@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::due::Level;
 use crate::policy::PauseInfo;
+use crate::repair::NodeRepair;
 use crate::restore::{Restore, RestoreHold};
 use crate::retention::RetentionClass;
 use punctual_base::fault::Fault;
@@ -87,6 +88,8 @@ pub struct ClusterState {
     pub uploads_expected: Option<bool>,
     /// When an admin asked for a backup that has no result yet.
     pub backup_requested_at: Option<Timestamp>,
+    /// The latest repair of each node, oldest first.
+    pub repairs: Vec<NodeRepair>,
 }
 
 /// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
@@ -238,6 +241,7 @@ impl Default for ClusterState {
             restore: None,
             uploads_expected: None,
             backup_requested_at: None,
+            repairs: Vec::new(),
         }
     }
 }

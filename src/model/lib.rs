@@ -41,6 +41,7 @@ pub mod policy;
 pub mod problem;
 pub mod provider;
 pub mod queue;
+pub mod repair;
 pub mod rerun;
 pub mod restore;
 pub mod retention;

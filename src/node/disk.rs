@@ -14,7 +14,7 @@ use punctual_api::disk::DiskSpace;
 use punctual_base::ticks::next_tick;
 use punctual_base::width;
 use punctual_config::ServeConfig;
-use punctual_raft::Consensus;
+use punctual_raft::{Consensus as _, TokioNode};
 use punctual_rocks::RocksResourceLimits;
 
 /// Minimum size of RocksDB's table files, which is used on the smallest disks.
@@ -93,12 +93,12 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
     (width::to_u64(RocksResourceLimits::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
 }
 
-/// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
+/// Reports free disk space to Raft until dropped. When it is low, logs a warning and takes a snapshot to release old files.
 pub(super) async fn watch(
     path: PathBuf,
     reserve: u64,
     file_bytes: usize,
-    consensus: Arc<dyn Consensus>,
+    consensus: Arc<TokioNode>,
 ) {
     let step = 2 * width::to_u64(file_bytes);
     let (mut logged, mut logged_at) = (DiskSpace::Enough, Instant::now());
@@ -114,6 +114,7 @@ pub(super) async fn watch(
         } else {
             LOOK_EVERY
         };
+        consensus.set_free_space(free, reserve);
         let space = DiskSpace::of(free, reserve);
         // Log at once when free space falls below another threshold. Delay all other messages, so that a disk near a
         // threshold does not flood the log.

@@ -102,7 +102,7 @@ pub(super) fn restart_if_replaced(
     own
 }
 
-fn is_authenticated(own: &LocalPeer) -> bool {
+pub(super) fn is_authenticated(own: &LocalPeer) -> bool {
     own.secrets.are_set() || own.tls.is_some()
 }
 
@@ -128,6 +128,11 @@ pub(super) fn join_cluster(
             } else if config.join && is_authenticated {
                 join_by_invitation(&config, &node, draw).await;
             } else if !config.join {
+                // A node that has repaired itself needs an invitation too.
+                if has_generated_id(&config) && is_authenticated {
+                    let joining = join_by_invitation(&config, &node, draw);
+                    futures::future::join(joining, warn_once_in_a_cluster(&node)).await;
+                }
                 warn_once_in_a_cluster(&node).await;
             }
         };

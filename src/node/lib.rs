@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! 1. Raft and the state machine have their own thread, so that API work never delays a heartbeat.
-//! 2. The process exits on any panic, on a fault in Raft, or if it cannot read state that other nodes have. A
-//!    supervisor restarts it, and recovery is an ordinary start.
+//! 2. The process exits on any panic or fault in Raft. A supervisor restarts it, and recovery is an ordinary start. Only
+//!    a damaged member of a cluster goes on, in `rescue`.
 //! 3. Shutdown order: report not ready, transfer leadership, drain connections, stop Raft, flush the state.
 
 #![cfg_attr(
@@ -39,7 +39,9 @@ mod moved_address;
 pub mod platform;
 mod read_failures;
 mod reload;
+mod rescue;
 mod resource_limits;
+mod set_aside;
 mod settings;
 mod shared_settings;
 mod stop;
@@ -83,6 +85,9 @@ pub enum NodeError {
     /// The configuration cannot be used on this node.
     #[error("{0}")]
     Config(String),
+    /// The data is damaged.
+    #[error("{0}")]
+    Damaged(String),
     /// An address cannot be listened on.
     #[error(
         "cannot listen on {address}: {source}; check whether another process uses the port (listen, peer_listen)"
@@ -125,8 +130,10 @@ pub fn run(
 ) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
+    rescue::set_directory(Some(config.data_dir.clone()));
     run_node(config, tell, background, reread, None)
         .inspect_err(|error| full_disk::restart_if_full(error))
+        .map_err(rescue::after_failed_start)
 }
 
 /// Like [`run`], for a node that its parent process stops and restarts. The configuration must have an
@@ -150,6 +157,7 @@ pub fn run_embedded(
         Some(embedding),
     )
     .inspect_err(|error| full_disk::restart_if_full(error))
+    .map_err(rescue::after_failed_start)
 }
 
 fn run_node(
@@ -180,6 +188,14 @@ fn run_node(
         data.name_parent();
     }
     disk::fit(&mut config, data.path());
+    set_aside::finish(data.path(), &config.cluster_name)?;
+    if let Some(damage) = rescue::known_damage(data.path())? {
+        let threads = runtime("raft", 1)?;
+        let outcome = threads.block_on(rescue::run(&config, &data, &damage));
+        logging::silence_raft();
+        threads.shutdown_background();
+        return outcome;
+    }
     punctual_store::log::divergence_marker::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     // Run Raft on one thread. Each log entry passes through about six tasks in sequence, so with more threads every

@@ -20,8 +20,8 @@ use crate::manual_clock::clock_of;
 use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
 use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::stop::{ShutdownSignals, StopRequest, end_process, raft_hook};
-use crate::{DataDir, NodeError, disk, memory, reload, store_maintenance};
+use crate::stop::{ShutdownSignals, StopRequest, end_process_of_state, raft_hook};
+use crate::{DataDir, NodeError, disk, memory, reload, rescue, set_aside, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
 use punctual_api::forward::{self, ForwardReceiver};
@@ -38,6 +38,7 @@ use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
 use punctual_oidc::Sso;
+use punctual_raft::damage::of_state;
 use punctual_raft::net::{ListenerDependencies, TcpTransport, handshake_with_all, listen};
 use punctual_raft::{
     Consensus, ForwardHandler, RaftDependencies, RequestForwarder, TokioNode, other_voters,
@@ -48,8 +49,9 @@ use punctual_state::replica::Replica;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
-use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
+use punctual_store::log::high_water_mark::{LogDataLoss, REJOIN_INSTRUCTIONS};
 use punctual_store::log::peer_positions::PeerLogPositions;
+use punctual_store::log::recovery_files::RecoveryFiles;
 use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
 
 /// How long a graceful shutdown waits for another node to become leader.
@@ -83,7 +85,7 @@ pub(super) async fn serve(
     let config = identify(config, data, &replica, &tls, &rt).await?;
     let late = Arc::new(DeferredForwardHandler::default());
     let raft = start_raft(&config, data, &replica, &late, &tls, (&rt, raft_handle)).await?;
-    unreadable.set_consensus(Arc::downgrade(&raft.node) as _);
+    unreadable.set_consensus(Arc::downgrade(&raft.node));
     let mut settings = leader_settings(&config);
     settings.only_worker = only_worker;
     settings.saved_outcomes = saved_outcomes.unwrap_or_default().leak();
@@ -95,7 +97,10 @@ pub(super) async fn serve(
         runtime: Arc::clone(&rt),
         peers: Arc::new(peers),
         time_store: kept_clock(&config, data),
-        on_unfit: Box::new(stop_if_damaged(Arc::clone(&replica))),
+        on_unfit: Box::new(stop_if_damaged(
+            Arc::clone(&replica),
+            Arc::clone(&consensus),
+        )),
         settings,
     });
     let reserve = config.disk_reserve.unwrap_or(0);
@@ -191,23 +196,33 @@ fn start_tasks(
     tasks.into_iter().map(AbortOnDrop::from).collect()
 }
 
-/// Starts flushing the state and watching the disk.
+/// Starts flushing the state, and watching the disk and damaged data.
 fn start_maintenance(
     config: &ServeConfig,
     reserve: u64,
     replica: &Arc<Replica>,
     raft: &RunningRaft,
     rt: &Arc<dyn Runtime>,
-) -> [AbortOnDrop; 2] {
-    let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process(fault));
+) -> [AbortOnDrop; 4] {
+    let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process_of_state(fault));
     let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
     let watching = disk::watch(
         config.data_dir.clone(),
         reserve,
         disk::file_bytes(config),
-        Arc::clone(&raft.node) as _,
+        Arc::clone(&raft.node),
     );
+    let (node, directory) = (|| Arc::clone(&raft.node), config.data_dir.clone());
+    let repairing = rescue::watch(
+        config.clone(),
+        node(),
+        raft.is_authenticated,
+        Arc::clone(rt),
+    );
+    let deleting = set_aside::delete_copies(directory, node(), Arc::clone(rt));
     [
+        rt.spawn("damage", Box::pin(repairing)),
+        rt.spawn("damaged copies", Box::pin(deleting)),
         rt.spawn("upkeep", keeping),
         rt.spawn("disk", Box::pin(watching)),
     ]
@@ -268,6 +283,7 @@ async fn shut_down_on_signal(
 ) {
     let signals = request.wait(&api).await;
     super::full_disk::disable_restart();
+    rescue::set_directory(None);
     api.begin_stop();
     calls.drain();
     hand_over(node.as_ref()).await;
@@ -308,21 +324,21 @@ type OpenedState = (
     Weak<WriteBackStore<RocksStore>>,
 );
 
-fn open_state(
+pub(super) fn open_state(
     config: &ServeConfig,
     data: &DataDir,
     limits: RocksResourceLimits,
 ) -> Result<OpenedState, NodeError> {
     let limits = limits.with_file_bytes(disk::file_bytes(config));
-    let rocks = Arc::new(RocksStore::open(data.path(), &limits)?);
+    let rocks = Arc::new(RocksStore::open(data.path(), &limits).map_err(of_state)?);
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
     let store = WriteBackStore::new(Arc::clone(&rocks), memory::write_back_bytes(config))
         .with_read_ahead(memory::read_ahead_bytes(config));
-    let store = store_maintenance::start_writer(store, |fault| end_process(fault))?;
+    let store = store_maintenance::start_writer(store, |fault| end_process_of_state(fault))?;
     let rows = Arc::downgrade(&store);
     let store = ErrorReportingStore::new(store, Arc::new(move |fault| met.handle(fault)));
-    let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
+    let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>).map_err(of_state)?;
     let level = replica.memory().cluster.level();
     if let Some(max) = config.feature_level_max.filter(|max| *max < level) {
         tracing::warn!(
@@ -346,12 +362,22 @@ struct RunningRaft {
     log: Weak<RocksLog>,
     node: Arc<TokioNode>,
     directory_ids: Arc<DirectoryIds>,
+    is_authenticated: bool,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
     joining: AbortOnDrop,
 }
 
-fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
+pub(super) fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
+    // Opening would create an empty log, which the next start would take for a damaged one.
+    let mut files = data.path().join("log").read_dir().into_iter().flatten();
+    let is_empty = files.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"));
+    if is_empty && data.path().join("witness").exists() {
+        return Err(Fault::Lost(format!(
+            "the directory `log` is missing, empty or unreadable, so check its mount and permissions. If they are right, {}",
+            LogDataLoss::new("its files are gone")
+        )));
+    }
     let bytes = memory::limit(config).bound(Part::Raft);
     RocksLog::open_sized(data.path(), disk::file_bytes(config), bytes).map(Arc::new)
 }
@@ -380,6 +406,7 @@ async fn start_raft(
         settings: raft_settings(config),
         log,
         peer_progress: PeerLogPositions::open(data.path())?,
+        recovery: Arc::new(RecoveryFiles::open(data.path())?),
         machine: Arc::clone(replica) as Arc<dyn ReplicatedStateMachine>,
         transport: Arc::new(transport.clone()),
         forwards: Arc::clone(late) as Arc<dyn ForwardHandler>,
@@ -389,6 +416,7 @@ async fn start_raft(
     let members = members(config);
     let id = config.node_id;
     let directory_ids = Arc::clone(&presence.directory_ids);
+    let is_authenticated = crate::identity::is_authenticated(&presence);
     let may_found = !config.join || data.path().join(crate::FOUNDER_MARKER).exists();
     let is_alone = may_found && members.len() == 1 && !has_generated_id(config);
     let introduced = match presence.directory_ids.is_new() || config.join {
@@ -423,6 +451,7 @@ async fn start_raft(
         log: measured,
         node,
         directory_ids,
+        is_authenticated,
         _listener: listener.transpose()?,
         _greetings: greetings.into(),
         joining,
@@ -438,13 +467,13 @@ fn accept_loss(
 ) -> Result<(), NodeError> {
     match other_voters(state, config.node_id)? {
         0 => Ok(RocksLog::accept_loss(data.path(), state.position)?),
-        others => Err(NodeError::Config(format!(
+        others => Err(NodeError::Fault(Fault::Lost(format!(
             "--accept-data-loss is only for a single node, and this cluster has {others} other voters: {REJOIN_INSTRUCTIONS}"
-        ))),
+        )))),
     }
 }
 
-fn listen_for_peers(
+pub(super) fn listen_for_peers(
     address: SocketAddr,
     parts: ListenerDependencies,
 ) -> Result<AbortOnDrop, NodeError> {
@@ -493,7 +522,7 @@ fn announce_joining(config: &ServeConfig) {
 
 /// Passes forwarded requests to the API once it has started. Such requests can arrive earlier, as soon as Raft runs.
 #[derive(Default)]
-struct DeferredForwardHandler(OnceLock<ForwardReceiver>);
+pub(super) struct DeferredForwardHandler(OnceLock<ForwardReceiver>);
 
 impl ForwardHandler for DeferredForwardHandler {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {

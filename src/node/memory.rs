@@ -102,7 +102,7 @@ fn lend_to_burst(api: &Api, rows: &WriteBackStore<RocksStore>, is_lending: bool)
     }
     if is_lending {
         rows.end_loan()
-            .unwrap_or_else(|fault| crate::stop::end_process(&fault));
+            .unwrap_or_else(|fault| crate::stop::end_process_of_state(&fault));
     }
     false
 }

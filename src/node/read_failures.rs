@@ -1,27 +1,28 @@
 //! Handles failures to read this node's state.
 //!
-//! A damaged block makes the same requests, or the leader's loop, fail forever. So the node exits if other voters,
-//! which have intact copies, can take over. A single node keeps serving the readable data, unless its leader loop needs
+//! A damaged block makes the same requests, or the leader's loop, fail forever. So a member of a cluster lets the others
+//! lead, and [`crate::rescue::watch`] repairs or stops it once they can work without it. A single node keeps serving the readable data, unless its leader loop needs
 //! the damaged rows.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use super::stop::end_process;
+use super::stop::{end_process, exit};
 use punctual_base::fault::Fault;
-use punctual_raft::{Consensus, unreadable};
+use punctual_raft::damage::unreadable;
+use punctual_raft::{Consensus, TokioNode};
 use punctual_state::replica::Replica;
 
 /// Decides whether a failed read stops the node, depending on whether there are other voters.
 #[derive(Default)]
 pub(super) struct ReadFailureHandler {
-    consensus: OnceLock<Weak<dyn Consensus>>,
+    consensus: OnceLock<Weak<TokioNode>>,
     is_logged: AtomicBool,
 }
 
 impl ReadFailureHandler {
     /// Sets the source of the cluster's membership, once Raft has started.
-    pub(super) fn set_consensus(&self, consensus: Weak<dyn Consensus>) {
+    pub(super) fn set_consensus(&self, consensus: Weak<TokioNode>) {
         let _set_once = self.consensus.set(consensus);
     }
 
@@ -30,11 +31,11 @@ impl ReadFailureHandler {
         let Some(consensus) = self.consensus.get().and_then(Weak::upgrade) else {
             return; // During startup, the caller reports the error.
         };
-        let status = consensus.status();
-        if status.members.voters.keys().any(|id| *id != status.id) {
-            end_process(&unreadable(fault));
-        }
-        if !self.is_logged.swap(true, Ordering::AcqRel) {
+        if has_other_voters(consensus.as_ref()) {
+            if !consensus.note_failed_read(fault) {
+                end_process(&unreadable(fault));
+            }
+        } else if !self.is_logged.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 %fault,
                 "part of the state cannot be read, and no other node has it: requests for it fail with 500, and other requests \
@@ -44,15 +45,22 @@ impl ReadFailureHandler {
     }
 }
 
-/// Returns the callback for a failed leader loop, which exits if the store is damaged. Otherwise the node would become
-/// leader and resign again forever.
-pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
+fn has_other_voters(consensus: &dyn Consensus) -> bool {
+    let status = consensus.status();
+    status.members.voters.keys().any(|id| *id != status.id)
+}
+
+/// Returns the callback for a failed leader loop, which exits if the only voter's store is damaged. Otherwise the node would
+/// become leader and resign again forever.
+pub(super) fn stop_if_damaged(replica: Arc<Replica>, consensus: Arc<dyn Consensus>) -> impl Fn() {
     move || {
-        if let Some(fault) = replica.store().damage() {
-            end_process(&Fault::Lost(format!(
+        if let Some(fault) = replica.store().damage()
+            && !has_other_voters(consensus.as_ref())
+        {
+            exit(&format!(
                 "this node cannot be the leader because part of its state cannot be read ({fault}), and no other node has it. \
                  Check the disk. If this repeats after a restart, run: punctual backup restore"
-            )));
+            ));
         }
     }
 }

@@ -87,6 +87,7 @@ pub(super) fn raft_settings(config: &ServeConfig) -> RaftSettings {
         log_tail_bytes: config.snapshot.log_tail_bytes,
         clock_skew_max_ms: ms(config.max_clock_skew),
         auto_replace: config.auto_replace,
+        auto_repair: config.auto_repair,
         auto_join: config.auto_join,
         supported_level: record::level().min(config.feature_level_max.unwrap_or(u16::MAX)),
         ..RaftSettings::default()

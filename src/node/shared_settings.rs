@@ -27,7 +27,9 @@ pub(super) fn publish(config: &ServeConfig, api: &Api) {
 fn summarise(config: &ServeConfig) -> NodeSettings {
     let defaults = ServeConfig::default();
     let is_left_out = |key: &&Key| {
-        let is_inherited = key.path.starts_with("http_calls.") || key.path.starts_with("backup.");
+        let is_inherited = key.path.starts_with("http_calls.")
+            || key.path.starts_with("backup.")
+            || key.path == "auto_repair";
         let is_secret_set = key.path == "peer_secret"
             && config.peer_secrets.are_set()
             && config.peer_secret_file.is_none();

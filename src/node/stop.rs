@@ -40,23 +40,36 @@ pub(super) fn end_process_on_panic() {
 pub(super) fn own_command() -> Command {
     let mut command = crate::platform::installed_command().unwrap_or_else(|_| Command::new(""));
     command.args(std::env::args_os().skip(1));
+    command.env_remove(crate::rescue::DAMAGE_ENV_VAR);
     command
 }
 
 /// Ends the process because of a fault: going on could corrupt the state.
 pub(super) fn end_process(fault: &Fault) -> ! {
     super::full_disk::restart_if_full(fault);
+    if let Some(advice) = super::rescue::restart_if_damaged(fault, true) {
+        exit(&advice);
+    }
     match fault {
         // A restart does not help with these faults, and their messages already say what to do.
-        Fault::Lost(what) | Fault::Diverged(what) => {
-            tracing::error!("this node is stopping: {what}")
-        }
+        Fault::Lost(what) | Fault::Diverged(what) => exit(what),
         _ => tracing::error!(
             %fault,
             "this node is stopping: continuing could lose data. Start it again; if this repeats, see the error above"
         ),
     }
     std::process::exit(FAULT_STATUS)
+}
+
+/// Ends the process with an error that says what to do.
+pub(super) fn exit(why: &str) -> ! {
+    tracing::error!("this node is stopping: {why}");
+    std::process::exit(FAULT_STATUS)
+}
+
+/// Ends the process because of a fault of the state store.
+pub(super) fn end_process_of_state(fault: &Fault) -> ! {
+    end_process(&punctual_raft::damage::of_state(fault.clone()))
 }
 
 /// Returns the hook that ends the process on a Raft fault. If the state has diverged, it also marks `directory` so that

@@ -93,6 +93,7 @@ pub enum MissingBackup {
 pub struct NodeFacts {
     pub id: u64,
     pub fault: Option<MemberFault>,
+    pub is_damaged: bool,
     pub missing_entries: u64,
     /// The last log entry that the node is known to have.
     pub replicated_index: Option<u64>,

@@ -95,6 +95,10 @@ pub enum NextStep {
     ShowRestore,
     UpdateZoneData,
     FreeDisk,
+    /// Check the disk of a damaged node.
+    CheckDisk {
+        is_repaired: bool,
+    },
     FreeMemory(Part),
     ReplaceCertificate,
     /// Move a deadline.

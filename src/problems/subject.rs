@@ -117,6 +117,8 @@ pub enum Subject {
     },
     /// One node or, without a number, the cluster.
     Node(Option<u64>, ProblemCause),
+    /// The damage and the repair of the node with this `node_id`.
+    Damage(u64),
     Memory(TenantNo, Part),
     Crontab,
     ZoneData,
@@ -183,6 +185,7 @@ impl Subject {
             Self::Node(node, ProblemCause::Behind) => Self::Node(*node, ProblemCause::Away).key(),
             Self::Node(Some(node), cause) => format!("0 Cluster {node} {}", cause.as_str()),
             Self::Node(None, cause) => format!("0 Cluster  {}", cause.as_str()),
+            Self::Damage(node) => format!("0 Cluster {node} damage"),
             // Thousands of tenants can lack this part at once, so operators see one problem.
             Self::Memory(_, Part::Queues) => "memory queues".to_owned(),
             Self::Memory(tenant, part) => format!("{} memory {}", tenant.0, part.name()),

@@ -145,6 +145,8 @@ pub enum SystemSymptom {
     CompactionBehind,
     CrontabRejected(String),
     NoAddress(u64),
+    NodeDamaged(u64),
+    NodeRepaired(u64),
     OldZoneData {
         active: String,
         bundled: String,

@@ -144,7 +144,7 @@ fn bytes_between<R: NodeRuntime>(
 
 /// Flushes the state and triggers a snapshot.
 pub(super) async fn snapshot<R: NodeRuntime>(shared: &SharedRaftState<R>) -> Result<(), Fault> {
-    R::blocking(|| shared.machine.flush())?;
+    R::blocking(|| shared.machine.flush()).map_err(super::damage::of_state)?;
     // This fails only if Raft has stopped.
     let _stopped = shared.raft.trigger().snapshot().await;
     Ok(())

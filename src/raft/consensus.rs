@@ -313,6 +313,7 @@ pub(super) async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Op
     }
     let mut targets = successors(&status);
     targets.retain(|id| to.is_none_or(|to| to == *id));
+    targets.sort_by_key(|id| shared.gate.fitness.of_peer(*id));
     let Some(to) = openraft_guards::first_responding(shared, targets).await else {
         return false;
     };
@@ -382,6 +383,19 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
 
     fn member_fault(&self, node: u64) -> Option<crate::MemberFault> {
         self.shared.health.fault_of(node)
+    }
+
+    fn unfit(&self, node: u64) -> Option<crate::Unfit> {
+        let fitness = &self.shared.gate.fitness;
+        match self.member_fault(node) {
+            _ if node == self.shared.id => fitness.own(),
+            Some(crate::MemberFault::DiskStalled) => Some(crate::Unfit::DiskStalled),
+            _ => fitness.of_peer(node),
+        }
+    }
+
+    fn set_permit_writer(&self, writer: crate::repair::PermitWriter) {
+        self.shared.permit_writer.get_or_init(|| writer);
     }
 
     fn is_unreachable(&self, node: u64) -> bool {

@@ -34,9 +34,11 @@ mod bootstrap;
 mod compaction;
 mod connectivity;
 mod consensus;
+pub mod damage;
 mod data_loss_check;
 mod divergence;
 mod failure_detector;
+mod fitness;
 mod invite;
 mod join;
 mod leader_loss;
@@ -57,6 +59,7 @@ mod port;
 mod propose;
 mod reachability;
 mod read_barrier;
+pub mod repair;
 mod replace;
 mod revision_counter;
 mod runtime;
@@ -65,6 +68,7 @@ mod settings;
 mod slow_disk;
 mod snapshot_receiver;
 mod snapshot_transfers;
+mod stand_in;
 mod state_machine;
 mod step_down;
 mod stop_hook;
@@ -74,8 +78,9 @@ mod transport;
 mod types;
 
 pub use addresses::{ConfiguredAddresses, names_a_host};
+pub use fitness::Unfit;
 pub use invite::Invitation;
-pub use lost_entries::{other_voters, unreadable};
+pub use lost_entries::other_voters;
 pub use node::{RaftDependencies, RaftNode};
 pub use peer_health::MemberFault;
 pub use peer_polling::PeerClock;
@@ -88,6 +93,7 @@ pub use runtime::NodeRuntime;
 pub type TokioNode = RaftNode<openraft_rt_tokio::TokioRuntime>;
 
 pub use settings::{PROPOSAL_BYTES_MAX, RaftSettings};
+pub use stand_in::StandIn;
 pub use stop_hook::StopHook;
 pub use transport::{ConnectionKind, PeerError, PeerHandler, PeerTransport};
 pub use types::sole_member;
@@ -290,6 +296,14 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
+    /// Why `node`, which can be this node, should not lead.
+    fn unfit(&self, _node: u64) -> Option<Unfit> {
+        None
+    }
+
+    /// Sets the callback that commits the permission for another node's repair. Without it, none is granted.
+    fn set_permit_writer(&self, _writer: repair::PermitWriter) {}
+
     /// Whether the network drops this node's attempts to connect to `node`.
     fn is_unreachable(&self, _node: u64) -> bool {
         false
@@ -331,7 +345,7 @@ pub trait Consensus: Send + Sync + 'static {
     /// Removes a voter or learner, dead or alive. Its id is never used again. Removing an absent one changes nothing.
     fn remove(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>>;
 
-    /// Hands leadership to the voter `to`, or to the most advanced one. Resolves when another node leads, or with
+    /// Hands leadership to the voter `to`, or to the fittest and most advanced one. Resolves when another node leads, or with
     /// `false` if no target responds or two election time-outs pass.
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'static, bool>;
 

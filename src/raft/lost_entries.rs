@@ -19,14 +19,6 @@ pub fn other_voters(applied: &AppliedPosition, id: u64) -> Result<usize, Fault> 
     Ok(members.voters.keys().filter(|voter| **voter != id).count())
 }
 
-/// Builds the fatal error, with recovery instructions, for a node that cannot read its state while others have copies.
-#[must_use]
-pub fn unreadable(fault: &Fault) -> Fault {
-    Fault::Lost(format!(
-        "it cannot read its own state ({fault}); the other nodes have intact copies. Check the disk. If this repeats after a restart, {REJOIN_INSTRUCTIONS}"
-    ))
-}
-
 /// Checks at startup that the last applied entry matches the log. An older entry at that index is left over from an
 /// interrupted snapshot installation, and is discarded.
 ///
@@ -71,6 +63,26 @@ pub(super) fn compare(
             log.submit(LogWrite::Purge(applied), Box::new(drop))
         }
         _ => Ok(()),
+    }
+}
+
+/// Checks at startup that the state has all the entries that were purged from the log.
+///
+/// # Errors
+/// [`Fault::Lost`], with recovery instructions.
+pub(super) fn check_purged(
+    log: &dyn LogStore,
+    machine: &dyn ReplicatedStateMachine,
+    is_damaged: bool,
+) -> Result<(), Fault> {
+    let what = "the state lacks entries that were purged from the log";
+    match machine.applied().position < log.status()?.purged {
+        false => Ok(()),
+        // The node has skipped a snapshot while it ran without its state.
+        true if is_damaged => Err(super::damage::of_state(Fault::corrupt(what))),
+        true => Err(Fault::Lost(format!(
+            "{what}. Check that the whole data directory is mounted. If it is, {REJOIN_INSTRUCTIONS}"
+        ))),
     }
 }
 

@@ -76,6 +76,10 @@ pub(super) enum Request {
     Reach { node: u64, peer: String },
     /// Asks the leader to store new addresses for a member. Since 0.4.0.
     SetAddress(super::addresses::AddressChange),
+    /// Says why the sender should not lead, and asks the receiver for the same. Since 0.7.0.
+    Fitness(Option<super::Unfit>),
+    /// A damaged node asks the leader for permission to repair itself. Since 0.7.0.
+    Repair(super::repair::RepairRequest),
 }
 
 /// A response to a [`Request`].
@@ -128,6 +132,10 @@ pub(super) enum Reply {
     Reached(Option<String>),
     /// The leader's response to [`Request::SetAddress`], with the error if it stored nothing.
     AddressSet(Option<String>),
+    /// Why the responder should not lead, in response to [`Request::Fitness`].
+    Fitness(Option<super::Unfit>),
+    /// Response to [`Request::Repair`].
+    Repair(super::repair::Permission),
 }
 
 fn encode(message: &impl Serialize, capacity: usize) -> Bytes {

@@ -25,8 +25,8 @@ use openraft::raft::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeAddress;
+use super::damage::unreadable;
 use super::link_speed::LinkSpeeds;
-use super::lost_entries::unreadable;
 use super::message::{Reply, Request};
 use super::reachability::ReachabilityTracker;
 use super::runtime::NodeRuntime;
@@ -183,7 +183,7 @@ impl<R: NodeRuntime> PeerClient<R> {
         request: &Request,
         within: Duration,
     ) -> Result<Reply, RpcFailure<R>> {
-        if self.gate.holds_back(request) {
+        if self.gate.holds_back(self.to, request, &self.settings) {
             return Err(failure(&PeerError::Unreachable(
                 "this node cannot lead".into(),
             )));
@@ -251,10 +251,12 @@ impl<R: NodeRuntime> PeerClient<R> {
         }
     }
 
-    /// Stops this node if reading its snapshot failed. An unreadable state must be neither sent nor served.
+    /// Records damage in this node's snapshot, so that another node leads. Any other failed read stops the node.
     fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, RpcFailure<R>> {
         read.map_err(|fault| {
-            self.stop.because(&unreadable(&fault));
+            if !R::blocking(|| self.gate.note_failed_read(&fault)) {
+                self.stop.because(&unreadable(&fault));
+            }
             RPCError::Network(NetworkError::from_string(fault))
         })
     }
@@ -281,6 +283,9 @@ impl<R: NodeRuntime> PeerClient<R> {
             let why = "a received snapshot cannot be forwarded to another node";
             return Err(RPCError::Network(NetworkError::from_string(why)));
         };
+        if let Some(why) = self.gate.withholds_snapshot(self.to) {
+            return Err(failure(&PeerError::Unreachable(why.into())));
+        }
         let idle = self.settings.snapshot_idle();
         // Verifying the snapshot reads all of it, so first check that the node is reachable.
         let greeted = self.transport.check_peer(self.to, &self.address, idle);

@@ -32,6 +32,7 @@ use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::Millis;
 use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::log::peer_positions::PeerLogPositions;
+use punctual_store::log::recovery_files::RecoveryFiles;
 use punctual_store::log::{LogStore, LogVote, Position};
 
 /// The dependencies and settings for [`RaftNode::start`].
@@ -44,6 +45,8 @@ pub struct RaftDependencies {
     pub log: Arc<dyn LogStore>,
     /// The saved record of how far the other nodes' logs have reached.
     pub peer_progress: PeerLogPositions,
+    /// The saved record of this node's damage, and of the members.
+    pub recovery: Arc<RecoveryFiles>,
     pub machine: Arc<dyn ReplicatedStateMachine>,
     pub transport: Arc<dyn PeerTransport>,
     /// Handles API requests that other nodes forward.
@@ -76,6 +79,7 @@ pub(super) struct SharedRaftState<R: NodeRuntime> {
     pub(super) leaders: Arc<super::leader_loss::LeaderChanges>,
     pub(super) health: super::peer_health::PeerHealth,
     pub(super) gate: Arc<super::step_down::SendGate>,
+    pub(super) permit_writer: OnceLock<super::repair::PermitWriter>,
     /// The leader's latest invitation to replace a dead voter, if this node has not acted on it yet.
     pub(super) invitation: Mutex<Option<super::Invitation>>,
     /// The log size and snapshot age, as last measured for metrics.
@@ -130,10 +134,21 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
 impl RaftDependencies {
     fn check(&self) -> Result<(), Fault> {
         self.settings.check()?;
-        match self.id {
-            0 => Err(Fault::invariant("node ids begin at 1")),
-            _ => Ok(()),
+        if self.id == 0 {
+            return Err(Fault::invariant("node ids begin at 1"));
         }
+        let (log, machine) = (self.log.as_ref(), self.machine.as_ref());
+        super::lost_entries::compare(log, machine)?;
+        super::lost_entries::check_purged(log, machine, self.recovery.damage().is_some())
+    }
+
+    fn gate(&self) -> Result<super::step_down::SendGate, Fault> {
+        let damage = super::damage::DamageRecord::new(self.id, Arc::clone(&self.recovery));
+        damage.save_members(self.machine.applied())?;
+        Ok(super::step_down::SendGate::new(
+            damage,
+            self.machine.has_state(),
+        ))
     }
 }
 
@@ -145,16 +160,17 @@ impl<R: NodeRuntime> RaftNode<R> {
     /// Bad settings; a log or state that cannot be read or that contradict each other.
     pub async fn start(parts: RaftDependencies) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
         parts.check()?;
-        super::lost_entries::compare(parts.log.as_ref(), parts.machine.as_ref())?;
+        let gate = Arc::new(parts.gate()?);
         let is_copy = parts.peer_progress.is_copy();
         let loss_check = super::data_loss_check::DataLossCheck::new(&parts.log.status()?, is_copy);
         let config = library_config(&parts.cluster, &parts.settings, loss_check.is_done())?;
         let stop = StopHandle::new(parts.on_stop);
-        let network = NetworkFactory::new(
+        let mut network = NetworkFactory::new(
             Arc::clone(&parts.transport),
             parts.settings.clone(),
             stop.clone(),
         );
+        network.gate = Arc::clone(&gate);
         let log = LogAdapter::new(
             Arc::clone(&parts.log),
             Arc::clone(&parts.machine),
@@ -162,10 +178,10 @@ impl<R: NodeRuntime> RaftNode<R> {
             network.heartbeats(),
             Arc::clone(&network.gate.slow_disk),
         );
-        let (transfers, gate) = (Arc::clone(&network.transfers), Arc::clone(&network.gate));
+        let transfers = Arc::clone(&network.transfers);
         let mut machine =
             StateMachineAdapter::new(Arc::clone(&parts.machine), Arc::clone(&parts.log));
-        machine.disk = Arc::clone(&gate.slow_disk);
+        machine.gate = Arc::clone(&gate);
         let failure = Arc::clone(&machine.failure);
         let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
             .await
@@ -188,6 +204,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             leaders: Arc::default(),
             health: super::peer_health::PeerHealth::default(),
             gate,
+            permit_writer: OnceLock::new(),
             invitation: Mutex::new(None),
             sizes: super::compaction::LogMetrics::default(),
             transfers,

@@ -94,8 +94,9 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> TaskHan
             let Some(shared) = weak.upgrade() else {
                 return;
             };
-            round(&shared).await;
+            let answered = round(&shared).await;
             log_clock_skew(&shared, &mut off);
+            super::fitness::after_polls(&shared, &others(&shared), &answered, &off).await;
             drop(shared);
             tokio::time::sleep(PAUSE).await;
         }
@@ -112,9 +113,10 @@ pub(super) fn others<R: NodeRuntime>(shared: &SharedRaftState<R>) -> BTreeMap<u6
     others
 }
 
-async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) {
+/// Polls all other members, and returns those that responded.
+async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) -> BTreeSet<u64> {
     if shared.status().members.voters.is_empty() {
-        return; // Keep the readings taken during bootstrap.
+        return BTreeSet::new(); // Keep the readings taken during bootstrap.
     }
     let others = others(shared);
     let asked = others
@@ -122,7 +124,7 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) {
         .map(|(id, address)| poll_peer(shared, *id, address));
     let answers = futures::future::join_all(asked).await;
     let answers = answers.into_iter().flatten();
-    let (clocks, digests): (Vec<PeerClock>, _) = answers
+    let (clocks, digests): (Vec<PeerClock>, BTreeMap<_, _>) = answers
         .map(|(clock, digests)| (clock, (clock.node, digests)))
         .unzip();
     shared
@@ -133,6 +135,7 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) {
     if let Err(fault) = divergence::check(&shared.machine.digests(), &digests, &voters) {
         shared.stop.because(&fault);
     }
+    digests.into_keys().collect()
 }
 
 /// Logs once when a member's clock exceeds the skew limit, and once when it recovers. `off` holds the nodes already

@@ -71,6 +71,9 @@ impl<R: NodeRuntime> PeerHandler for PeerServer<R> {
                 Ok(request) if data_loss_check::must_wait(&shared, &request) => {
                     Reply::Failed("this node has just started and is still checking its data with the other nodes".into())
                 }
+                Ok(request) if request.term().is_some() && shared.gate.is_withdrawn() => {
+                    Reply::Failed("this node is damaged, and has asked to repair itself".into())
+                }
                 Ok(request) => match rejection_reason(&shared, from, &request) {
                     None => respond(&shared, &incoming, from, request).await,
                     Some(why) => {
@@ -161,6 +164,10 @@ async fn respond<R: NodeRuntime>(
         }
         Request::ReadIndex => Box::pin(read_index(shared)).await,
         Request::Clock => clock(shared, from),
+        Request::Fitness(unfit) => super::fitness::respond(shared, from, unfit),
+        Request::Repair(request) => {
+            Reply::Repair(Box::pin(super::repair::permit::respond(shared, from, request)).await)
+        }
         Request::Invite(invitation) => super::invite::receive(shared, invitation),
         Request::Reach { node, peer } => {
             Box::pin(super::connectivity::respond(shared, node, peer)).await

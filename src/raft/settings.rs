@@ -49,6 +49,8 @@ pub struct RaftSettings {
     pub clock_skew_max_ms: u64,
     /// Whether a node with an empty disk automatically replaces the voter with the same `node_id`.
     pub auto_replace: bool,
+    /// Whether a damaged node asks to set its data aside and rejoin.
+    pub auto_repair: bool,
     /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
     pub auto_join: bool,
     /// The highest feature level that this node supports. `feature_level_max` and the simulation lower it.
@@ -80,6 +82,7 @@ impl Default for RaftSettings {
             barrier_ms: 2_000,
             clock_skew_max_ms: 500,
             auto_replace: true,
+            auto_repair: false,
             auto_join: false,
             supported_level: punctual_base::record::level(),
         }

@@ -5,6 +5,7 @@
 //! 1. A proposer gets its response only after its entry is applied.
 //! 2. A snapshot's log position is read from the snapshot itself, never from memory.
 //! 3. At most one snapshot is kept for sending.
+//! 4. The members at a snapshot's position are saved before the log can be purged up to it, for [`super::stand_in`].
 
 use std::io;
 use std::marker::PhantomData;
@@ -17,6 +18,7 @@ use openraft::storage::{
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 
+use super::damage::of_state;
 use super::openraft_guards;
 use super::runtime::NodeRuntime;
 use super::types::{
@@ -62,7 +64,7 @@ pub(super) struct StateMachineAdapter<R> {
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
-    pub(super) disk: Arc<super::slow_disk::SlowDisk>,
+    pub(super) gate: Arc<super::step_down::SendGate>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -74,7 +76,7 @@ impl<R> Clone for StateMachineAdapter<R> {
             failure: Arc::clone(&self.failure),
             kept: Arc::clone(&self.kept),
             applies: self.applies,
-            disk: Arc::clone(&self.disk),
+            gate: Arc::clone(&self.gate),
             runtime: PhantomData,
         }
     }
@@ -131,7 +133,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             failure: Arc::default(),
             kept: Arc::new(Mutex::new(None)),
             applies: Pace::default(),
-            disk: Arc::default(),
+            gate: Arc::default(),
             runtime: PhantomData,
         }
     }
@@ -141,9 +143,11 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
     }
 
     fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
+        let is_membership = |entry: &LogRecord| matches!(entry.body, LogBody::Membership(_));
+        let has_membership = chunk.entries.iter().any(is_membership);
         let apply = || -> Result<(), Fault> {
             for (entry, responder) in chunk.entries.into_iter().zip(chunk.responders) {
-                let result = self.machine.apply(vec![entry])?.pop();
+                let result = self.machine.apply(vec![entry]).map_err(of_state)?.pop();
                 let result = result.ok_or_else(|| Fault::invariant("every entry has a result"))?;
                 // Respond at once, so that this entry's clients can work while the next entries are applied.
                 if let Some(responder) = responder {
@@ -157,7 +161,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             tokio::time::Instant::now(),
         );
         // During a flush, RocksDB syncs a directory under its lock. So even a small entry can wait for the disk.
-        let result = if is_small && self.applies.is_quick() && !self.disk.is_slow() {
+        let result = if is_small && self.applies.is_quick() && !self.gate.slow_disk.is_slow() {
             apply()
         } else {
             R::blocking(apply)
@@ -165,12 +169,18 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         if is_small {
             self.applies.note(began.elapsed());
         }
-        result.map_err(|f| io_error(&f))
+        result.map_err(|f| io_error(&f))?;
+        if has_membership {
+            let save = || self.gate.damage.save_members(self.machine.applied());
+            R::blocking(save).map_err(|f| io_error(&f))?;
+        }
+        Ok(())
     }
 
     fn build(&self) -> Result<RaftSnapshot, Fault> {
-        let (applied, checkpoint) = R::blocking(|| self.machine.checkpoint())?;
+        let (applied, checkpoint) = R::blocking(|| self.machine.checkpoint()).map_err(of_state)?;
         let meta = meta_of(&applied)?;
+        R::blocking(|| self.gate.damage.save_members(applied))?;
         *self.kept.lock() = Some(CurrentSnapshot {
             meta: meta.clone(),
             checkpoint: Arc::clone(&checkpoint),
@@ -205,12 +215,22 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             SnapshotContents::Received(staging) => staging,
             SnapshotContents::Local(checkpoint) => self.stage_copy(checkpoint.as_ref())?,
         };
+        let members = &meta.last_membership;
+        let membership_at = members.log_id().as_ref().map(to_position);
+        self.gate.damage.save_members(AppliedPosition {
+            position: meta.last_log_id.as_ref().map(to_position),
+            membership: membership_at.map(|at| (at, encode_members(members.membership()))),
+        })?;
         let applied = self.machine.install(staging)?;
         if applied.position.as_ref().map(from_position) != meta.last_log_id {
             return Err(Fault::invariant(format!(
                 "the installed image ends at {:?}, its sender said {:?}",
                 applied.position, meta.last_log_id
             )));
+        }
+        if self.machine.has_state() {
+            self.gate.damage.files.forget_damaged_state()?;
+            self.gate.fitness.update(|it| it.is_damaged = false);
         }
         // Replace the snapshot kept for sending, so that this node never sends one older than the one just installed.
         let (applied, checkpoint) = self.machine.checkpoint()?;
@@ -271,7 +291,7 @@ impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for StateMachineAdapter<R> 
         image: SnapshotContents,
     ) -> io::Result<()> {
         R::blocking(|| self.install(meta, image))
-            .map_err(|f| io_error(&f))
+            .map_err(|f| io_error(&of_state(f)))
             .inspect_err(|e| self.record_failure(e))
     }
 

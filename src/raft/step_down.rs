@@ -5,13 +5,14 @@
 //! | The leader reaches no majority | It sends no heartbeats until a majority responds again |
 //! | Its disk hangs, and the other voters can work without it | It sends no heartbeats until the disk responds again |
 //! | No majority can connect to it, so followers cannot forward requests | It transfers leadership |
+//! | It is [unfit](super::fitness) for another reason, and a better voter can lead | It transfers leadership |
 //!
 //! openraft's `quorum_loss_probe_interval` covers the first case too, but acts whenever acknowledgements are late. Each
 //! slow sync on the followers would then cause an election. The polls used here need no disk.
 //!
 //! Invariant: holding messages back is the same as losing them, so it cannot affect safety. It writes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,10 +20,13 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout};
 
+use super::damage::DamageRecord;
+use super::fitness::{self, Fitness, Unfit};
 use super::message::{Reply, Request};
 use super::node::SharedRaftState;
 use super::peer_health::MemberFault;
 use super::runtime::NodeRuntime;
+use super::settings::RaftSettings;
 use super::slow_disk::SlowDisk;
 use super::{ConsensusStatus, consensus, peer_polling};
 use punctual_base::rt::TaskHandle;
@@ -35,13 +39,29 @@ const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
 pub(super) struct SendGate {
     /// The term in which this leader is silent, or 0.
     silent_term: AtomicU64,
-    is_disk_stalled: AtomicBool,
+    /// Whether this node takes no part in Raft, because it has asked to repair itself.
+    is_withdrawn: AtomicBool,
+    pub(super) fitness: Fitness,
+    pub(super) damage: DamageRecord,
     pub(super) slow_disk: Arc<SlowDisk>,
 }
 
 impl SendGate {
-    pub(super) fn holds_back(&self, request: &Request) -> bool {
+    pub(super) fn new(damage: DamageRecord, has_state: bool) -> Self {
+        let fitness = Fitness::default();
+        fitness.update(|it| {
+            (it.is_damaged, it.lacks_state) = (damage.files.damage().is_some(), !has_state);
+        });
+        Self {
+            fitness,
+            damage,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn holds_back(&self, to: u64, request: &Request, settings: &RaftSettings) -> bool {
         match request {
+            _ if self.is_withdrawn() || self.fitness.holds_back(to, request, settings) => true,
             Request::Vote { pre, .. } => {
                 self.is_disk_stalled() || (*pre && self.slow_disk.pauses_elections())
             }
@@ -52,16 +72,33 @@ impl SendGate {
         }
     }
 
+    /// The reason not to read and verify a snapshot for node `to`.
+    pub(super) fn withholds_snapshot(&self, to: u64) -> Option<&'static str> {
+        if self.damage.was_met() || self.fitness.symptoms().lacks_state {
+            return Some("this node's state is damaged");
+        }
+        let is_paused = self.fitness.is_paused(to);
+        is_paused.then_some("the other node has no disk space")
+    }
+
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn set_withdrawn(&self, is_withdrawn: bool) {
+        self.is_withdrawn.store(is_withdrawn, Ordering::SeqCst);
+    }
+
     pub(super) fn is_silent_in(&self, term: u64) -> bool {
         term > 0 && self.silent_term.load(Ordering::Relaxed) == term
     }
 
     pub(super) fn is_disk_stalled(&self) -> bool {
-        self.is_disk_stalled.load(Ordering::Relaxed)
+        self.fitness.symptoms().is_disk_stalled
     }
 
     pub(super) fn set_disk_stalled(&self, is_stalled: bool) {
-        self.is_disk_stalled.store(is_stalled, Ordering::Relaxed);
+        self.fitness.update(|it| it.is_disk_stalled = is_stalled);
     }
 
     fn set_silence(&self, term: u64, reason: Option<&str>) {
@@ -90,6 +127,7 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> TaskHan
                 let _unchanged = timeout(pause, changed).await;
             } else {
                 shared.gate.set_silence(status.term, None);
+                shared.gate.fitness.set_paused(BTreeSet::new());
                 drop(shared);
                 changed.await;
             }
@@ -103,6 +141,8 @@ struct LeaderCheck {
     /// The end of the log at the previous check.
     last_log: Option<u64>,
     transferred_at: Option<Instant>,
+    /// When this node last handed over because it was unfit, and how long it must wait before it does so again.
+    handed_over: Option<(Instant, Duration)>,
 }
 
 impl LeaderCheck {
@@ -151,12 +191,67 @@ impl LeaderCheck {
             self.transferred_at = Some(Instant::now());
             consensus::transfer(shared, None).await;
         }
+        let keeps_up = |id| status.replicated.get(&id).copied().flatten() >= written;
+        pause_full_members(shared, status, keeps_up);
+        if let Some(unfit) = gate.fitness.own().filter(|_| reason.is_none()) {
+            self.hand_over(shared, unfit, keeps_up).await;
+        }
         trusted_for.max(settings.retry_pause())
+    }
+
+    async fn hand_over<R: NodeRuntime>(
+        &mut self,
+        shared: &SharedRaftState<R>,
+        unfit: Unfit,
+        keeps_up: impl Fn(u64) -> bool,
+    ) {
+        let recent = self
+            .handed_over
+            .filter(|(at, _)| at.elapsed() < TRANSFER_PAUSE * 2);
+        if recent.is_some_and(|(at, pause)| at.elapsed() < pause) {
+            return;
+        }
+        let others = fitness::ask_voters(shared).await;
+        let is_enough = |test: &dyn Fn(u64) -> bool| is_majority(shared, test);
+        let Some(to) = fitness::successor(unfit, &others, is_enough, keeps_up) else {
+            return;
+        };
+        let reason = unfit.as_str();
+        tracing::warn!(
+            reason,
+            to,
+            "this node is unfit to lead, so it is handing leadership over"
+        );
+        // The pause grows, because a transfer can fail, and the other node can hand leadership back.
+        let pause = recent.map_or(Duration::from_secs(1), |(_, pause)| pause * 2);
+        self.handed_over = Some((Instant::now(), pause.min(TRANSFER_PAUSE)));
+        consensus::transfer(shared, Some(to)).await;
     }
 }
 
+/// Sends no entries to members whose disks are almost full, for as long as the other voters commit without them.
+fn pause_full_members<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    status: &ConsensusStatus,
+    keeps_up: impl Fn(u64) -> bool,
+) {
+    let fitness = &shared.gate.fitness;
+    let is_full = |id: &u64| fitness.of_peer(*id) == Some(Unfit::NoSpace);
+    let mut full = BTreeSet::from_iter(status.replicated.keys().copied().filter(is_full));
+    let works = |id: u64| {
+        id == shared.id || (!is_full(&id) && keeps_up(id) && shared.health.fault_of(id).is_none())
+    };
+    if !full.is_empty() && !is_majority(shared, works) {
+        full.clear();
+    }
+    fitness.set_paused(full);
+}
+
 /// Whether the voters that pass `test` are a majority. During a membership change, both sets of voters need one.
-fn is_majority<R: NodeRuntime>(shared: &SharedRaftState<R>, test: impl Fn(u64) -> bool) -> bool {
+pub(super) fn is_majority<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    test: impl Fn(u64) -> bool,
+) -> bool {
     let members = shared.metrics().membership_config;
     let mut sets = members.get_joint_config().iter();
     sets.all(|set| set.iter().filter(|id| test(**id)).count() * 2 > set.len())

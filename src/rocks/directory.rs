@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::remover::{Remover, remove_tree};
 use punctual_base::fault::Fault;
+use punctual_store::log::format_line::is_newer_format;
 
 const POINTER: &str = "CURRENT";
 const POINTER_ASIDE: &str = "CURRENT.tmp";
@@ -229,10 +230,10 @@ fn parse_pointer(bytes: &[u8]) -> Result<u64, Fault> {
     if head != POINTER_HEAD {
         let (known, _) = POINTER_HEAD.rsplit_once(' ').unwrap_or_default();
         return match head.strip_prefix(known) {
-            Some(format) => Err(Fault::UnknownFormat(format!(
-                "state directory of format{format}"
-            ))),
-            None => Err(damaged()),
+            Some(format) if is_newer_format(text, POINTER_HEAD) => Err(Fault::UnknownFormat(
+                format!("state directory of format{format}"),
+            )),
+            _ => Err(damaged()),
         };
     }
     let line = lines
@@ -265,7 +266,8 @@ mod tests {
             for bit in 0..8 {
                 let mut bad = good.clone();
                 bad[place] ^= 1 << bit;
-                assert!(parse_pointer(&bad).is_err(), "byte {place}, bit {bit}");
+                let is_damage = matches!(parse_pointer(&bad), Err(Fault::Corrupt(_)));
+                assert!(is_damage, "byte {place}, bit {bit}");
             }
         }
     }

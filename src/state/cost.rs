@@ -139,6 +139,7 @@ impl<'a> Cost<'a> {
             | Admin::ExpectBackups(_)
             | Admin::RequestBackup(_)
             | Admin::ConfirmUploadsOff(_)
+            | Admin::PermitRepair(_)
             | Admin::StartWriteEpoch(_) => self,
             Admin::PutThrottle(_) | Admin::PromoteParked(_) => self,
             Admin::SetMute(_) | Admin::AcknowledgeProblem(_) => self,

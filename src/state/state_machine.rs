@@ -25,6 +25,11 @@ pub struct AppliedPosition {
 
 /// A replicated state machine. Calls come from one task, in log order; each may block on the disk.
 pub trait ReplicatedStateMachine: Send + Sync + 'static {
+    /// `false` if this only stands in for a damaged state, so that the node can vote.
+    fn has_state(&self) -> bool {
+        true
+    }
+
     /// Returns the last applied position, which is visible to readers but may not be durable yet.
     fn applied(&self) -> AppliedPosition;
 

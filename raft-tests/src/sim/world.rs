@@ -398,6 +398,7 @@ impl World {
             settings,
             log: Arc::new(log),
             peer_progress: remembered,
+            recovery: Arc::default(),
             machine: observed,
             transport: self.inner.network.transport(Arc::clone(&door)),
             forwards: forwards.unwrap_or_else(|| Arc::new(NoopForwardHandler)),

@@ -346,6 +346,8 @@ const ROWS: &[Added] = &[
     row("BackupAttempt", "", 5, 8),
     row("RequestBackup", "", 0, 8),
     row("ConfirmUploadsOff", "", 0, 8),
+    row("NodeRepair", "", 0, 8),
+    row("PermitRepair", "", 0, 8),
     row("Links", "", 6, 8),
     row("TriggerSchedule", "", 7, 8),
     row("RemoveSchedule", "", 3, 8),

@@ -367,6 +367,19 @@ fn member_status<'a>(cluster: &Cluster, member: &'a Member) -> &'a str {
     }
 }
 
+fn unfit_shown(member: &Member) -> String {
+    let reason = match member.unfit.as_deref() {
+        // The member's status already says that its disk hangs.
+        None | Some("disk_stalled") => return String::new(),
+        Some("low_space") => "low disk space",
+        Some("no_space") => "disk almost full",
+        Some("clock") => "wrong clock",
+        Some("damaged") => "damaged data",
+        Some(other) => other,
+    };
+    format!(" (unfit to lead: {reason})")
+}
+
 fn show_members(cluster: &Cluster, output: &Output) {
     let number = |n: Option<u64>| n.map(|n| n.to_string()).unwrap_or_default();
     let rows: Vec<_> = cluster
@@ -388,7 +401,7 @@ fn show_members(cluster: &Cluster, output: &Output) {
                     .map(|ms| format!("{ms:+} ms"))
                     .unwrap_or_default(),
                 m.feature_level.map(|n| n.to_string()).unwrap_or_default(),
-                member_status(cluster, m).to_owned(),
+                format!("{}{}", member_status(cluster, m), unfit_shown(m)),
             ]
         })
         .collect();

@@ -22,7 +22,7 @@ const ANY: &str = "#/components/schemas/Json";
 
 /// Fields that some responses omit. The API tests check every response against the document.
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
-    ("Member", &["status"]),
+    ("Member", &["status", "unfit"]),
     ("Attempt", &["lease_expires_at"]),
     (
         "BackupStatus",

@@ -15,6 +15,7 @@ pub use crate::label_index::{AdvanceLabelIndex, PutIndexedLabels};
 pub use crate::notification::SetMute;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
+pub use crate::repair::PermitRepair;
 use crate::tenant::TenantSpec;
 use crate::throttle::ThrottleSpec;
 use punctual_base::ids::{
@@ -97,6 +98,8 @@ pub enum AdminCommand {
     NoteAccess(NoteAccess),
     /// Writes audit records for membership changes.
     RecordMembers(RecordMembers),
+    /// Permits a damaged node to repair itself.
+    PermitRepair(PermitRepair),
     /// Stores the result of a scheduled backup.
     RecordBackup(RecordBackup),
     /// Records whether the cluster expects scheduled backups.

@@ -242,6 +242,7 @@ macro_rules! commands {
             13, 1: Admin(AdminCommand::RevokeToken(RevokeToken));
             14, 1: Admin(AdminCommand::NoteAccess(NoteAccess));
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
+            281, 1: Admin(AdminCommand::PermitRepair(PermitRepair));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             199, 1: Admin(AdminCommand::ExpectBackups(ExpectBackups));
             284, 1: Admin(AdminCommand::ContinueRestore(ContinueRestore));

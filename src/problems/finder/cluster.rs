@@ -1,6 +1,7 @@
 //! Finds the problems of the cluster itself.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::{Finder, LASTING, NAMED_MAX, NO_TENANT};
 use crate::deadlines::iana_version;
@@ -12,6 +13,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_budget::Part;
 use punctual_model::problem::ProblemCause;
+use punctual_raft::configured_id;
 use punctual_state::quotas::check_queue_memory;
 use punctual_wire::Concern;
 
@@ -65,6 +67,10 @@ impl Finder<'_> {
         }
         for node in &facts.nodes {
             self.node(node);
+        }
+        // While a node is being replaced, two members have its `node_id`.
+        for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
+            self.damage(name, &facts.nodes);
         }
         for (node, address) in &facts.peer_addresses {
             if facts.peer_addresses.len() > 1 && !punctual_raft::names_a_host(address) {
@@ -168,11 +174,34 @@ impl Finder<'_> {
         }
     }
 
+    /// A repair stays a problem, which only the node's next damage reopens once it is acknowledged.
+    fn damage(&mut self, name: u64, members: &[NodeFacts]) {
+        let repairs = self.replica.memory().cluster.repairs.clone();
+        let repaired = repairs.iter().find(|it| it.name == name).map(|it| it.node);
+        let mut damaged = members.iter().filter(|it| it.is_damaged).map(|it| it.id);
+        let damaged = damaged.find(|id| configured_id(*id) == name && repaired != Some(*id));
+        let (symptom, incident) = match (damaged, repaired) {
+            (Some(id), _) => (SystemSymptom::NodeDamaged(name), format!("damaged {id}")),
+            (None, Some(id)) => (SystemSymptom::NodeRepaired(name), format!("repaired {id}")),
+            (None, None) => return,
+        };
+        let is_repaired = matches!(symptom, SystemSymptom::NodeRepaired(_));
+        let mut problem = FoundProblem::of_system(
+            NO_TENANT,
+            Subject::Damage(name),
+            ProblemCause::Disk,
+            symptom,
+        );
+        (problem.incident, problem.title) = (incident, Some(Title::Node(name)));
+        problem.next_step = NextStep::CheckDisk { is_repaired };
+        self.add(problem);
+    }
+
     fn add_of_cluster(&mut self, node: Option<u64>, cause: ProblemCause, symptom: SystemSymptom) {
         let mut problem =
             FoundProblem::of_system(NO_TENANT, Subject::Node(node, cause), cause, symptom);
         problem.incident = problem.shown.count.to_string();
-        problem.title = node.map(punctual_raft::configured_id).map(Title::Node);
+        problem.title = node.map(configured_id).map(Title::Node);
         match cause {
             ProblemCause::Disk => problem.next_step = NextStep::FreeDisk,
             ProblemCause::Certificate => problem.next_step = NextStep::ReplaceCertificate,

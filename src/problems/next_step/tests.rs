@@ -58,7 +58,7 @@ rows! {
     N::LeaveRun(_) | N::RepeatByHand | N::WaitForRetries | N::WaitForGroup | N::FixJob | N::WaitForRun(..) | N::WaitForChain(_)
     | N::StartHosts | N::CheckQueue | N::CheckQueueOrTimeout | N::SuspendCronJob | N::CreateChannel(_) | N::CorrectCalendars
     | N::CheckParent(_) | N::FixParent(..) | N::RaiseQuota | N::AllowTenant | N::ReplayOrDiscard { .. } | N::Resubmit | N::SubmitAgain
-    | N::FixLargest | N::CorrectCrontab | N::FreeDisk | N::FreeMemory(_) | N::ReplaceCertificate
+    | N::FixLargest | N::CorrectCrontab | N::FreeDisk | N::CheckDisk { .. } | N::FreeMemory(_) | N::ReplaceCertificate
     | N::Renew(Expiring::Certificate(_)) | N::SetPeerAddress | N::FixBackup => [],
 }
 

@@ -359,6 +359,10 @@ impl Advice<'_> {
                 .command("preview with ", "tzdata put --bundled")
                 .say(", then repeat it with --apply"),
             N::FreeDisk => self.say("free some space on the node's disk"),
+            N::CheckDisk { is_repaired } => self.say(match is_repaired {
+                true => "check the node's disk, and then acknowledge this problem",
+                false => "check the node's disk, and follow the steps in its log",
+            }),
             N::FreeMemory(part) => self.say(remedy(*part)).say(", or raise memory_limit"),
             N::Renew(Expiring::Token(id)) => self
                 .command("as an admin, run ", &format!("token rotate {id} --expires-in 90d"))

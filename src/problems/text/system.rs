@@ -47,6 +47,10 @@ pub(super) fn describe(symptom: &SystemSymptom) -> String {
         S::CrontabRejected(why) => {
             format!("The edited crontab was rejected, so its previous jobs stay in effect: {why}")
         }
+        S::NodeDamaged(node) => format!("Node {node} has found damaged data on its disk"),
+        S::NodeRepaired(node) => format!(
+            "Node {node} has set damaged data aside to repair itself, so its disk may be failing"
+        ),
         S::NoAddress(node) => {
             format!("Node {node} has no peer address that other machines can connect to")
         }

@@ -35,6 +35,8 @@ impl Request {
             | Self::Invite(_)
             | Self::Reach { .. }
             | Self::SetAddress(_)
+            | Self::Fitness(_)
+            | Self::Repair(_)
             | Self::Clock { .. } => None,
         }
     }
@@ -71,6 +73,8 @@ impl Request {
             | Self::Invite(_)
             | Self::Reach { .. }
             | Self::SetAddress(_)
+            | Self::Fitness(_)
+            | Self::Repair(_)
             | Self::Clock { .. } => true,
         }
     }
@@ -94,6 +98,8 @@ impl Reply {
             | Self::Invited
             | Self::Reached(_)
             | Self::AddressSet(_)
+            | Self::Fitness(_)
+            | Self::Repair(_)
             | Self::Clock { .. }
             | Self::Failed(_) => true,
         }

@@ -19,7 +19,7 @@ use crate::net::{
 };
 use crate::{
     ConnectionKind, Consensus, ForwardHandler, NodeAddress, PeerError, PeerTransport,
-    RaftDependencies, RaftNode, RaftSettings,
+    RaftDependencies, RaftNode, RaftSettings, StandIn,
 };
 use punctual_base::fault::Fault;
 use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock, TokioRuntime};
@@ -29,6 +29,7 @@ use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
 use punctual_store::log::peer_positions::PeerLogPositions;
+use punctual_store::log::recovery_files::RecoveryFiles;
 
 /// An election timeout longer than any test runs.
 pub(super) const NEVER_MS: u64 = 60_000;
@@ -56,6 +57,9 @@ pub(super) struct RunningNode {
 pub(super) struct NodeStorage {
     pub(super) disk: MemDisk,
     store: Arc<MemStore>,
+    pub(super) recovery: Arc<RecoveryFiles>,
+    /// Whether the node starts with a stand-in for its state.
+    pub(super) lacks_state: bool,
 }
 
 pub(super) struct LoopbackCluster {
@@ -163,16 +167,24 @@ impl LoopbackCluster {
         let machines = self.storage.entry(id).or_insert_with(|| NodeStorage {
             disk: MemDisk::new(),
             store: Arc::new(MemStore::new()),
+            recovery: Arc::default(),
+            lacks_state: false,
         });
         let machine = FakeStateMachine::open(Arc::clone(&machines.store));
         let log = MemLog::open(&machines.disk, Arc::new(InstantSyncDevice));
-        let (standing, founders) = (Arc::clone(&machine), self.members.keys().copied().collect());
+        let recovery = Arc::clone(&machines.recovery);
+        let stand_in = StandIn::open(id, &recovery, &log).filter(|_| machines.lacks_state);
+        let state: Arc<dyn ReplicatedStateMachine> = match stand_in {
+            Some(stand_in) => Arc::new(stand_in),
+            None => Arc::clone(&machine) as _,
+        };
+        let (standing, founders) = (Arc::clone(&state), self.members.keys().copied().collect());
         let presence = LocalPeer {
             tls: None,
             id,
             cluster: "loopback".into(),
             directory_ids: Arc::new(DirectoryIds::in_memory(id)),
-            secrets: PeerSecrets::default(),
+            secrets: PeerSecrets::read(&"s".repeat(32)).expect("long enough"),
             membership: Arc::new(move || MembershipView::of(&standing.applied(), &founders)),
             rejections: PeerRejections::default(),
             on_rejected: Arc::new(|why, by| tracing::error!(?why, by, "refused")),
@@ -189,7 +201,8 @@ impl LoopbackCluster {
             cluster: "loopback".into(),
             settings: self.settings.clone(),
             log: Arc::new(log) as Arc<dyn LogStore>,
-            machine: Arc::clone(&machine) as Arc<dyn ReplicatedStateMachine>,
+            machine: state,
+            recovery,
             transport,
             forwards: Arc::new(EchoForwardHandler),
             rt: Arc::clone(&self.rt),
@@ -244,6 +257,8 @@ impl LoopbackCluster {
         Ok(NodeStorage {
             disk: machines.disk.copied(),
             store: Arc::new(machines.store.copied()),
+            recovery: Arc::default(),
+            lacks_state: false,
         })
     }
 

@@ -5,6 +5,7 @@ mod fake_state_machine;
 mod loopback;
 mod openraft_safeguards;
 mod openraft_suite;
+mod unfit_nodes;
 
 /// Reserves a local address on which a node can listen again after a restart.
 pub(crate) fn own_address() -> std::net::SocketAddr {

@@ -124,6 +124,7 @@ async fn start_on(
         settings,
         log: Arc::new(MemLog::open(disk, device)) as Arc<dyn LogStore>,
         peer_progress: PeerLogPositions::default(),
+        recovery: Arc::default(),
         machine: Arc::clone(&machine) as Arc<dyn ReplicatedStateMachine>,
         transport: Arc::clone(&silence) as Arc<dyn PeerTransport>,
         forwards: Arc::new(NoopForwardHandler),

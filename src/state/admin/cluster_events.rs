@@ -1,5 +1,5 @@
-//! Records events that happen outside the state machine: membership changes, scheduled backups, memory limits and
-//! clients' write epochs.
+//! Records events that happen outside the state machine: membership changes, repairs, scheduled backups, memory limits
+//! and clients' write epochs.
 
 use crate::apply::{Apply, ApplyResult, NO_TENANT, store_outcome};
 use crate::context::Context;
@@ -14,6 +14,7 @@ use punctual_model::command::admin::{
     StartWriteEpoch,
 };
 use punctual_model::command::outcome::Outcome;
+use punctual_model::repair::{NodeRepair, PermitRepair, REPAIRS_MAX};
 
 /// An epoch is needed for as long as the outcomes of its writes, so it is stored as an idempotency record and expires with them.
 impl Apply for StartWriteEpoch {
@@ -62,6 +63,29 @@ impl Apply for RecordMembers {
                 context.audit(NO_TENANT, "member.remove", node.to_string())?;
             }
         }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for PermitRepair {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let (name, node, at) = (self.name, self.node, context.now);
+        let repairs = &mut context.cluster_mut().repairs;
+        if self.obstacle(repairs, at).is_some() {
+            return Ok(Outcome::Done);
+        }
+        repairs.retain(|it| it.name != name);
+        if repairs.len() >= REPAIRS_MAX {
+            repairs.remove(0);
+        }
+        repairs.push(NodeRepair { name, node, at });
+        context.audit(NO_TENANT, "member.repair", node.to_string())?;
         Ok(Outcome::Done)
     }
 }
@@ -160,7 +184,44 @@ impl Apply for PutStateLimits {
 #[cfg(test)]
 mod tests {
     use crate::testkit::StateFixture;
-    use punctual_model::command::admin::{AdminCommand, RecordMembers};
+    use punctual_base::time::Millis;
+    use punctual_model::command::admin::{AdminCommand, PermitRepair, RecordMembers};
+    use punctual_model::repair::{NodeRepair, REPAIR_INTERVAL, RepairObstacle};
+
+    #[test]
+    fn one_node_at_a_time_may_repair_itself() {
+        let mut world = StateFixture::new();
+        let mut is_permitted = |name, node, away: &[u64]| {
+            let (before, away) = (world.audits().len(), away.to_vec());
+            world.admin(AdminCommand::PermitRepair(PermitRepair {
+                name,
+                node,
+                away,
+            }));
+            world.audits().split_off(before) == ["member.repair"]
+        };
+        assert!(is_permitted(1, 1, &[1, 2]));
+        assert!(!is_permitted(2, 2, &[1, 2]), "node 1 is not replaced yet");
+        assert!(is_permitted(1, 1, &[1, 2]), "its response was lost");
+        assert!(is_permitted(2, 2, &[2]));
+        assert!(!is_permitted(1, 71, &[71]), "its second repair");
+    }
+
+    #[test]
+    fn a_second_repair_must_wait_for_three_days() {
+        let (name, at) = (1, punctual_base::time::Timestamp::EPOCH);
+        let (node, away) = (71, Vec::new());
+        let obstacle = |after: u64| {
+            let away = away.clone();
+            let repairs = [NodeRepair { name, node: 1, at }];
+            PermitRepair { name, node, away }.obstacle(&repairs, at.plus(Millis(after)))
+        };
+        assert_eq!(
+            obstacle(REPAIR_INTERVAL.0 - 1),
+            Some(RepairObstacle::TooSoon)
+        );
+        assert_eq!(obstacle(REPAIR_INTERVAL.0), None);
+    }
 
     #[test]
     fn each_membership_change_is_audited_once() {

@@ -103,6 +103,7 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
     state.cluster.id = new.cluster_id;
     state.cluster.recorded_members.clear();
     record_restore(&mut state, new, token);
+    state.cluster.repairs.clear();
     if state.feed.retention.is_some() {
         // Feed consumers may have seen events that the restore undoes, so they must all start again.
         state.feed.from = token;

@@ -86,6 +86,7 @@ impl Model {
             AdminCommand::RevokeToken(c) => self.revoke_token(&c.token),
             AdminCommand::NoteAccess(c) => Ok(self.note_access(c)),
             AdminCommand::RecordMembers(c) => Ok(self.record_members(c)),
+            AdminCommand::PermitRepair(c) => Ok(self.permit_repair(c)),
             AdminCommand::AcknowledgeProblem(c) => self.acknowledge(c),
             // The model keeps no evidence of problems, so the generator only ends problems that were never announced.
             AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),

@@ -1,10 +1,11 @@
-//! Models the recording of membership changes and scheduled backups.
+//! Models the recording of membership changes, repairs and scheduled backups.
 
 use super::Model;
 use punctual_base::feature;
 use punctual_model::cluster::BackupExpectation;
 use punctual_model::command::admin::{RecordBackup, RecordMembers};
 use punctual_model::command::outcome::Outcome;
+use punctual_model::repair::{NodeRepair, PermitRepair, REPAIR_INTERVAL};
 
 impl Model {
     pub(super) fn record_members(&mut self, command: &RecordMembers) -> Outcome {
@@ -26,6 +27,25 @@ impl Model {
         }
         for node in before.keys().filter(|node| !after.contains_key(node)) {
             self.audit(0, "member.remove", node.to_string());
+        }
+        Outcome::Done
+    }
+
+    /// The generator uses too few nodes to reach the limit of recorded repairs.
+    pub(super) fn permit_repair(&mut self, command: &PermitRepair) -> Outcome {
+        let (name, node, at) = (command.name, command.node, self.now);
+        let is_in_the_way = |it: &NodeRepair| match it.name == name {
+            true => at.since(it.at) < REPAIR_INTERVAL,
+            false => command.away.contains(&it.node),
+        };
+        let repairs = &mut self.cluster.repairs;
+        if !repairs
+            .iter()
+            .any(|it| it.node != node && is_in_the_way(it))
+        {
+            repairs.retain(|it| it.name != name);
+            repairs.push(NodeRepair { name, node, at });
+            self.audit(0, "member.repair", node.to_string());
         }
         Outcome::Done
     }

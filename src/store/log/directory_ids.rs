@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::atomic_file;
+use super::format_line::is_newer_format;
 use punctual_base::fault::Fault;
 
 /// Maximum number of recorded nodes. A cluster has at most nine members, and only replacing a machine uses up an id.
@@ -103,7 +104,7 @@ impl DirectoryIds {
             Some(bytes) => {
                 let corrupt = || Fault::corrupt(format!("{} is damaged", path.display()));
                 let text = String::from_utf8(bytes).map_err(|_| corrupt())?;
-                if text.lines().next() != Some(HEAD) {
+                if is_newer_format(&text, HEAD) {
                     return Err(Fault::UnknownFormat(path.display().to_string()));
                 }
                 (DirectoryIdFile::parse(&text).ok_or_else(corrupt)?, false)

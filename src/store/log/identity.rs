@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::atomic_file;
+use super::format_line::is_newer_format;
 use punctual_base::fault::Fault;
 
 /// A cluster name and a node id.
@@ -79,8 +80,8 @@ impl NodeIdentity {
         };
         let corrupt = || Fault::corrupt(format!("{} is damaged", path.display()));
         let text = String::from_utf8(bytes).map_err(|_| corrupt())?;
-        let mut lines = text.lines();
-        if lines.next() != Some(HEAD) {
+        let mut lines = text.lines().skip(1);
+        if is_newer_format(&text, HEAD) {
             return Err(Fault::UnknownFormat(path.display().to_string()));
         }
         let cluster = lines.next().and_then(|l| l.strip_prefix("cluster "));

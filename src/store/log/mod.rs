@@ -20,11 +20,13 @@ mod atomic_file;
 pub mod contents;
 pub mod directory_ids;
 pub mod divergence_marker;
+pub mod format_line;
 pub mod high_water_mark;
 pub mod identity;
 pub mod mem;
 pub mod peer_positions;
 pub mod record;
+pub mod recovery_files;
 pub mod trusted_time;
 
 /// Returns the index up to which log files may be deleted: that of the last `synced` purge, not the last `submitted`

@@ -6,8 +6,8 @@ use punctual_base::feature;
 use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{
-    ConfirmUploadsOff, ExpectBackups, PutStateLimits, RecordBackup, RecordMembers, RequestBackup,
-    RestrictQueue, StartWriteEpoch,
+    ConfirmUploadsOff, ExpectBackups, PermitRepair, PutStateLimits, RecordBackup, RecordMembers,
+    RequestBackup, RestrictQueue, StartWriteEpoch,
 };
 use punctual_model::restore::{ContinueRestore, RestoreChoice, StepRestore};
 
@@ -26,6 +26,12 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
             true => ContinueRestore { choice }.into(),
             false => StepRestore { rows: 1 }.into(),
         };
+    }
+    if model.cluster.has(feature::SELF_REPAIR) && dice.once_in(5) {
+        let node = *dice.pick(&[1, 2, 11, 12]);
+        let away = Vec::from_iter([1, 2, 11].into_iter().filter(|_| dice.once_in(2)));
+        let name = node % 10;
+        return PermitRepair { name, node, away }.into();
     }
     if dice.once_in(2) {
         let members = (1..4).filter_map(|node| dice.maybe(|dice| (node, dice.once_in(2))));

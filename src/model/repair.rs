@@ -1,0 +1,58 @@
+//! Defines the permission that a damaged node needs before it sets its data aside, and the rules for granting it.
+
+use serde::{Deserialize, Serialize};
+
+use punctual_base::time::{Millis, Timestamp};
+
+/// A node repairs itself at most once in this time. It also keeps its damaged data for this long.
+pub const REPAIR_INTERVAL: Millis = Millis::days(3);
+/// Maximum number of recorded repairs. The oldest is dropped first.
+pub const REPAIRS_MAX: usize = 32;
+
+/// The latest repair of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRepair {
+    /// The `node_id` in the node's configuration.
+    pub name: u64,
+    /// The Raft id that the node gives up.
+    pub node: u64,
+    /// When the repair was permitted, on the cluster's replicated clock.
+    pub at: Timestamp,
+}
+
+/// Permits a damaged node to repair itself. It changes nothing if there is an [`Self::obstacle`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PermitRepair {
+    /// The `node_id` in the node's configuration.
+    pub name: u64,
+    /// The Raft id that the node gives up.
+    pub node: u64,
+    /// The Raft ids of the voters that are damaged or do not respond.
+    pub away: Vec<u64>,
+}
+
+/// Why a repair is not permitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairObstacle {
+    /// The node has repaired itself within [`REPAIR_INTERVAL`].
+    TooSoon,
+    /// The node with this `node_id` has not finished its repair.
+    Unfinished(u64),
+}
+
+impl PermitRepair {
+    /// Checks the earlier `repairs`. A node may ask again under the same Raft id, because a response can get lost.
+    #[must_use]
+    pub fn obstacle(&self, repairs: &[NodeRepair], now: Timestamp) -> Option<RepairObstacle> {
+        let mut others = repairs.iter().filter(|it| it.node != self.node);
+        let is_recent = |it: &NodeRepair| now.since(it.at) < REPAIR_INTERVAL;
+        if others
+            .clone()
+            .any(|it| it.name == self.name && is_recent(it))
+        {
+            return Some(RepairObstacle::TooSoon);
+        }
+        let unfinished = others.find(|it| it.name != self.name && self.away.contains(&it.node));
+        unfinished.map(|it| RepairObstacle::Unfinished(it.name))
+    }
+}

@@ -1,0 +1,187 @@
+//! Tells proven damage from other faults, remembers it, and words the advice for the operator.
+//!
+//! [`diagnose`] reads the fault's text, because RocksDB and openraft pass on nothing else. Code that uses the state marks
+//! its faults with [`of_state`], so all other damage counts as damage to the log, which is the safe mistake.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::Notify;
+
+use super::node::RaftNode;
+use super::runtime::NodeRuntime;
+use super::step_down::SendGate;
+use punctual_base::fault::Fault;
+use punctual_state::state_machine::AppliedPosition;
+use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
+use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, SavedMembers};
+
+const UNREADABLE: &str = "it cannot read its own state";
+const LOG_LOST: &str = "the log has lost data that was durable";
+/// Replaces the advice to empty the data directory if the cluster may depend on it.
+const KEEP_INSTRUCTIONS: &str = "keep its data directory, because no majority of the voters is known to work without it. \
+    Start any other nodes that are down. If there are none, or they are lost too, restore a backup as described in \
+    docs/guides/disaster-recovery.md";
+
+/// Whether the error `text` proves that stored bytes are wrong.
+fn is_proven(text: &str) -> bool {
+    let is_missing = text.contains("No such file");
+    // RocksDB also reports corruption if it may not open a file, or does not know its format.
+    let has_other_cause = (text.contains("IO error") && !is_missing)
+        || ["nsupported", "unknown tag", "unknown format"]
+            .iter()
+            .any(|it| text.contains(it));
+    let is_corrupt = text.contains("corrupt data: ")
+        || text.starts_with(LOG_LOST)
+        || (is_missing && text.contains("/MANIFEST"));
+    is_corrupt && !has_other_cause
+}
+
+/// Builds the fatal error, with recovery instructions, for a node that cannot read its state.
+#[must_use]
+pub fn unreadable(fault: &Fault) -> Fault {
+    Fault::Lost(format!(
+        "{UNREADABLE} ({fault}). Check the disk. If this repeats after a restart, {REJOIN_INSTRUCTIONS}"
+    ))
+}
+
+/// Marks a fault of the state store as such, if it proves damage.
+#[must_use]
+pub fn of_state(fault: Fault) -> Fault {
+    match is_proven(&fault.to_string()) {
+        true => unreadable(&fault),
+        false => fault,
+    }
+}
+
+/// Says which part of the data directory a fatal fault concerns. Returns `None` if other data would not help.
+#[must_use]
+pub fn diagnose(fault: &Fault) -> Option<Damage> {
+    let why = fault.to_string();
+    let part = match is_proven(&why) {
+        _ if matches!(fault, Fault::Diverged(_)) => DamagedPart::State,
+        true if why.contains(UNREADABLE) => DamagedPart::State,
+        true => DamagedPart::Log,
+        false if why.contains(REJOIN_INSTRUCTIONS) => DamagedPart::Unproven,
+        false => return None,
+    };
+    Some(Damage { part, why })
+}
+
+/// The error with the steps for the operator. `may_empty` says whether the other voters are a majority without this node.
+#[must_use]
+pub fn advice(damage: &Damage, may_empty: bool) -> String {
+    let text = match damage.why.contains(REJOIN_INSTRUCTIONS) {
+        true => damage.why.clone(),
+        false => format!("{}. Check the disk, and {REJOIN_INSTRUCTIONS}", damage.why),
+    };
+    match may_empty {
+        true => text,
+        false => text.replace(REJOIN_INSTRUCTIONS, KEEP_INSTRUCTIONS),
+    }
+}
+
+/// Connects a running node to its [`RecoveryFiles`].
+#[derive(Default)]
+pub(super) struct DamageRecord {
+    id: u64,
+    pub(super) files: Arc<RecoveryFiles>,
+    /// Set once a read of this process has met the damage.
+    met: OnceLock<()>,
+    pub(super) found: Notify,
+}
+
+impl DamageRecord {
+    pub(super) fn new(id: u64, files: Arc<RecoveryFiles>) -> Self {
+        Self {
+            id,
+            files,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn was_met(&self) -> bool {
+        self.met.get().is_some() && self.files.damage().is_some()
+    }
+
+    /// Saves the membership, so that the node can find the others and vote without its state. Blocks.
+    pub(super) fn save_members(&self, applied: AppliedPosition) -> Result<(), Fault> {
+        let (Some(position), Some(membership)) = (applied.position, applied.membership) else {
+            return Ok(());
+        };
+        self.files.save_members(SavedMembers {
+            node: self.id,
+            position,
+            membership,
+        })
+    }
+}
+
+impl SendGate {
+    /// Remembers a failed read of the state if it proves damage, and returns whether it does. Blocks.
+    pub(super) fn note_failed_read(&self, fault: &Fault) -> bool {
+        let found = diagnose(&unreadable(fault));
+        let Some(damage) = found.filter(|it| it.part == DamagedPart::State) else {
+            return false;
+        };
+        self.fitness.update(|it| it.is_damaged = true);
+        if let Err(fault) = self.damage.files.note_damage(&damage) {
+            tracing::error!(%fault, "cannot record that this node's state is damaged");
+        }
+        self.damage.met.get_or_init(|| ());
+        self.damage.found.notify_one();
+        true
+    }
+}
+
+impl<R: NodeRuntime> RaftNode<R> {
+    /// Reports a failed read of the state. If it proves damage, the node lets others lead, [`Self::await_remedy`] takes
+    /// over, and this returns `true`. Blocks.
+    #[must_use]
+    pub fn note_failed_read(&self, fault: &Fault) -> bool {
+        self.shared.gate.note_failed_read(fault)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DamagedPart::{Log, State, Unproven};
+    use super::*;
+    use crate::types::{fault_of, io_error};
+    use punctual_store::log::high_water_mark::LogDataLoss;
+
+    #[test]
+    fn only_wrong_bytes_are_proven_damage() {
+        let checksum = || Fault::corrupt("Corruption: block checksum mismatch");
+        let denied = "Corruption: IO error: While open a file: 7.sst: Permission denied";
+        let newer = "Corruption: Corrupt or unsupported format_version: 9";
+        let io = || Fault::storage("read", std::io::Error::other("Input/output error"));
+        let loss = LogDataLoss::new("it ends at entry 5");
+        for (fault, expected) in [
+            (of_state(checksum()), Some(State)),
+            (fault_of(&io_error(&of_state(checksum()))), Some(State)),
+            (Fault::Diverged("it differs".into()), Some(State)),
+            (checksum(), Some(Log)),
+            (loss.clone().into(), Some(Log)),
+            (Fault::Lost(format!("an old copy: {loss}")), Some(Unproven)),
+            (LogDataLoss::new(denied).into(), Some(Unproven)),
+            (unreadable(&io()), Some(Unproven)),
+            (of_state(io()), None),
+            (of_state(Fault::corrupt(denied)), None),
+            (of_state(Fault::corrupt(newer)), None),
+            (of_state(Fault::UnknownFormat("a row".into())), None),
+        ] {
+            assert_eq!(diagnose(&fault).map(|it| it.part), expected, "{fault}");
+        }
+    }
+
+    #[test]
+    fn the_advice_to_empty_a_directory_needs_a_majority() {
+        let corrupt = || Fault::corrupt("births is damaged");
+        for fault in [corrupt(), of_state(corrupt())] {
+            let damage = diagnose(&fault).unwrap();
+            assert!(advice(&damage, true).contains("empty its data directory"));
+            let text = advice(&damage, false);
+            assert!(!text.contains("empty") && text.contains("disaster-recovery.md"));
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Stands in for a state that cannot be used, so that a node with an intact log can still vote and store entries.
+//!
+//! It tracks only the applied position and the membership. It starts from the [saved members](RecoveryFiles), which are
+//! written before every purge of the log, so the log holds all later changes.
+//!
+//! Invariants:
+//! 1. Nothing counts as durable, so the log is not purged to save space.
+//! 2. It sends no snapshot. It discards a received one, which holds only entries that were committed without this node.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use punctual_base::fault::Fault;
+use punctual_state::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
+use punctual_store::log::recovery_files::RecoveryFiles;
+use punctual_store::log::{LogBody, LogRecord, LogStore};
+use punctual_store::{Checkpoint, CheckpointFile, MemStore, StagingArea, View};
+
+/// A state machine without a state. Pass it to [`crate::RaftNode::start`] with the same `files` and `log`.
+pub struct StandIn {
+    files: Arc<RecoveryFiles>,
+    applied: Mutex<AppliedPosition>,
+}
+
+fn saved(files: &RecoveryFiles) -> AppliedPosition {
+    let (position, membership) = files
+        .members()
+        .map(|it| (it.position, it.membership))
+        .unzip();
+    AppliedPosition {
+        position,
+        membership,
+    }
+}
+
+impl StandIn {
+    /// Returns `None` if node `id` does not know its cluster's members for certain.
+    #[must_use]
+    pub fn open(id: u64, files: &Arc<RecoveryFiles>, log: &dyn LogStore) -> Option<Self> {
+        let (members, purged) = (files.members()?, log.status().ok()?.purged);
+        (members.node == id && purged <= Some(members.position)).then(|| Self {
+            files: Arc::clone(files),
+            applied: Mutex::new(saved(files)),
+        })
+    }
+}
+
+impl ReplicatedStateMachine for StandIn {
+    fn has_state(&self) -> bool {
+        false
+    }
+
+    fn applied(&self) -> AppliedPosition {
+        self.applied.lock().clone()
+    }
+
+    fn durable_index(&self) -> u64 {
+        0
+    }
+
+    fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryResult>, Fault> {
+        let mut applied = self.applied.lock();
+        let apply = |entry: LogRecord| {
+            applied.position = Some(entry.position);
+            if let LogBody::Membership(bytes) = entry.body {
+                applied.membership = Some((entry.position, bytes));
+            }
+            None
+        };
+        Ok(entries.into_iter().map(apply).collect())
+    }
+
+    fn flush(&self) -> Result<u64, Fault> {
+        Ok(0)
+    }
+
+    fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault> {
+        Ok((self.applied(), Arc::new(NoFiles)))
+    }
+
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
+        Ok(Box::new(NoFiles))
+    }
+
+    /// The snapshot's position and membership were saved just before this call.
+    fn install(&self, _: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
+        *self.applied.lock() = saved(&self.files);
+        Ok(self.applied())
+    }
+}
+
+struct NoFiles;
+
+fn no_state<T>() -> Result<T, Fault> {
+    Err(Fault::invariant("this node runs without its state"))
+}
+
+impl Checkpoint for NoFiles {
+    fn files(&self) -> &[CheckpointFile] {
+        &[]
+    }
+
+    fn read(&self, _: &str, _: u64, _: usize) -> Result<Vec<u8>, Fault> {
+        no_state()
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        no_state()
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Fault> {
+        no_state()
+    }
+}
+
+impl StagingArea for NoFiles {
+    fn append(&mut self, _: &str, _: &[u8]) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn seal(&mut self) -> Result<Arc<dyn View>, Fault> {
+        Ok(Arc::new(MemStore::new()))
+    }
+
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+}

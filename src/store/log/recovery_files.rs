@@ -1,0 +1,239 @@
+//! Keeps what a node must know when its databases are damaged, in the files `damaged` and `members`.
+//!
+//! Invariants:
+//! 1. The saved membership is the one that was in effect at the saved position, and that position was committed.
+//! 2. The saved position never decreases.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use punctual_base::framing::fields::{Reader, Writer};
+
+use super::{Position, atomic_file};
+use punctual_base::fault::Fault;
+
+pub const DAMAGED_FILE: &str = "damaged";
+pub const MEMBERS_FILE: &str = "members";
+const FORMAT: u8 = 0xAC;
+const VERSION: u8 = 1;
+
+/// The part of a data directory that is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamagedPart {
+    /// Only the state. The node has forgotten no vote and no entry, so it may still vote.
+    State,
+    /// The log, the vote, the witness or the identity. The node must not vote.
+    Log,
+    /// The data cannot be used, but the cause may be outside it, such as a wrong mount. The node must neither vote nor
+    /// repair itself.
+    Unproven,
+}
+
+/// Damage that a node has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    pub part: DamagedPart,
+    /// The error, for the operator.
+    pub why: String,
+}
+
+impl Damage {
+    #[must_use]
+    pub fn render(&self) -> String {
+        let part = match self.part {
+            DamagedPart::State => "state",
+            DamagedPart::Log => "log",
+            DamagedPart::Unproven => "unproven",
+        };
+        format!("{part}: {}", self.why)
+    }
+
+    /// Reverses [`Self::render`]. Any other text is unproven damage.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        let (part, why) = match text.split_once(": ") {
+            Some(("state", why)) => (DamagedPart::State, why),
+            Some(("log", why)) => (DamagedPart::Log, why),
+            Some(("unproven", why)) => (DamagedPart::Unproven, why),
+            _ => (DamagedPart::Unproven, "the file `damaged` cannot be read"),
+        };
+        let why = why.to_owned();
+        Self { part, why }
+    }
+}
+
+/// The cluster's members at one log position.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedMembers {
+    /// The Raft id of the node that saved them.
+    pub node: u64,
+    pub position: Position,
+    /// The encoded membership, with the position of its entry.
+    pub membership: (Position, Bytes),
+}
+
+impl SavedMembers {
+    fn encode(&self) -> Vec<u8> {
+        let put = |w: &mut Writer, at: &Position| {
+            w.u64(at.term);
+            w.u64(at.leader);
+            w.u64(at.index);
+        };
+        atomic_file::seal(FORMAT, VERSION, |w| {
+            w.u64(self.node);
+            put(w, &self.position);
+            put(w, &self.membership.0);
+            w.bytes(&self.membership.1);
+        })
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+        let take = |r: &mut Reader| {
+            Ok::<_, Fault>(Position {
+                term: r.u64()?,
+                leader: r.u64()?,
+                index: r.u64()?,
+            })
+        };
+        let mut r = atomic_file::unseal(bytes, FORMAT, VERSION, "the file `members`")?;
+        Ok(Self {
+            node: r.u64()?,
+            position: take(&mut r)?,
+            membership: (take(&mut r)?, r.bytes()?),
+        })
+    }
+}
+
+/// A node's record of its damage and of its cluster's members. The default keeps both only in memory.
+#[derive(Default)]
+pub struct RecoveryFiles {
+    /// Locked while a file is written, so that readers never wait for the disk.
+    directory: Mutex<Option<PathBuf>>,
+    damage: Mutex<Option<Damage>>,
+    members: Mutex<Option<SavedMembers>>,
+}
+
+impl RecoveryFiles {
+    /// Reads the files in `directory`. A damaged list of members counts as missing, because the state has it too. Blocks.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`].
+    pub fn open(directory: &Path) -> Result<Self, Fault> {
+        let damage = atomic_file::read(&directory.join(DAMAGED_FILE))?;
+        let members = atomic_file::read(&directory.join(MEMBERS_FILE))?;
+        Ok(Self {
+            directory: Mutex::new(Some(directory.to_owned())),
+            damage: Mutex::new(damage.map(|it| Damage::parse(&String::from_utf8_lossy(&it)))),
+            members: Mutex::new(members.and_then(|it| SavedMembers::decode(&it).ok())),
+        })
+    }
+
+    #[must_use]
+    pub fn damage(&self) -> Option<Damage> {
+        self.damage.lock().clone()
+    }
+
+    /// Remembers `damage`. Only damage to another part replaces known damage to the state. Blocks.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`]. This process remembers the damage anyway.
+    pub fn note_damage(&self, damage: &Damage) -> Result<(), Fault> {
+        let directory = self.directory.lock();
+        let known = self.damage().map(|it| it.part);
+        if known.is_some_and(|part| part != DamagedPart::State || part == damage.part) {
+            return Ok(());
+        }
+        *self.damage.lock() = Some(damage.clone());
+        directory.as_ref().map_or(Ok(()), |directory| {
+            atomic_file::replace(&directory.join(DAMAGED_FILE), damage.render().as_bytes())
+        })
+    }
+
+    /// Forgets damage to the state, because a snapshot has replaced it. Blocks.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`].
+    pub fn forget_damaged_state(&self) -> Result<(), Fault> {
+        let directory = self.directory.lock();
+        let is_state = |it: &mut Damage| it.part == DamagedPart::State;
+        let forgotten = self.damage.lock().take_if(is_state);
+        let path = directory.as_ref().map(|it| it.join(DAMAGED_FILE));
+        match path.filter(|path| forgotten.is_some() && path.exists()) {
+            Some(path) => std::fs::remove_file(&path)
+                .map_err(|error| Fault::storage(format!("remove {}", path.display()), error)),
+            None => Ok(()),
+        }
+    }
+
+    #[must_use]
+    pub fn members(&self) -> Option<SavedMembers> {
+        self.members.lock().clone()
+    }
+
+    /// Saves `members`, unless this node has saved some at the same or a later position. Blocks.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`].
+    pub fn save_members(&self, members: SavedMembers) -> Result<(), Fault> {
+        let directory = self.directory.lock();
+        let is_newer = |it: SavedMembers| {
+            it.node == members.node && it.position.index >= members.position.index
+        };
+        if self.members().is_some_and(is_newer) {
+            return Ok(());
+        }
+        if let Some(directory) = directory.as_ref() {
+            atomic_file::replace(&directory.join(MEMBERS_FILE), &members.encode())?;
+        }
+        *self.members.lock() = Some(members);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_survives_a_restart_and_only_gets_worse() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || RecoveryFiles::open(dir.path()).unwrap();
+        let [state, log] = ["state: a: b", "log: c"].map(Damage::parse);
+        open().note_damage(&state).unwrap();
+        assert_eq!(open().damage(), Some(state.clone()));
+        open().forget_damaged_state().unwrap();
+        assert_eq!(open().damage(), None);
+        for damage in [&state, &log, &state] {
+            open().note_damage(damage).unwrap();
+        }
+        open().forget_damaged_state().unwrap();
+        assert_eq!(open().damage(), Some(log));
+        std::fs::write(dir.path().join(DAMAGED_FILE), "stat\u{1}: a").unwrap();
+        assert_eq!(open().damage().unwrap().part, DamagedPart::Unproven);
+    }
+
+    #[test]
+    fn members_never_go_back_and_a_damaged_list_counts_as_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || RecoveryFiles::open(dir.path()).unwrap();
+        let at = |index| {
+            let position = Position {
+                term: 2,
+                leader: 1,
+                index,
+            };
+            SavedMembers {
+                node: 3,
+                position,
+                membership: (position, Bytes::from_static(b"members")),
+            }
+        };
+        for index in [5, 9, 7] {
+            open().save_members(at(index)).unwrap();
+        }
+        assert_eq!(open().members(), Some(at(9)));
+        std::fs::write(dir.path().join(MEMBERS_FILE), "something else").unwrap();
+        assert_eq!(open().members(), None);
+    }
+}
