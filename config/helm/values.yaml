@@ -2,6 +2,8 @@
 replicas: 3
 # Allows one scale-down that the chart has rejected. The error says what to do first, and which number to set.
 confirmScaleDown: 0
+# Lets a node that finds damaged data set it aside, and copy it again from the others. Images before 0.7.0 reject this.
+autoRepair: false
 
 image:
   # Required: where you pushed the image of the release.

@@ -46,6 +46,7 @@
   "peer_secret_file" "/etc/punctual/secret/peer-secret"
   "admin_token_file" "/etc/punctual/secret/admin-token"
   "peers" $peers -}}
+{{- if .Values.autoRepair }}{{ $_ := set $config "auto_repair" true }}{{ end -}}
 {{- $files := dict "certificate_file" "/etc/punctual/tls/tls.crt" "key_file" "/etc/punctual/tls/tls.key" -}}
 {{- if .Values.tls.secretName }}{{ $_ := set $config "tls" $files }}{{ end -}}
 {{- if .Values.tls.peers -}}

@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+from pathlib import Path
 
 import kubernetes_validate
 import pytest
@@ -90,6 +91,13 @@ def test_configuration_values_become_variables(chart):
     assert (env["PUNCTUAL_AUTO_JOIN"], env["PUNCTUAL_BOUNDS_CONNECTIONS_MAX"]) == ("false", "1000000")
     assert env["PUNCTUAL_LOG_LEVEL"] == "$$(X)"
     assert {"a.example", "jobs-punctual.prod.svc"} <= set(json.loads(env["PUNCTUAL_API_HOSTS"]))
+
+
+@pytest.mark.parametrize(("values", "expected"), [({}, []), ({"autoRepair": True}, ["true"])])
+def test_auto_repair_is_passed_only_if_it_is_on(chart: Path, values: dict[str, bool], expected: list[str]) -> None:
+    pod = only(render(chart, values), "StatefulSet")["spec"]["template"]["spec"]
+    env = pod["containers"][0]["env"]
+    assert [variable["value"] for variable in env if variable["name"] == "PUNCTUAL_AUTO_REPAIR"] == expected
 
 
 @pytest.mark.parametrize(
