@@ -36,6 +36,9 @@ impl BackupSchedule {
     /// When the leader should start a backup, as users see it. That can be before the schedule's next time.
     #[must_use]
     pub fn due_at(&self, cluster: &ClusterState) -> Option<Timestamp> {
+        if cluster.is_held() {
+            return None;
+        }
         // Until its first upload, a new command protects nothing, and nobody knows whether it works.
         let awaits_upload = |last: &&BackupAttempt| self.uploads && last.is_uploaded == Some(false);
         let repeat = match &cluster.failed_backup {
@@ -78,7 +81,8 @@ pub fn are_expected(api: &Api) -> bool {
 /// Says why an expected backup is missing, apart from a failed attempt. Only the leader can tell.
 #[must_use]
 pub fn missing(api: &Api) -> Option<MissingBackup> {
-    if !are_expected(api) {
+    // The hold is a problem of its own, and explains why no backup is taken.
+    if !are_expected(api) || api.replica.memory().cluster.is_held() {
         return None;
     }
     let (members, now) = (api.consensus.status().members, api.leader.now());

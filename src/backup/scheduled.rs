@@ -154,6 +154,10 @@ impl BackupScheduler {
     async fn prepare(&mut self, now: Timestamp) -> bool {
         let (is_wanted, is_news) = {
             let cluster = &self.api.replica.memory().cluster;
+            // A held cluster may be a drill, which must not replace or prune the original's backups.
+            if cluster.is_held() {
+                return false;
+            }
             let schedule = self.api.backup_schedule.get();
             let last = cluster.last_backup.as_ref();
             let has_new_key =

@@ -65,6 +65,11 @@ pub(super) fn write_routes() -> [Route; 3] {
 }
 
 async fn request(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if api.replica.memory().cluster.is_held() {
+        let detail = "the cluster is held after a restore, and takes no backup before `punctual restore continue`; to \
+                      download its state, run `punctual backup create DIR`";
+        return Err(Error::new(Code::BackupUnavailable, detail));
+    }
     if api.backup_schedule.get().is_none() {
         let detail = format!(
             "the leader, node {}, has no backup schedule; set [backup] on every node, or download a backup with \
