@@ -1,5 +1,6 @@
 //! Implements `scripts/chaos recovery`. A cluster from the deploy guide replaces two nodes and then loses all three. One
-//! command brings it back from the uploaded backup and the recovery key, and nobody touches the hosts.
+//! command brings it back, held, from a half-day-old backup and the recovery key, and nobody touches the hosts. It
+//! continues by skipping, and a ledger shows that no finished job ran again.
 //!
 //! The backups and the jobs are daily, so the scenario moves all clocks from one event to the next.
 
@@ -19,6 +20,8 @@ const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;
 /// The router's address towards the first machine. It exists only in the run's own network.
 const ROUTER: &str = "10.77.1.1";
+/// The jobs that are unfinished in the backup, and finish before the loss: a running job, a run and a delayed job.
+const FINISHED: [&str; 3] = ["running", "invoices", "delayed"];
 
 /// Everything that survives the loss of the nodes.
 struct Outside {
@@ -46,6 +49,20 @@ impl Outside {
             channel_url,
             messages,
         })
+    }
+
+    /// A command that adds `name` to the ledger.
+    fn record(&self, name: &str) -> String {
+        format!("echo {name} >>{}/ledger", self.directory.display())
+    }
+
+    /// Waits until the ledger has exactly these lines.
+    async fn expect_ledger(&self, names: &[&str]) -> ChaosResult {
+        wait_for(&format!("the ledger {names:?}"), async || {
+            let ledger = fs::read_to_string(self.directory.join("ledger"))?;
+            require(ledger.lines().eq(names.iter().copied()), &ledger)
+        })
+        .await
     }
 
     /// Waits for the upload of backup number `count`, and returns its path.
@@ -154,6 +171,63 @@ async fn add_jobs(node: &Machine<'_>, hosts: [&Machine<'_>; 2], outside: &Outsid
     Ok(())
 }
 
+async fn submit(node: &Machine<'_>, host: &Machine<'_>, id: &str, command: &str, more: &[&str]) -> ChaosResult {
+    let words = ["execution", "submit", "--id", id, "--host", &host.address, "--command", command];
+    run(node, &[&words[..], more].concat()).await
+}
+
+async fn expect_state(node: &Machine<'_>, id: &str, state: &str) -> ChaosResult {
+    wait_for(&format!("the job {id} to be {state}"), async || {
+        let job = node.cli(&["execution", "get", id]).await?;
+        require(job["state"] == state, &job.to_string())
+    })
+    .await
+}
+
+/// Takes a backup in which the jobs of [`FINISHED`] are unfinished, and returns its path.
+async fn back_up_open_work(node: &Machine<'_>, host: &Machine<'_>, outside: &Outside) -> ChaosResult<String> {
+    let [running, invoices, delayed] = FINISHED;
+    let when = ["schedule", "put", invoices, "--cron", "0 4 * * *"];
+    let what = ["--host", &host.address, "--command", &outside.record(invoices)];
+    run(node, &[&when[..], &what].concat()).await?;
+    submit(node, host, delayed, &outside.record(delayed), &["--delay", "2h"]).await?;
+    let signal = outside.directory.join("backed-up");
+    let waiting = format!("until test -e {}; do sleep 0.1; done; {}", signal.display(), outside.record(running));
+    submit(node, host, running, &waiting, &["--max-attempts", "3"]).await?;
+    expect_state(node, running, "leased").await?;
+    node.cli(&["backup", "now"]).await?;
+    fs::write(signal, "")?;
+    expect_state(node, running, "succeeded").await?;
+    outside.expect_backup(3).await
+}
+
+/// Checks that the held cluster lists the old work and does nothing, although `host` is back. Then skips that work.
+async fn look_and_skip(node: &Machine<'_>, host: &Machine<'_>, outside: &mut Outside) -> ChaosResult {
+    submit(node, host, "new", &outside.record("new"), &[]).await?;
+    wait_for("the host's return", async || {
+        let workers = node.cli(&["worker", "list"]).await?.to_string();
+        require(workers.contains(&host.address), &workers)
+    })
+    .await?;
+    let status = node.cli(&["restore", "show"]).await?;
+    let (work, [running, invoices, delayed]) = (&status["work"], FINISHED);
+    let missed = Vec::from_iter(work.list("schedules").iter().map(|it| it.text("schedule")));
+    require(
+        status["held"] == true && missed == [invoices] && work["job_count"] == 3,
+        &format!("the held cluster lists {status}"),
+    )?;
+    outside.expect_ledger(&FINISHED).await?;
+    require(outside.messages.is_empty(), "the held cluster sent a message")?;
+    let uploads = shell(&format!("ls {}/*.tar", outside.directory.display())).await?;
+    require(uploads.lines().count() == 3, &format!("the held cluster uploaded a backup: {uploads}"))?;
+
+    node.cli(&["restore", "continue", "--skip"]).await?;
+    for (id, state) in [(running, "cancelled"), (delayed, "cancelled"), ("new", "succeeded")] {
+        expect_state(node, id, state).await?;
+    }
+    Ok(())
+}
+
 async fn expect_healthy_backups(node: &Machine<'_>) -> ChaosResult {
     wait_for("equal settings and no backup problem", async || {
         let status = node.cli(&["status"]).await?;
@@ -222,10 +296,17 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
         outside.expect_runs(third, host, 1).await?;
     }
     set_clocks(&clocks, midnight + 3 * HOUR - 5)?;
-    let backup = outside.expect_backup(2).await?;
+    outside.expect_backup(2).await?;
     expect_healthy_backups(third).await?;
 
-    say("all three nodes are destroyed, and one command restores the cluster on a new machine");
+    say("three jobs finish after the next backup");
+    let backup = back_up_open_work(third, db1, &outside).await?;
+    for (hour, count) in [(4, 2), (6, 3)] {
+        set_clocks(&clocks, midnight + hour * HOUR - 5)?;
+        outside.expect_ledger(&FINISHED[..count]).await?;
+    }
+
+    say("half a day later, all three nodes are lost, and one command restores the cluster on a new machine, held");
     for node in [third, fourth, fifth] {
         destroy(node).await?;
     }
@@ -234,14 +315,26 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
     shell(&format!("ip route del blackhole {}", fifth.address)).await?;
     let restored = fifth.successor()?;
     clocks.push(&restored);
-    set_clocks(&clocks, midnight + DAY + 2 * HOUR - 20)?;
+    set_clocks(&clocks, midnight + 15 * HOUR)?;
     let key = outside.directory.join("key").display().to_string();
-    let restore = ["--restore", &backup, "--recovery-key-file", &key];
+    let restore = ["--restore", &backup, "--recovery-key-file", &key, "--hold"];
     restored
         .set_up(&[&["init", "--address", &restored.address][..], &restore].concat())
         .await?;
 
-    say("each host's next job runs, and a failure reaches the channel");
+    say("it lists those jobs, and continues by skipping them");
+    look_and_skip(&restored, db1, &mut outside).await?;
+
+    say("backups go on, and two new nodes join");
+    outside.expect_backup(4).await?;
+    add_node(&restored, new_second).await?;
+    expect_voters(&[&restored, new_second]).await?;
+    add_node(&restored, new_third).await?;
+    expect_voters(&[&restored, new_second, new_third]).await?;
+    expect_healthy_backups(&restored).await?;
+
+    say("in the next night, each host's job runs, a failure reaches the channel, and no job has run twice");
+    set_clocks(&clocks, midnight + DAY + 2 * HOUR - 5)?;
     for host in hosts {
         outside.expect_runs(&restored, host, 2).await?;
     }
@@ -253,16 +346,6 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
         )
     })
     .await?;
-
-    say("backups go on, two new nodes join, and no job has run twice");
-    outside.expect_backup(3).await?;
-    add_node(&restored, new_second).await?;
-    expect_voters(&[&restored, new_second]).await?;
-    add_node(&restored, new_third).await?;
-    expect_voters(&[&restored, new_second, new_third]).await?;
-    expect_healthy_backups(&restored).await?;
-    for host in hosts {
-        outside.expect_runs(&restored, host, 2).await?;
-    }
+    outside.expect_ledger(&[&FINISHED[..], &["new"]].concat()).await?;
     restored.kill().await
 }
