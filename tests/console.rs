@@ -17,6 +17,7 @@ mod burst;
 mod forms;
 mod outcomes;
 mod problems;
+mod restore_hold;
 mod schedule_groups;
 mod schedules;
 mod sequences;

@@ -205,11 +205,15 @@ fn a_backup_on_request_tests_the_upload_and_uploads_that_cease_are_reported() {
 
 #[test]
 fn a_held_cluster_takes_uploads_and_prunes_no_backup() {
-    let mut node = Node::start("keep = 1\ncommand = [\"sh\", \"-c\", \"cat > /dev/null; echo {name} >> uploads\"]");
+    let mut node = Node::start(
+        "keep = 1\ncommand = [\"sh\", \"-c\", \"cat > /dev/null; echo {name} >> uploads\"]",
+    );
     let name = node.next_backup("");
     node.process = None;
     fs::remove_dir_all(node.path("data")).expect("a directory");
-    node.run(&format!("backup restore backups/{name} --config node.toml --hold"));
+    node.run(&format!(
+        "backup restore backups/{name} --config node.toml --hold"
+    ));
     node.serve();
     node.wait_for_status(|status| status.contains("held"));
     // The scheduler looks once a second, so each of these days would get a backup.
@@ -220,7 +224,10 @@ fn a_held_cluster_takes_uploads_and_prunes_no_backup() {
     assert!(node.run("backup now").contains("takes no backup"));
     assert!(!node.run("status").contains("overdue"));
     let uploads = || fs::read_to_string(node.path("uploads")).expect("a file");
-    assert_eq!((node.files("backups"), uploads()), (vec![name.clone()], format!("{name}\n")));
+    assert_eq!(
+        (node.files("backups"), uploads()),
+        (vec![name.clone()], format!("{name}\n"))
+    );
     node.run("restore continue --skip");
     let next = node.next_backup(&name);
     assert_eq!(uploads(), format!("{name}\n{next}\n"));

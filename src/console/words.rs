@@ -111,6 +111,7 @@ pub(crate) fn option(id: &str) -> String {
             ("fair_first", "Share among tenants, then by priority"),
             ("priority_first", "By priority, then share among tenants"),
             ("skip", "Skip them"),
+            ("run", "Run them"),
             ("fire_latest", "Run only the latest"),
             ("fire_all", "Run all of them"),
             ("allow", "Run them at the same time"),

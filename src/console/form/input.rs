@@ -160,7 +160,7 @@ impl FormInput {
 
     fn menu_of(&self, words: &[&str]) -> Vec<Choice> {
         let unset = match self.field.place {
-            "/type" => "Choose…",
+            "/type" | "/action" => "Choose…",
             _ => "Default",
         };
         let entry =

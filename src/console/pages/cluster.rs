@@ -2,7 +2,7 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::v1::{AuditRecord, Cluster, Member};
+use punctual_wire::v1::{AuditRecord, Cluster, Member, RestoreStatus};
 use punctual_wire::{BackupStatus, Health};
 
 use super::{PagedList, list, render};
@@ -21,6 +21,16 @@ struct ClusterPage<'a> {
     actions: Vec<Button>,
     /// `None` if the status cannot be read, as without a leader.
     backup: Option<BackupStatus>,
+    /// Set while the cluster is held after a restore.
+    held: Option<RestoreStatus>,
+    continue_restore: Button,
+}
+
+impl ClusterPage<'_> {
+    /// Whether a list shows fewer rows than its `count`.
+    fn is_cut(shown: usize, count: &u64) -> bool {
+        punctual_base::width::to_u64(shown) < *count
+    }
 }
 
 /// Describes how many node failures the cluster can tolerate.
@@ -75,6 +85,14 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     };
     let can_back_up = backup.as_ref().is_some_and(|it| it.next_at.is_some());
     let back_up = can_back_up.then(|| visitor.button("requestBackup", &[]));
+    let restore: Option<RestoreStatus> = match backup {
+        Some(_) => {
+            visitor
+                .try_get("/v1/cluster/restore", &[("limit", super::ROWS)])
+                .await
+        }
+        None => None,
+    };
     let calls = ["transferLeadership", "takeSnapshot", hold];
     render(&ClusterPage {
         f: &Layout::new(visitor, "Cluster", "Cluster").await.every(5),
@@ -95,6 +113,8 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
             .chain(calls.map(|call| visitor.button(call, &[])))
             .collect(),
         backup,
+        held: restore.filter(|it| it.held),
+        continue_restore: visitor.button("continueRestore", &[]),
     })
 }
 

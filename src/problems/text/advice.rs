@@ -350,7 +350,10 @@ impl Advice<'_> {
             N::Resubmit => self
                 .say("submit the work again if it is still needed, then acknowledge this problem"),
             N::FixLargest => self.say("fix the problems with the largest counts first"),
-            N::ShowRestore => self.command("see what would start, and how to continue, with ", "restore show"),
+            N::ShowRestore => self
+                .say("to see what would start, and to continue, ")
+                .command("run ", "restore show")
+                .edit(|part| part.shows_details = true),
             N::ListProblems => self.command("run ", "problem list"),
             N::CorrectCrontab => self
                 .command("correct the file before ", "cron")

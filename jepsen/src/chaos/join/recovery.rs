@@ -171,8 +171,23 @@ async fn add_jobs(node: &Machine<'_>, hosts: [&Machine<'_>; 2], outside: &Outsid
     Ok(())
 }
 
-async fn submit(node: &Machine<'_>, host: &Machine<'_>, id: &str, command: &str, more: &[&str]) -> ChaosResult {
-    let words = ["execution", "submit", "--id", id, "--host", &host.address, "--command", command];
+async fn submit(
+    node: &Machine<'_>,
+    host: &Machine<'_>,
+    id: &str,
+    command: &str,
+    more: &[&str],
+) -> ChaosResult {
+    let words = [
+        "execution",
+        "submit",
+        "--id",
+        id,
+        "--host",
+        &host.address,
+        "--command",
+        command,
+    ];
     run(node, &[&words[..], more].concat()).await
 }
 
@@ -185,14 +200,34 @@ async fn expect_state(node: &Machine<'_>, id: &str, state: &str) -> ChaosResult 
 }
 
 /// Takes a backup in which the jobs of [`FINISHED`] are unfinished, and returns its path.
-async fn back_up_open_work(node: &Machine<'_>, host: &Machine<'_>, outside: &Outside) -> ChaosResult<String> {
+async fn back_up_open_work(
+    node: &Machine<'_>,
+    host: &Machine<'_>,
+    outside: &Outside,
+) -> ChaosResult<String> {
     let [running, invoices, delayed] = FINISHED;
     let when = ["schedule", "put", invoices, "--cron", "0 4 * * *"];
-    let what = ["--host", &host.address, "--command", &outside.record(invoices)];
+    let what = [
+        "--host",
+        &host.address,
+        "--command",
+        &outside.record(invoices),
+    ];
     run(node, &[&when[..], &what].concat()).await?;
-    submit(node, host, delayed, &outside.record(delayed), &["--delay", "2h"]).await?;
+    submit(
+        node,
+        host,
+        delayed,
+        &outside.record(delayed),
+        &["--delay", "2h"],
+    )
+    .await?;
     let signal = outside.directory.join("backed-up");
-    let waiting = format!("until test -e {}; do sleep 0.1; done; {}", signal.display(), outside.record(running));
+    let waiting = format!(
+        "until test -e {}; do sleep 0.1; done; {}",
+        signal.display(),
+        outside.record(running)
+    );
     submit(node, host, running, &waiting, &["--max-attempts", "3"]).await?;
     expect_state(node, running, "leased").await?;
     node.cli(&["backup", "now"]).await?;
@@ -202,7 +237,11 @@ async fn back_up_open_work(node: &Machine<'_>, host: &Machine<'_>, outside: &Out
 }
 
 /// Checks that the held cluster lists the old work and does nothing, although `host` is back. Then skips that work.
-async fn look_and_skip(node: &Machine<'_>, host: &Machine<'_>, outside: &mut Outside) -> ChaosResult {
+async fn look_and_skip(
+    node: &Machine<'_>,
+    host: &Machine<'_>,
+    outside: &mut Outside,
+) -> ChaosResult {
     submit(node, host, "new", &outside.record("new"), &[]).await?;
     wait_for("the host's return", async || {
         let workers = node.cli(&["worker", "list"]).await?.to_string();
@@ -217,12 +256,22 @@ async fn look_and_skip(node: &Machine<'_>, host: &Machine<'_>, outside: &mut Out
         &format!("the held cluster lists {status}"),
     )?;
     outside.expect_ledger(&FINISHED).await?;
-    require(outside.messages.is_empty(), "the held cluster sent a message")?;
+    require(
+        outside.messages.is_empty(),
+        "the held cluster sent a message",
+    )?;
     let uploads = shell(&format!("ls {}/*.tar", outside.directory.display())).await?;
-    require(uploads.lines().count() == 3, &format!("the held cluster uploaded a backup: {uploads}"))?;
+    require(
+        uploads.lines().count() == 3,
+        &format!("the held cluster uploaded a backup: {uploads}"),
+    )?;
 
     node.cli(&["restore", "continue", "--skip"]).await?;
-    for (id, state) in [(running, "cancelled"), (delayed, "cancelled"), ("new", "succeeded")] {
+    for (id, state) in [
+        (running, "cancelled"),
+        (delayed, "cancelled"),
+        ("new", "succeeded"),
+    ] {
         expect_state(node, id, state).await?;
     }
     Ok(())
@@ -306,7 +355,9 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
         outside.expect_ledger(&FINISHED[..count]).await?;
     }
 
-    say("half a day later, all three nodes are lost, and one command restores the cluster on a new machine, held");
+    say(
+        "half a day later, all three nodes are lost, and one command restores the cluster on a new machine, held",
+    );
     for node in [third, fourth, fifth] {
         destroy(node).await?;
     }
@@ -333,7 +384,9 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
     expect_voters(&[&restored, new_second, new_third]).await?;
     expect_healthy_backups(&restored).await?;
 
-    say("in the next night, each host's job runs, a failure reaches the channel, and no job has run twice");
+    say(
+        "in the next night, each host's job runs, a failure reaches the channel, and no job has run twice",
+    );
     set_clocks(&clocks, midnight + DAY + 2 * HOUR - 5)?;
     for host in hosts {
         outside.expect_runs(&restored, host, 2).await?;
@@ -346,6 +399,8 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
         )
     })
     .await?;
-    outside.expect_ledger(&[&FINISHED[..], &["new"]].concat()).await?;
+    outside
+        .expect_ledger(&[&FINISHED[..], &["new"]].concat())
+        .await?;
     restored.kill().await
 }
