@@ -196,21 +196,20 @@ fn trigger_waits_and_everyday_words_select_states_and_times() {
 #[test]
 fn every_command_that_reads_manifests_shows_the_warnings_about_their_rules() {
     let (node, dir) = (Node::start(), tempfile::tempdir().expect("a directory"));
-    // The rare warning comes after many schedules that lack a time zone.
-    let manifests = (0..=120).map(|n| {
-        let cron = if n == 120 { "0 9 1-7 * MON" } else { "0 9 * * *" };
-        json!({"kind": "Schedule", "name": format!("default/s{n}"), "spec": {"rule": {"cron": cron}}})
-    });
-    fs::write(
-        dir.path().join("jobs.json"),
-        Value::from_iter(manifests).to_string(),
-    )
-    .expect("a file");
+    let mut hours = 0..;
     for verb in ["validate", "diff -c ops", "plan -c ops", "apply -c ops"] {
         for form in ["", "-o json", "--format md"] {
             if (verb, form) == ("validate", "--format md") {
                 continue;
             }
+            // A plan warns only about what it changes. The rare warning comes after many schedules that lack a time zone.
+            let hour = hours.next().expect("an hour");
+            let manifests = (0..=120).map(|n| {
+                let cron = format!("0 {hour} {}", if n == 120 { "1-7 * MON" } else { "* * *" });
+                json!({"kind": "Schedule", "name": format!("default/s{n}"), "spec": {"rule": {"cron": cron}}})
+            });
+            let file = dir.path().join("jobs.json");
+            fs::write(file, Value::from_iter(manifests).to_string()).expect("a file");
             let line = format!("{verb} {form} --server {}", node.url);
             let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
             let ended = command

@@ -245,27 +245,31 @@ pub fn warnings_about_items<'a, N: Display>(
 
 /// Returns warnings about the HTTP jobs and notifications of the schedules in `manifests`. Skips schedules that run on
 /// an external scheduler.
-pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
+pub fn manifest_warnings(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warning> {
     let is_own =
         |m: &&wire::Manifest| m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none();
     let mut warnings = warnings_about_items(
         api,
-        manifests.iter().filter(is_own).filter_map(|manifest| {
-            let tenant = manifest
-                .name
-                .split_once('/')
-                .map_or("default", |(tenant, _)| tenant);
-            let spec = Some(&manifest.spec).filter(|spec| is_small_enough_to_parse(spec))?;
-            let requests = JobTargets {
-                command: spec.parse().ok(),
-                ..spec.parse().ok()?
-            };
-            Some((tenant, &manifest.name, requests))
-        }),
+        manifests
+            .iter()
+            .copied()
+            .filter(is_own)
+            .filter_map(|manifest| {
+                let tenant = manifest
+                    .name
+                    .split_once('/')
+                    .map_or("default", |(tenant, _)| tenant);
+                let spec = Some(&manifest.spec).filter(|spec| is_small_enough_to_parse(spec))?;
+                let requests = JobTargets {
+                    command: spec.parse().ok(),
+                    ..spec.parse().ok()?
+                };
+                Some((tenant, &manifest.name, requests))
+            }),
     );
     warnings.extend(warnings_about_secrets(api, manifests));
     // Do not warn about a missing notification channel if one of these manifests creates it.
-    for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
+    for (kind, name) in manifests.iter().filter_map(|it| it.resource()) {
         if kind == punctual_model::control::ResourceKind::Channel {
             let missing = missing_channel(name).detail;
             warnings.retain(|warning| !warning.detail.ends_with(&missing));
@@ -275,7 +279,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
 }
 
 /// Checks the channels in `manifests` that refer to secrets, because applying one too early stops its notifications.
-fn warnings_about_secrets(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
+fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warning> {
     let mut channels = manifests.iter().filter_map(|manifest| {
         let (kind, name) = manifest.resource()?;
         let is_checked = kind == punctual_model::control::ResourceKind::Channel

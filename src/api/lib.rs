@@ -49,6 +49,7 @@ pub mod reply;
 pub mod request;
 pub mod restored_work;
 pub mod routes;
+pub mod schedule_warnings;
 pub mod tenant_shares;
 mod write_epochs;
 

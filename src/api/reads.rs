@@ -15,18 +15,18 @@ use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
-use punctual_base::time::{Timestamp, duration};
+use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::identity;
 use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
-use punctual_model::policy::Overlap;
-use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord};
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus, SkipRecord};
 use punctual_problems::deadlines::Deadline;
 use punctual_problems::{Diagnosis, text};
 use punctual_state::memory::MemoryState;
 use punctual_state::reader::{StateReader, StoredExecution};
+use punctual_validate::convert::schedule_warnings::long_retries;
 use punctual_validate::convert::{execution, queue, rule, schedule};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
@@ -175,35 +175,6 @@ pub fn show_execution(
         waiting_for: brief(memory, now, found),
     };
     execution::execution_out(found, shown)
-}
-
-/// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
-/// that the job needs, the schedule would then not run for up to a whole backoff period.
-fn long_retries(
-    spec: &ScheduleSpec,
-    rule: &CompiledRule,
-    next: Timestamp,
-) -> Option<wire::Warning> {
-    if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)
-        || rule.after_end().is_some()
-    {
-        return None;
-    }
-    let period = rule.next(next)?.nominal.since(next);
-    let is_long = spec.template.retry.outlasts(period)
-        && spec
-            .template
-            .timeouts
-            .total
-            .is_none_or(|total| total > period);
-    is_long.then(|| wire::Warning {
-        code: "retries_outlast_period".to_owned(),
-        detail: format!(
-            "while a failed execution is being retried, the overlap policy prevents the schedule's next runs: lower \
-             retry.max_attempts, or set retry.max_elapsed to {}",
-            duration::format(period)
-        ),
-    })
 }
 
 /// The data needed to show a schedule. It is copied from the state so that rules are compiled without the state lock,

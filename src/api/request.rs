@@ -199,13 +199,19 @@ impl Call {
         Err(Error::new(Code::QueueNotAllowed, detail))
     }
 
-    /// The schedule named in the URL path.
+    /// The schedule named in the URL path, by its id or as `GROUP=KEY`.
     ///
     /// # Errors
     /// `invalid_parameter`.
     pub fn schedule(&self) -> Result<ScheduleId, Error> {
-        ScheduleId::new(self.part("schedule"))
-            .map_err(|e| invalid_name("schedule", Code::InvalidParameter, &e))
+        let name = self.part("schedule");
+        punctual_validate::convert::schedule_key::parse(name).map_err(|mut why| {
+            // Many keys look like `user:7`.
+            if name.contains(':') && !name.contains('=') {
+                why.0 += "; name a schedule with a key as GROUP=KEY, or with --schedule-key";
+            }
+            invalid_name("schedule", Code::InvalidParameter, &why)
+        })
     }
 
     /// The execution named in the path.

@@ -208,3 +208,5 @@ pub const ERROR_STATUSES: Feature = Feature(8);
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
 /// The cluster records its latest restore, which can hold it.
 pub const RESTORE_RECORDS: Feature = Feature(8);
+/// A paused schedule remembers the bulk operation that paused it, so that a bulk resume can select by that.
+pub const BULK_PAUSES: Feature = Feature(8);

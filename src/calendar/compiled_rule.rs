@@ -138,7 +138,10 @@ impl CompiledRule {
             }
         };
         let (kind, zone) = kind;
-        let zone_is_named = zone.is_some();
+        // A `DTSTART` without a zone ends with `Z`, which names UTC.
+        let has_start = |text: &str| text.to_ascii_uppercase().contains("DTSTART");
+        let zone_is_named =
+            zone.is_some() || matches!(&spec.when, When::Rrule(text) if has_start(text));
         let zone = match zone {
             Some(zone) => zone,
             None => zones.zone("UTC", "/time_zone").map_err(|e| vec![e])?,

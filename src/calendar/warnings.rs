@@ -66,6 +66,10 @@ impl CompiledRule {
                 "times follow the end of each execution and cannot be listed ahead",
             )),
             RuleKind::Every(grid) => out.extend(self.phase(grid)),
+            RuleKind::Rrule(_) if !self.zone_is_named => out.push(warning(
+                "no_time_zone",
+                "no time_zone is given, so the recurrence takes its days and times from UTC, whatever the zone of start_at",
+            )),
             RuleKind::After(_) | RuleKind::At(_) | RuleKind::Repeat(_) | RuleKind::Rrule(_) => {}
         }
         out.extend(fixed_offset_zone(self.zone.name()));

@@ -130,6 +130,24 @@ impl V1<'_> {
             .await
     }
 
+    /// Like [`V1::put_schedule`], but a new schedule starts paused. An existing one keeps its state.
+    ///
+    /// # Errors
+    /// As [`V1::put_schedule`]; `upgrade_unfinished` below feature level 8.
+    pub async fn put_schedule_create_paused<B: Serialize + ?Sized + Sync>(
+        self,
+        schedule: &str,
+        body: &B,
+        condition: &PutCondition,
+        dry_run: bool,
+    ) -> Result<Answer<Schedule>, Error> {
+        let call = Client::with_body(Method::Put, self.client.schedule_path(schedule, ""), body)?;
+        let call = conditional(call, condition).query("create_paused", Some(true));
+        self.client
+            .call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
     /// Updates a schedule with a JSON merge patch: `null` removes a field, and omitted fields are unchanged. A payload
     /// replaces the old one entirely. If `revision` is given, the schedule must still have that revision.
     ///

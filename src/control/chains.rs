@@ -77,6 +77,7 @@ pub(crate) fn warnings(
     api: &Api,
     rights: &CallerPermissions,
     manifests: &[Manifest],
+    saved: &std::collections::BTreeSet<ResourceName>,
 ) -> Result<Vec<Warning>, Error> {
     let checker = native_resources::checker(api, api.leader.now())?;
     let is_native = |manifest: &&Manifest| {
@@ -94,11 +95,14 @@ pub(crate) fn warnings(
                 .then(|| (ResourceName::new(kind, name), manifest.spec.text()))
         })
         .collect();
+    // Whether the plan saves the current child, or a schedule that gives it its times.
+    let is_affected = std::cell::Cell::new(false);
     let times = |tenant: &TenantId, parent: &ScheduleId| {
         let mut id = parent.clone();
         for _ in 0..CHAIN_REACH.max {
             let name = ResourceName::new(ResourceKind::Schedule, format!("{tenant}/{id}"));
             let Some(spec) = specs.get(&name) else { break };
+            is_affected.set(is_affected.get() || saved.contains(&name));
             let wanted = checker.definition(&name, spec).ok()?;
             match wanted.spec.rule.parent_ids().first() {
                 Some(first) => id = first.clone(),
@@ -119,11 +123,12 @@ pub(crate) fn warnings(
         .filter(|(_, spec)| spec.contains("\"after_schedules\""));
     let warning = |(name, spec): (&ResourceName, &&str)| {
         let ((tenant, _), child) = (name.schedule()?, checker.definition(name, spec).ok()?);
+        is_affected.set(saved.contains(name));
         let mut warning = mismatch_warning(&child.spec.rule, checker.now.shown(), |id| {
             times(&tenant, id)
         })?;
         warning.detail = format!("{}: {}", name.name, warning.detail);
-        Some(warning)
+        is_affected.get().then_some(warning)
     };
     Ok(children
         .take(CHAIN_REACH.longest())

@@ -31,6 +31,7 @@ mod repairs;
 mod responses;
 mod rollout;
 mod run_health;
+mod schedule_warnings;
 mod step_reports;
 mod stored_resources;
 mod summary;

@@ -264,6 +264,7 @@ fn schedule_writes(
             expect,
             of_body: false,
             drops_pending: false,
+            create_paused: false,
             purpose: WriteContext::unkeyed(None),
             together: None,
         };
@@ -285,7 +286,7 @@ fn schedule_writes(
 /// would repeat its runs.
 ///
 /// Only completion and a forced deletion remove a managed schedule, and a forced deletion is recorded as drift.
-fn has_already_completed(
+pub(super) fn has_already_completed(
     reader: &StateReader<'_>,
     name: &ResourceName,
     wanted: &DesiredState,

@@ -496,9 +496,10 @@ fn dry_run_parts(
 pub(crate) async fn create_plan(
     api: &Arc<Api>,
     call: &Call,
-    source: PlanSource,
+    source: impl Into<Arc<PlanSource>>,
 ) -> Result<v1::Plan, Error> {
-    let (source, purpose) = (Arc::new(source), WriteContext::unkeyed(call.reason(None)?));
+    let source: Arc<PlanSource> = source.into();
+    let purpose = WriteContext::unkeyed(call.reason(None)?);
     // Tenants take turns: each has at most one plan that waits for the next lock.
     let planner = match &call.rights.share {
         Some(tenants) => format!("planning for {tenants}"),

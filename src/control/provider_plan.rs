@@ -75,6 +75,7 @@ pub(crate) fn provider_item(
         expect,
         dropped: Vec::new(),
         kept: None,
+        create_paused: false,
     };
     Ok(PlanItem {
         writes: first

@@ -244,6 +244,7 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
         changes: Vec::new(),
         kept: Vec::new(),
         outcome: None,
+        schedule_warnings: Vec::new(),
     }
     .into()
 }

@@ -1,10 +1,12 @@
 //! Handles the endpoints for bulk operations. A caller can see and control an operation if it can access the
 //! operation's tenant and queue.
 
+mod bulk_pauses;
 mod jitter_warnings;
 
 use std::sync::Arc;
 
+use self::bulk_pauses::MatchedPauses;
 use self::jitter_warnings::JitterWarnings;
 use crate::schedules::declared::MatchedOwners;
 use punctual_api::Api;
@@ -162,10 +164,12 @@ pub(super) async fn begin(
     }
     let purpose = api.write_context(call, body.reason)?;
     let no = tenant_no(&api.replica.memory(), &tenant)?;
+    let unfinished = bulk_pauses::check(api, call, no, &wanted)?;
     let looked_for = wanted.clone();
     let cursor = body.scan_cursor.unwrap_or_default().into_bytes();
     let found = api.long_read(move |api| survey(api, no, &looked_for, cursor));
-    let (found, warnings) = found.await?;
+    let (found, mut warnings) = found.await?;
+    warnings.extend(unfinished);
     let done =
         actions::operations::begin_operation(api, call, &tenant, wanted, &found, &purpose).await?;
     Ok((done, found, warnings))
@@ -184,16 +188,18 @@ fn survey(
     let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
     // Only an operation that sets jitter evaluates rules.
     let is_out_of_time = || spec.jitter().is_some() && clock.monotonic().0 > deadline;
-    let mut managed = 0;
+    let (mut managed, mut pauses) = (0, MatchedPauses::default());
     let found = search.count(cursor, is_out_of_time, |row, status| {
         managed += u64::from(is_managed(api, row, spec.action));
         owners.add(row);
+        pauses.add(status);
         if let Some(jitter) = spec.jitter() {
             risks.add(api, (row, status), jitter, || search.schedule_name(row));
         }
     })?;
     let mut warnings = owners.warnings(api, spec);
     warnings.extend(risks.finish());
+    warnings.extend(pauses.warning(spec));
     // The warnings about jitter already name the collections.
     if managed > 0 && spec.jitter().is_none() {
         warnings.push(wire::Warning {

@@ -5,10 +5,8 @@ mod chain;
 pub(crate) mod declared;
 mod edits;
 mod groups;
-mod history_hint;
 mod lifecycle;
 mod read;
-mod time_warnings;
 mod write;
 
 use punctual_api::access::Permission;
@@ -33,6 +31,8 @@ pub(crate) fn routes() -> Vec<Route> {
 const COMMAND_FILTER: &str = "Only schedules whose command contains this text, ignoring case. The token must be allowed to read payloads.";
 const HOST_FILTER: &str =
     "Only schedules in this host's queue, or that require it as the label `host`, ignoring case.";
+const CREATE_PAUSED: &str =
+    "A new schedule starts paused, and an existing one keeps its state. Needs feature level 8.";
 const DELETE_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::ScheduleNotFound,
@@ -82,7 +82,7 @@ fn puts() -> Vec<Route> {
     patch.handler = handler!(write::patch, Cpu);
     patch.responses.retain(|(status, ..)| *status == 200);
     vec![
-        put.takes_force(),
+        put.takes_force().param("create_paused", "boolean", CREATE_PAUSED),
         patch.takes_force(),
         Route::new(
             "POST",
@@ -92,9 +92,10 @@ fn puts() -> Vec<Route> {
         )
         .summary(
             "schedules",
-            "Creates a schedule. Its name is generated if omitted.",
+            "Creates a schedule. An omitted name is derived from its group and key, or else generated.",
         )
         .writes()
+        .param("create_paused", "boolean", CREATE_PAUSED)
         .request::<v1::Schedule>()
         .response::<v1::Schedule>(201, "Created.")
         .response::<v1::Schedule>(

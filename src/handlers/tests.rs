@@ -64,6 +64,7 @@ mod rerun;
 mod restore_hold;
 mod schedule_firing;
 mod schedule_groups;
+mod schedule_keys;
 mod schedule_upserts;
 mod schedule_warnings;
 mod schedules;

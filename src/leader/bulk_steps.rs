@@ -2,7 +2,7 @@
 //! scan position is replicated, so this module keeps no state.
 //!
 //! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
-//! moved into a state that its filter selects.
+//! moved into a state that its filter selects. Only the resume of one bulk pause also takes edited schedules.
 
 pub mod jitter;
 mod search;

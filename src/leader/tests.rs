@@ -140,6 +140,7 @@ async fn put_schedule(
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        create_paused: false,
         basis: Default::default(),
     };
     let command = Command::Schedule(ScheduleCommand::Put(Box::new(put)));

@@ -23,7 +23,7 @@ use crate::policy::{
 use crate::problem::ScheduleEvidence;
 use punctual_base::command_job::CRONTAB_LABEL;
 use punctual_base::http_job;
-use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
+use punctual_base::ids::{ExecutionId, Kind, OperationId, QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::SkipReason;
@@ -268,6 +268,8 @@ pub struct ScheduleStatus {
     pub muted_until: Option<Timestamp>,
     /// The outcomes of the last day.
     pub hours: Option<OutcomeHours>,
+    /// The bulk operation that paused the schedule, unless somebody has paused it individually since.
+    pub paused_in_bulk: Option<OperationId>,
 }
 
 /// Outcome counts for a schedule's executions that were due on one day. They outlast the occurrence history, which
@@ -392,6 +394,7 @@ impl ScheduleStatus {
             evidence: None,
             muted_until: None,
             hours: None,
+            paused_in_bulk: None,
         }
     }
 }

@@ -38,7 +38,8 @@ pub struct OperationFilter {
     /// Only executions that were due before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_to: Option<Instant>,
-    /// Only executions that this operation made.
+    /// Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that nobody
+    /// has paused individually since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
 }

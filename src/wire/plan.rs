@@ -155,6 +155,10 @@ object! {
         /// `pending` (providers are still being updated), `partial` (some are not healthy) or `failed` (none is healthy).
         /// `null` for other plans, and if later plans have changed all of its resources.
         pub outcome: Option<String>,
+        /// Warnings about what the changes do to schedules, such as `past_time`. They are in addition to `warnings`. Present
+        /// when a plan is created or applied, and when a pending plan is read, if there are any.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub schedule_warnings: Vec<crate::Warning>,
     }
 }
 

@@ -20,13 +20,15 @@ object! {
     #[serde(default)]
     #[non_exhaustive]
     pub struct Schedule {
-        /// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is omitted.
+        /// The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives it
+        /// from `schedule_group` and `schedule_key`, or else generates one.
         pub schedule_id: Option<String>,
         /// The tenant that owns the schedule. In a request, it must match the tenant in the path.
         pub tenant: Option<String>,
         /// Free text, at most 1 KiB.
         pub description: Option<String>,
-        /// Name of the handler that a worker must have; default: the schedule's id.
+        /// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+        /// the schedule by its group and key.
         pub kind: Option<String>,
         /// The queue for the schedule's executions. A queue is created on first use.
         pub queue: Option<String>,
@@ -124,8 +126,8 @@ object! {
         /// listed and changed together.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
-        /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
-        /// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+        /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+        /// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that id.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_key: Option<String>,
     }
@@ -417,18 +419,28 @@ pub struct TriggerResult {
 }
 
 object! {
-    /// Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a `schedule_id`.
+    /// Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a `schedule_id`,
+    /// or a `schedule_group` and a `schedule_key`.
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
     #[non_exhaustive]
     pub struct ScheduleBatch {
         /// The schedules, at most 1,000.
+        #[serde(default)]
         pub items: Vec<Schedule>,
-        /// Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`.
+        /// Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results
+        /// follow those of `items`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub delete: Option<Vec<String>>,
         /// Does not create a one-time schedule whose `at` is longer ago than this. Its outcome is then `skipped`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub skip_past: Option<Span>,
+        /// New schedules start paused, and existing ones keep their state. Needs feature level 8.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub create_paused: Option<bool>,
+        /// Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to stop;
+        /// `now` ends their leases.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub cancel_open: Option<crate::CancelMode>,
     }
 }
 

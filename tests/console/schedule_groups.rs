@@ -46,3 +46,45 @@ fn a_group_is_one_row_and_a_key_leads_to_its_schedule() {
     );
     admin.shows(&page, &["<h1>user:42</h1>"], &[]);
 }
+
+#[test]
+fn a_bulk_pause_has_a_button_that_resumes_only_its_schedules() {
+    let teams = TenantFixture::start();
+    for key in ["own", "plain"] {
+        let path = format!("tenants/billing/schedules/digest={key}");
+        teams.api("PUT", &path, &json!({"rule": {"cron": "@yearly"}}));
+    }
+    teams.api(
+        "POST",
+        "tenants/billing/schedules/digest=own:pause",
+        &json!({}),
+    );
+    let all = json!({"action": "pause_schedules", "tenant": "billing", "filter": {}, "schedule_group": "digest"});
+    let started = teams.api("POST", "operations", &all);
+    let id = started["operation"].as_str().expect("an id");
+    while teams.api("GET", &format!("operations/{id}"), &serde_json::Value::Null)["state"] != "done"
+    {
+        std::thread::yield_now();
+    }
+    let filter = format!("operation={id}");
+    teams.admin.shows(
+        &format!("/operations/{id}"),
+        &["Resume these schedules", &filter],
+        &[],
+    );
+}
+
+#[test]
+fn a_pending_plan_shows_that_an_old_job_would_run() {
+    let teams = TenantFixture::start();
+    let manifest = json!({"kind": "Schedule", "name": "billing/once", "spec": {"rule": {"at": "2020-01-01T00:00:00Z"}}});
+    let plan = teams.api(
+        "POST",
+        "plans",
+        &json!({"collection": "c", "manifests": [manifest]}),
+    );
+    let page = format!("/plans/{}", plan["plan_id"].as_str().expect("an id"));
+    teams
+        .admin
+        .shows(&page, &["billing/once: rule.at", "the job runs now"], &[]);
+}

@@ -22,6 +22,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
+use punctual_validate::convert::schedule_key;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::batches::BatchErrors;
 use punctual_validate::problem::{Code, Error};
@@ -38,6 +39,10 @@ pub struct BatchContext<'a> {
     pub purpose: &'a WriteContext,
     /// If set, one-time schedules with an earlier time are not stored, and neither are series that have ended.
     pub skips_before: Option<Timestamp>,
+    /// New schedules start paused.
+    pub create_paused: bool,
+    /// How the open executions of the schedules in `delete` are cancelled, if they are.
+    pub cancel_open: Option<wire::CancelMode>,
 }
 
 #[derive(Clone, Copy)]
@@ -51,7 +56,8 @@ enum ItemOutcome {
 type ItemResult = Result<ItemOutcome, Error>;
 
 /// Creates or replaces the schedules in `items`, then deletes those in `deleted`, and returns one result for each, in
-/// order. New schedules are submitted together, and existing ones individually. `items` must come from the request's body.
+/// order. New schedules are submitted together, and existing ones individually. `items` must come from the request's body,
+/// with their derived ids.
 ///
 /// # Errors
 /// Only if the whole request fails. An item's error is in its result.
@@ -78,9 +84,12 @@ pub async fn put_schedules(
             true => Vec::new(),
             false => batch.call.body::<v1::ScheduleBatch>()?.items,
         };
+        items.iter_mut().for_each(schedule_key::derive_id);
     }
     let first_deleted = ids.len();
-    ids.extend(deleted.iter().cloned().map(Some));
+    ids.extend(deleted.iter().map(|name| {
+        Some(schedule_key::parse(name).map_or_else(|_| name.clone(), |id| id.to_string()))
+    }));
     results.resize_with(ids.len(), || None);
     let mut finished = put_remaining(api, batch, items, &mut results).await;
     if finished.is_ok() && !deleted.is_empty() {
@@ -154,7 +163,8 @@ async fn put_remaining(
                 Instead::Delete => {
                     // Without an idempotency key, a retry finds no schedule, and is skipped too.
                     let purpose = put.purpose.with_key(None);
-                    let deleted = Box::pin(deletion::delete(api, batch, &purpose, put.id)).await;
+                    let deleted =
+                        Box::pin(deletion::delete(api, batch, &purpose, put.id, None)).await;
                     deleted.map(|_| ItemOutcome::Skipped)
                 }
             };
@@ -201,8 +211,15 @@ fn put_of_item(
     let at = items.index(index);
     let place = at.key("schedule_id");
     let id = match body.schedule_id.as_deref() {
+        None if body.schedule_key.is_some() => {
+            let (group, key) = (body.schedule_group.as_deref(), body.schedule_key.as_deref());
+            schedule_key::check(&mut issues, &at, group, key);
+            None
+        }
         None => {
-            issues.add(&place, "required", "is required in a batch");
+            let detail =
+                "is required in a batch, unless the item has schedule_group and schedule_key";
+            issues.add(&place, "required", detail);
             None
         }
         Some(text) => punctual_validate::convert::schedule_name(&mut issues, &place, text),
@@ -225,6 +242,7 @@ fn put_of_item(
         expect,
         of_body: expect != Expect::Any,
         drops_pending: false,
+        create_paused: batch.create_paused,
         purpose: batch.purpose.item(index),
         together: Some(Arc::clone(together)),
     })

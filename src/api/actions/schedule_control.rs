@@ -9,7 +9,6 @@ use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
 use crate::actions::{ROUNDS, WriteContext, WriteResult, forced};
 use crate::request::Call;
 use crate::{Api, reads};
-use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner::{self, CatchUp, FiringDecision};
@@ -37,19 +36,11 @@ pub async fn delete_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
+    cancel_open: Option<wire::CancelMode>,
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;
     let target = (tenant.clone(), id.clone());
-    let cancel_open = match call.param("cancel_open")? {
-        None => None,
-        Some("request") => Some(wire::CancelMode::Request),
-        Some("now") => Some(wire::CancelMode::Now),
-        Some(other) => {
-            let detail = format!("{:?} is not valid; use request or now", excerpt(other));
-            return Err(Error::parameter("query:cancel_open", detail));
-        }
-    };
     let delete = || {
         ScheduleCommand::Delete(DeleteSchedule {
             cancel_open,

@@ -52,6 +52,8 @@ pub struct PutRequest {
     pub of_body: bool,
     /// Occurrences already due are dropped instead of run.
     pub drops_pending: bool,
+    /// A new schedule starts paused.
+    pub create_paused: bool,
     /// The audit reason and idempotency key.
     pub purpose: WriteContext,
     /// The names of all schedules in the same request. `after_schedules` may name these before they exist. `None` when
@@ -380,6 +382,7 @@ fn build_command(
         dropped,
         kept,
         basis,
+        create_paused: put.create_paused && present.is_none(),
     })
 }
 

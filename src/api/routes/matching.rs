@@ -41,9 +41,11 @@ impl PathSegment {
 /// Whether the path parameter `name` can have this percent-encoded value.
 fn is_value_of(name: &str, value: &str) -> bool {
     // Only the names of concurrency keys, job kinds and workers may contain a colon. In any other name, a colon starts
-    // an unknown `:action` suffix.
+    // an unknown `:action` suffix. A schedule that is named as `GROUP=KEY` may contain one too.
     !value.is_empty()
-        && (!value.contains(':') || matches!(name, "key" | "kind" | "worker"))
+        && (!value.contains(':')
+            || matches!(name, "key" | "kind" | "worker")
+            || (name == "schedule" && value.contains('=')))
         && (!value.contains('%') || percent_decode(value).is_some())
 }
 

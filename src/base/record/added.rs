@@ -349,6 +349,9 @@ const ROWS: &[Added] = &[
     row("NodeRepair", "", 0, 8),
     row("PermitRepair", "", 0, 8),
     row("Links", "", 6, 8),
+    row("PutSchedule", "", 10, 8),
+    row("CreateSchedules", "", 2, 8),
+    row("ScheduleStatus", "", 29, 8),
     row("TriggerSchedule", "", 7, 8),
     row("RemoveSchedule", "", 3, 8),
 ];

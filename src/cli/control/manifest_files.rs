@@ -17,7 +17,9 @@ use punctual_handlers::manifest_schema::json_schema;
 use punctual_import::manifests::{self, Document};
 use punctual_manifest::ManifestChecker;
 use punctual_model::control::{ResourceKind, ResourceName};
-use punctual_validate::convert::rule_warnings::{self, Surroundings};
+use punctual_validate::convert::rule_warnings;
+use punctual_validate::convert::schedule_warnings::{Definition, of_change};
+use punctual_validate::convert::short_history::RetentionOf;
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
 /// Maximum directory depth. It also stops symbolic link loops.
@@ -166,12 +168,27 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
             times.map(|at| at.to_string()).collect::<Vec<_>>(),
         )
     });
-    let around = Surroundings {
-        zones: &checker.zones,
-        now,
-        retention_of: &|_| None,
-    };
-    let warnings = rule_warnings::of_manifests(&read.manifests, around).into_list();
+    let retention_of: RetentionOf<'_> = &|name| rule_warnings::retention_in(&all.get(name)?.1.spec);
+    let warnings = rule_warnings::grouped(all.iter().filter_map(|(name, (_, state))| {
+        let (tenant, _) = name.schedule()?;
+        let mut found = match state.foreign {
+            Some(_) => rule_warnings::of_external(&state.spec, &name.name, &checker.zones, now)?,
+            None => {
+                let defined = checker.definition(name, &state.spec).ok()?;
+                let new = Definition {
+                    tenant: tenant.as_str(),
+                    queue: defined.queue.as_str(),
+                    spec: &defined.spec,
+                    rule: &defined.compiled,
+                    is_paused: state.paused,
+                };
+                of_change(None, new, now, retention_of)
+            }
+        };
+        // The others depend on the stored schedule or on its queue's defaults, so only a plan has them.
+        found.retain(rule_warnings::is_known_to_released_plans);
+        Some((name.name.as_str(), found))
+    }));
     if output.is_json() {
         let items: Vec<_> = rows
             .map(|(name, next)| serde_json::json!({"resource": name, "next": next}))

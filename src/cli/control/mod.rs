@@ -382,11 +382,12 @@ async fn apply_until_done(
         reason: None,
     };
     let (mut reached, mut since) = (0, tokio::time::Instant::now());
-    let mut warnings = Vec::new();
+    let (mut warnings, mut of_schedules) = (Vec::new(), Vec::new());
     loop {
         let answer = client.v1().apply_plan(&body).await?;
         warnings.extend(answer.warnings());
-        let plan = answer.value;
+        let mut plan = answer.value;
+        of_schedules.append(&mut plan.schedule_warnings);
         let has_advanced = plan.applied_count > reached;
         if has_advanced {
             (reached, since) = (plan.applied_count, tokio::time::Instant::now());
@@ -395,6 +396,7 @@ async fn apply_until_done(
         // which it continues.
         let goes_on = matches!(plan.status, PlanStatus::Applying | PlanStatus::Approved);
         if !goes_on || (!has_advanced && since.elapsed() >= wait.wait.0.to_duration()) {
+            plan.schedule_warnings = of_schedules;
             return Ok((plan, warnings));
         }
     }
@@ -408,6 +410,7 @@ async fn apply_if_allowed(plan: Plan, wait: &WaitArgs, client: &Client) -> Resul
         PlanStatus::Approved | PlanStatus::AwaitingWindow => {
             let (mut done, _) = apply_until_done(plan.plan_hash, wait, client).await?;
             (done.changes, done.kept) = (plan.changes, plan.kept);
+            done.schedule_warnings = plan.schedule_warnings;
             Ok(done)
         }
         _ => Ok(plan),

@@ -197,7 +197,10 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
         .chain(context.warnings.clone())
         .chain(remarks(plan))
         .chain(changes(plan));
-    let warnings = context.manifest_warnings.iter();
+    let warnings = plan
+        .schedule_warnings
+        .iter()
+        .chain(&context.manifest_warnings);
     let warnings = warnings.map(|it| (format!("! warning: {}", it.detail), false));
     // Warnings come last, so that many of them cannot push a change out of the comment.
     for (line, is_of_plan) in of_plan.map(|line| (line, true)).chain(warnings) {
@@ -240,6 +243,9 @@ pub(super) fn print_changes(plan: &Plan, is_preview: bool, output: &Output) {
 
 /// Prints the last part of the text output: the warnings and the plan's final status.
 pub(super) fn print_result(plan: &Plan, context: &PlanPrintContext, output: &Output) {
+    plan.schedule_warnings
+        .iter()
+        .for_each(|it| output.warning(it));
     context.warnings.iter().for_each(|line| output.line(line));
     if plan.status != PlanStatus::Empty {
         output.line(&verdict(plan, context));

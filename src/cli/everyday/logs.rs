@@ -108,7 +108,10 @@ pub(crate) async fn of_schedule(
     }
     let Some(id) = id else {
         let trigger = suggestion::in_tenant(
-            &format!("schedule trigger {name} --follow"),
+            &format!(
+                "schedule{} --follow",
+                crate::suggestion::option("trigger", name)
+            ),
             client.tenant(),
         );
         let text = format!("schedule {name} has not run yet; start it with: {trigger}");

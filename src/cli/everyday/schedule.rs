@@ -3,6 +3,7 @@
 mod chain;
 mod list;
 mod put_and_set;
+mod target;
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use serde_json::Value;
 
 use self::list::ListSchedulesArgs;
 use self::put_and_set::{PutScheduleArgs, SetScheduleArgs};
+use self::target::Target;
 use crate::args::{future, span};
 use crate::display::paging::{self, PageArgs};
 use crate::everyday::execution::{WAIT, wait_for};
@@ -39,18 +41,15 @@ pub(crate) enum ScheduleCommand {
     /// Change some settings of a schedule and keep the others.
     Set(Box<SetScheduleArgs>),
     /// Show a schedule.
-    Get {
-        /// Schedule name.
-        schedule: String,
-    },
+    Get(Target),
     /// List schedules by name. States are active, paused and completed.
     List(ListSchedulesArgs),
     /// List schedule groups, each with its number of schedules.
     Groups(PageArgs),
     /// Delete a schedule. Its unfinished executions continue unless you pass --cancel-open.
     Delete {
-        /// Schedule name.
-        schedule: String,
+        #[command(flatten)]
+        target: Target,
         /// Also cancel its unfinished executions. Running ones are asked to stop; `--cancel-open=now` ends their leases
         /// at once.
         #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "request", value_parser = word::<punctual_wire::CancelMode>)]
@@ -61,8 +60,8 @@ pub(crate) enum ScheduleCommand {
     },
     /// Stop a schedule from firing.
     Pause {
-        /// Schedule name.
-        schedule: String,
+        #[command(flatten)]
+        target: Target,
         /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -128,8 +127,8 @@ pub(crate) enum ScheduleCommand {
 /// The arguments of `punctual schedule resume`.
 #[derive(Debug, Args)]
 pub(crate) struct ResumeScheduleArgs {
-    /// Schedule name.
-    schedule: String,
+    #[command(flatten)]
+    target: Target,
     /// Catch up on the runs that were missed during the pause: none, latest or all.
     #[arg(long, value_name = "WHAT", value_parser = word::<CatchUp>)]
     catch_up: Option<CatchUp>,
@@ -147,8 +146,8 @@ pub(crate) struct ResumeScheduleArgs {
 /// The arguments of `punctual schedule trigger`.
 #[derive(Debug, Args)]
 pub(crate) struct TriggerArgs {
-    /// Schedule name.
-    schedule: String,
+    #[command(flatten)]
+    target: Target,
     #[command(flatten)]
     payload: PayloadArgs,
     #[command(flatten)]
@@ -184,24 +183,39 @@ pub(crate) async fn run(
     match verb {
         ScheduleCommand::Put(put) => put_and_set::put(*put, client, output).await?,
         ScheduleCommand::Set(set) => put_and_set::set(*set, client, output).await?,
-        ScheduleCommand::Get { schedule } => {
-            let answer = client.v1().get_schedule(&schedule).await?;
+        ScheduleCommand::Get(target) => {
+            let answer = client
+                .v1()
+                .get_schedule(&target.reference(client).await?)
+                .await?;
             output.response(&answer, |s| show(s, output));
         }
         ScheduleCommand::List(args) => list::schedules(args, client, output).await?,
         ScheduleCommand::Groups(page) => list::groups(&page, client, output).await?,
         ScheduleCommand::Delete {
-            schedule,
+            target,
             cancel_open,
             if_revision,
-        } => delete(&schedule, cancel_open, if_revision, client, output).await?,
+        } => {
+            delete(
+                &target.reference(client).await?,
+                cancel_open,
+                if_revision,
+                client,
+                output,
+            )
+            .await?
+        }
         ScheduleCommand::Pause {
-            schedule,
+            target,
             reason,
             until,
         } => {
             let body = PauseSchedule { reason, until };
-            let answer = client.v1().pause_schedule(&schedule, &body).await?;
+            let answer = client
+                .v1()
+                .pause_schedule(&target.reference(client).await?, &body)
+                .await?;
             output.response(&answer, |s| show(s, output));
         }
         ScheduleCommand::Resume(resume) => self::resume(resume, client, output).await?,
@@ -255,7 +269,10 @@ async fn next(schedule: &str, count: u32, client: &Client, output: &Output) -> R
         if next.exhausted {
             output.note("the rule has no further runs");
         } else if rows.is_empty() && next.warnings.is_empty() {
-            output.note(&format!("the schedule has no upcoming times of its own; see `punctual schedule explain {schedule}`"));
+            output.note(&format!(
+                "the schedule has no upcoming times of its own; see `punctual schedule{}`",
+                crate::suggestion::option("explain", schedule)
+            ));
         }
         for warning in &next.warnings {
             output.note(&format!("warning: {}", warning.detail));
@@ -404,6 +421,7 @@ async fn resume(
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
+    let schedule = resume.target.reference(client).await?;
     let body = ResumeSchedule {
         reason: resume.reason,
         catch_up: resume.catch_up,
@@ -411,7 +429,7 @@ async fn resume(
     };
     let answer = client
         .v1()
-        .resume_schedule(&resume.schedule, &body, resume.dry_run)
+        .resume_schedule(&schedule, &body, resume.dry_run)
         .await?;
     output.response(&answer, |r| {
         let would = if resume.dry_run {
@@ -431,17 +449,10 @@ async fn trigger(trigger: TriggerArgs, client: &Client, output: &Output) -> Resu
     body.set_json("payload", trigger.payload.read()?);
     body.set("overlap", trigger.overlap.map(|it| serde_json::json!(it)));
     trigger.command.apply_to(&mut body, BodyType::Patch)?;
+    let schedule = trigger.target.reference(client).await?;
     let answer = match trigger.cancel_outdated {
-        true => {
-            super::replace::trigger(&trigger.schedule, body, trigger.overlap, client, output)
-                .await?
-        }
-        false => {
-            client
-                .v1()
-                .trigger_schedule(&trigger.schedule, &body)
-                .await?
-        }
+        true => super::replace::trigger(&schedule, body, trigger.overlap, client, output).await?,
+        false => client.v1().trigger_schedule(&schedule, &body).await?,
     };
     let id = answer.value.execution_id.as_deref();
     if let Some(id) = id.filter(|_| trigger.follow) {

@@ -129,7 +129,10 @@ pub(crate) async fn schedule(
             waiting.len()
         ));
     }
-    let pause = suggestion::in_tenant(&format!("schedule pause {name}"), client.tenant());
+    let pause = suggestion::in_tenant(
+        suggestion::option("schedule pause", name).trim_start(),
+        client.tenant(),
+    );
     output.note(&format!("to prevent future runs: {pause}"));
     Ok(())
 }

@@ -220,7 +220,10 @@ impl<'a> Typed<'a> {
         };
         let mut tips: Vec<_> = meanings(word).filter_map(tip).collect();
         if matches!(word, "--name" | "--job" | "--id" | "--unit")
-            && self.command.get_positionals().any(Arg::is_required_set)
+            && self
+                .command
+                .get_positionals()
+                .any(|it| it.is_required_set() || it.get_id() == "schedule")
         {
             tips.push(format!(
                 "leave out {word}: punctual {} NAME",

@@ -47,9 +47,10 @@ const GROUPS: &[(&str, &str)] = &[
     ("Many jobs", "lines payload-lines idempotency-key"),
     ("After other schedules", ""),
     ("On every host", ""),
+    ("Labels and history", "description label long-history"),
     (
-        "Labels and history",
-        "description label long-history schedule-group",
+        "One schedule for each user",
+        "schedule-group schedule-key create-paused",
     ),
 ];
 

@@ -1,5 +1,6 @@
 //! Implements `punctual operation` and `punctual schedule backfill`, which start and control bulk operations.
 
+mod pause_advice;
 mod survey;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -137,7 +138,7 @@ pub(crate) struct Filter {
     /// Only executions due before this time. Same format as --since.
     #[arg(long = "until", alias = "due-to", value_name = "TIME", value_parser = past)]
     due_to: Option<Instant>,
-    /// Only executions that this bulk operation created.
+    /// Only executions that this bulk operation created. With resume-schedules: only the schedules that it paused.
     #[arg(long, value_name = "OPERATION")]
     made_by: Option<String>,
 }
@@ -285,6 +286,7 @@ async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> R
     }
     let answer = client.v1().create_operation(&body, care.dry_run).await?;
     crate::flags::http_job::show_warnings(&answer, output);
+    pause_advice::show(&answer.value, client, output).await;
     follow(answer, care.wait, client, output).await
 }
 

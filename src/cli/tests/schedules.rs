@@ -59,3 +59,54 @@ fn an_export_leaves_out_the_schedules_that_have_a_key() {
     );
     assert!(err.contains("left out 1 schedule that has a key"), "{err}");
 }
+
+#[test]
+fn a_key_names_the_schedule_of_a_command() {
+    let schedule = r#"{"schedule_id":"s","schedule_group":"g","schedule_key":"user:7"}"#;
+    let page = |items: &str| format!(r#"{{"items":[{items}],"next_cursor":null}}"#);
+    let words = ["schedule", "pause", "--schedule-key", "user:7"];
+    let server = serve(&[(200, &page(schedule)), (200, schedule)]);
+    assert_eq!(punctual(&server.url, &words).0, 0);
+    assert!(server.seen.lock()[1].contains("/schedules/g%3Duser%3A7:pause"));
+    for (items, code, advice) in [
+        (String::new(), 3, "no schedule has the key"),
+        (
+            format!("{schedule},{schedule}"),
+            2,
+            "choose one with --schedule-group",
+        ),
+    ] {
+        let (exit, _, err) = punctual(&serve(&[(200, &page(&items))]).url, &words);
+        assert!(exit == code && err.contains(advice), "{exit}: {err}");
+    }
+}
+
+#[test]
+fn a_bulk_pause_prints_its_resume_if_the_server_has_one() {
+    let operation = r#"{"operation":"9.0","tenant":"default","action":"pause_schedules","filter":{},"schedule_group":"g",
+        "rate":1,"canary":0,"max_failed":0,"state":"done","created_by":"a","created_at":"2030-01-01T00:00:00Z","matched":1,
+        "at_least":false,"done":1,"refused":0,"left":0,"executions":{"made":0,"open":0,"tried":0,"failed":0},"sample":[]}"#;
+    let old = r#"{"type":"t","title":"t","status":422,"code":"invalid_request","detail":"d","errors":[]}"#;
+    for (probe, advice) in [
+        (
+            (200, operation),
+            "punctual operation start resume-schedules --made-by 9.0 --schedule-group g",
+        ),
+        ((422, old), "below feature level 8"),
+    ] {
+        let server = serve(&[(201, operation), probe]);
+        let words = [
+            "operation",
+            "start",
+            "pause-schedules",
+            "--schedule-group",
+            "g",
+        ];
+        let (_, out, err) = punctual(&server.url, &words);
+        assert!(
+            err.contains(advice) && err.contains("one-time schedule"),
+            "{err}"
+        );
+        assert_eq!(out.lines().count(), 1, "{out}");
+    }
+}

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::OperationState;
 use punctual_wire::v1::Operation;
+use punctual_wire::{OperationAction, OperationState};
 
 use super::{PagedList, list, render};
 use crate::formatting::{StatusBadge, encoded};
@@ -59,13 +59,29 @@ pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, P
         OperationState::Done | OperationState::Aborted => &[],
     };
     let every = if calls.is_empty() { 0 } else { 5 };
+    let mut actions: Vec<Button> = calls
+        .iter()
+        .map(|call| visitor.button(call, &[("operation", name)]))
+        .collect();
+    if it.action == OperationAction::PauseSchedules && calls.is_empty() {
+        let mut named = vec![
+            ("/action", "resume_schedules"),
+            ("/tenant", it.tenant.as_str()),
+            ("/filter/operation", name),
+        ];
+        named.extend(it.filter.queue.as_deref().map(|it| ("/filter/queue", it)));
+        named.extend(
+            it.schedule_group
+                .as_deref()
+                .map(|it| ("/schedule_group", it)),
+        );
+        let button = visitor.button("createOperation", &named);
+        actions.push(button.named("Resume these schedules"));
+    }
     render(&OperationPage {
         f: &Layout::new(visitor, "Operations", name).await.every(every),
         mark: mark(it),
-        actions: calls
-            .iter()
-            .map(|call| visitor.button(call, &[("operation", name)]))
-            .collect(),
+        actions,
         it,
     })
 }

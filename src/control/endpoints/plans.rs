@@ -5,24 +5,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply_plan::PlanActionRequest;
-use crate::native_resources::active_zones;
 use crate::planning::{PlanSource, create_plan};
+use crate::schedule_warnings::{Changes, PlanWarnings, of_plan};
 use crate::summary::with_outcomes;
-use crate::{grants, responses};
+use crate::{adoption_warnings, grants, responses};
 use punctual_api::Api;
-use punctual_api::access::Permission;
+use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::cursor::{ListQuery, page_of};
-use punctual_api::downgrade_warnings::DowngradeObstacles;
 use punctual_api::http_jobs::manifest_warnings;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
-use punctual_model::control::ResourceKind;
+use punctual_model::control::ResourceName;
 use punctual_state::control::ResourceRegistry;
-use punctual_validate::convert::json::is_small_enough_to_parse;
-use punctual_validate::convert::rule_warnings::{self, Surroundings};
-use punctual_validate::convert::short_history::stored_retention;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -151,119 +147,109 @@ fn decisions() -> [Route; 4] {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::CreatePlan = call.body()?;
-    let mut warnings = manifest_warnings(&api, &body.manifests);
-    let mut of_schedules =
-        with_surroundings(&api, |it| rule_warnings::of_manifests(&body.manifests, it));
-    let mut obstacles = DowngradeObstacles::default();
-    for manifest in &body.manifests {
-        if manifest.kind == Some(wire::ResourceKind::Schedule)
-            && is_small_enough_to_parse(&manifest.spec)
-        {
-            obstacles.check_spec(&manifest.name, manifest.spec.text());
-        }
-    }
-    let has_children =
-        |manifest: &wire::Manifest| manifest.spec.text().contains("\"after_schedules\"");
-    let chained = body
-        .manifests
-        .iter()
-        .any(has_children)
-        .then(|| body.manifests.clone());
-    let plan = create_plan(&api, &call, PlanSource::Manifests(body)).await?;
-    // Otherwise every plan of the collection would repeat the hint.
-    let (hinted, hash) = (
-        std::mem::take(&mut of_schedules.short_history),
-        plan.plan_hash.clone(),
-    );
-    if plan.change_count > 0 && !hinted.is_empty() {
-        of_schedules.short_history =
-            read_registry(&api, &call, move |it| saved_by_plan(it, &hash, &hinted)).await?;
-    }
-    warnings.extend(of_schedules.into_list());
-    warnings.extend(obstacles.warning(&api));
-    if plan.counts.contains_key("adopt") {
-        let hash = plan.plan_hash.clone();
-        warnings.extend(
-            read_registry(&api, &call, move |it| {
-                crate::adoption_warnings::of_plan(it, &hash)
-            })
-            .await?,
-        );
-    }
-    // Compute these warnings after planning, which has checked the size of each manifest.
-    if let Some(manifests) = chained {
-        let look = move |api: &Api| crate::chains::warnings(api, &call.rights, &manifests);
-        warnings.extend(api.long_read(look).await?);
-    }
-    Ok(created(&plan)?.with_warnings(&warnings))
+    let source = PlanSource::Manifests(call.body()?);
+    planned(api, call, source).await
 }
 
-fn with_surroundings<T>(api: &Api, check: impl FnOnce(Surroundings<'_>) -> T) -> T {
-    check(Surroundings {
-        zones: &active_zones(api),
-        now: api.leader.now().shown(),
-        retention_of: &|name| stored_retention(&api.replica.memory(), name),
+/// Creates a plan, and responds with it and with the warnings about its changes.
+async fn planned(api: Arc<Api>, call: Call, source: PlanSource) -> Result<Reply, Error> {
+    let source = Arc::new(source);
+    let mut plan = create_plan(&api, &call, Arc::clone(&source)).await?;
+    let mut warnings = Vec::new();
+    if plan.change_count > 0 {
+        let found = schedule_warnings(&api, &call, &plan.plan_hash, Changes::Pending).await?;
+        plan.schedule_warnings = found.of_schedules;
+        let (rights, saved) = (Arc::clone(&call.rights), found.saved);
+        let look = move |api: &Api| match &*source {
+            PlanSource::Manifests(body) => of_manifests(api, &rights, &body.manifests, &saved),
+            _ => Ok(Vec::new()),
+        };
+        warnings = api.long_read(look).await?;
+        warnings.extend(found.general);
+    }
+    if plan.counts.contains_key("adopt") {
+        let hash = plan.plan_hash.clone();
+        let read = move |_: &Api, it: ResourceRegistry<'_>| adoption_warnings::of_plan(it, &hash);
+        warnings.extend(read_registry(&api, &call, read).await?);
+    }
+    let reply = Reply::json(if plan.change_count == 0 { 200 } else { 201 }, &plan)?;
+    let reply = reply.created_at(format_args!("/v1/plans/{}", plan.plan_id));
+    Ok(reply.with_warnings(&warnings))
+}
+
+/// The warnings about the jobs, channels and chains in those of the `manifests` that a plan saves.
+fn of_manifests(
+    api: &Api,
+    rights: &CallerPermissions,
+    manifests: &[wire::Manifest],
+    saved: &BTreeSet<ResourceName>,
+) -> Result<Vec<wire::Warning>, Error> {
+    let is_saved = |manifest: &&wire::Manifest| {
+        let resource = manifest.resource();
+        resource.is_some_and(|(kind, name)| saved.contains(&ResourceName::new(kind, name)))
+    };
+    let mut warnings = manifest_warnings(api, &Vec::from_iter(manifests.iter().filter(is_saved)));
+    if (manifests.iter()).any(|it| it.spec.text().contains("\"after_schedules\"")) {
+        warnings.extend(crate::chains::warnings(api, rights, manifests, saved)?);
+    }
+    Ok(warnings)
+}
+
+async fn schedule_warnings(
+    api: &Arc<Api>,
+    call: &Call,
+    plan: &str,
+    which: Changes,
+) -> Result<PlanWarnings, Error> {
+    // Planning changes no schedule, and the copy of a dry run is locked while its plan is read.
+    let live = Call {
+        dry_run: None,
+        ..call.clone()
+    };
+    let plan = plan.to_owned();
+    read_registry(api, call, move |api, it| {
+        of_plan(api, &live, it, &plan, which)
     })
+    .await
 }
 
 /// Reads the registry that holds the plan of `call`. A dry run has its own.
 async fn read_registry<T: Send + 'static>(
     api: &Arc<Api>,
     call: &Call,
-    read: impl Fn(ResourceRegistry<'_>) -> Result<T, Error> + Send + 'static,
+    read: impl Fn(&Api, ResourceRegistry<'_>) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let copy = call.dry_run.clone();
     let look = move |api: &Api| match &copy {
-        Some(copy) => read(copy.read().registry()),
-        None => read(ResourceRegistry(api.replica.view().0.as_ref())),
+        Some(copy) => read(api, copy.read().registry()),
+        None => read(api, ResourceRegistry(api.replica.view().0.as_ref())),
     };
     api.long_read(look).await
 }
 
-/// Those of the `schedules` that the plan creates or changes.
-fn saved_by_plan(
-    registry: ResourceRegistry<'_>,
-    hash: &str,
-    schedules: &BTreeSet<String>,
-) -> Result<BTreeSet<String>, Error> {
-    let (plan, mut saved) = (responses::plan_row(registry, hash)?, BTreeSet::new());
-    for change in crate::stored_resources::changes(registry, &plan, 0) {
-        let name = change?.name;
-        if name.kind == ResourceKind::Schedule && schedules.contains(&name.name) {
-            saved.insert(name.name);
-        }
-    }
-    Ok(saved)
-}
-
 async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    created(&create_plan(&api, &call, PlanSource::History(call.body()?)).await?)
+    let source = PlanSource::History(call.body()?);
+    planned(api, call, source).await
 }
 
 async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let source = PlanSource::Drift(call.part("resource").to_owned());
-    created(&create_plan(&api, &call, source).await?)
+    planned(api, call, source).await
 }
 
 async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let source = PlanSource::Repairs(call.body()?);
-    created(&create_plan(&api, &call, source).await?)
-}
-
-fn created(plan: &v1::Plan) -> Result<Reply, Error> {
-    let reply = Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)?;
-    Ok(reply.created_at(format_args!("/v1/plans/{}", plan.plan_id)))
+    planned(api, call, source).await
 }
 
 async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     PlanActionRequest::of(&api, &call)?.approve().await?;
-    get(api, call).await
+    Reply::json(200, &read_plan(&api, &call).await?)
 }
 
 async fn reopen(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     PlanActionRequest::of(&api, &call)?.reopen().await?;
-    get(api, call).await
+    Reply::json(200, &read_plan(&api, &call).await?)
 }
 
 async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -271,49 +257,44 @@ async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if decision.plan()?.rejected.is_none() {
         decision.record(PlanReview::Reject).await?;
     }
-    get(api, call).await
+    Reply::json(200, &read_plan(&api, &call).await?)
 }
 
 async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let request = PlanActionRequest::of(&api, &call)?;
     let from = request.plan()?.applied;
     request.apply().await?;
-    let id = call.part("plan").to_owned();
-    let warnings = api
-        .long_read(move |api| applied_warnings(api, &id, from))
-        .await?;
-    Ok(get(api, call).await?.with_warnings(&warnings))
+    // A dry run saves no schedule, so its changes are still pending.
+    let live = Call {
+        dry_run: None,
+        ..call.clone()
+    };
+    let which = match call.dry_run {
+        Some(_) => Changes::Pending,
+        None => Changes::AppliedFrom(from),
+    };
+    let found = schedule_warnings(&api, &live, call.part("plan"), which).await?;
+    let mut plan = read_plan(&api, &call).await?;
+    plan.schedule_warnings = found.of_schedules;
+    Ok(Reply::json(200, &plan)?.with_warnings(&found.general))
 }
 
-/// Returns the warnings about the schedules in a plan's applied changes, starting at the position `from`.
-fn applied_warnings(api: &Api, id: &str, from: u32) -> Result<Vec<wire::Warning>, Error> {
-    let (view, ..) = api.replica.view();
-    let registry = ResourceRegistry(view.as_ref());
-    let plan = responses::plan_row(registry, id)?;
-    // Only one part of the plan is in memory at a time.
-    let mut part = Vec::new().into_iter();
-    let changes = (from..plan.applied).map_while(|position| {
-        if part.as_slice().is_empty() {
-            part = registry.part_from(&plan, position).ok()?.into_iter();
-        }
-        part.next()
-    });
-    let mut obstacles = DowngradeObstacles::default();
-    let changes = changes.inspect(|change| {
-        if let (ResourceKind::Schedule, Some(saved)) = (change.name.kind, &change.after) {
-            obstacles.check_spec(&change.name.name, &saved.spec);
-        }
-    });
-    let mut warnings = with_surroundings(api, |it| rule_warnings::of_changes(changes, it));
-    warnings.extend(obstacles.warning(api));
-    Ok(warnings)
-}
-
-async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let plan = responses::plan_row(api.state(&call).registry(), call.part("plan"))?;
-    let plan = responses::plan(&plan, api.leader.now());
+async fn read_plan(api: &Arc<Api>, call: &Call) -> Result<v1::Plan, Error> {
+    let plan = responses::plan_row(api.state(call).registry(), call.part("plan"))?;
+    let (plan, call) = (responses::plan(&plan, api.leader.now()), call.clone());
     let shown = api.long_read(move |api| with_outcomes(api, &call, vec![plan]));
-    Reply::json(200, &shown.await?.first())
+    Ok(shown.await?.pop().unwrap_or_default())
+}
+
+/// A pending plan has its warnings, for the reviewer who did not create it.
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    use wire::PlanStatus::{Approved, AwaitingApproval, AwaitingWindow};
+    let mut plan = read_plan(&api, &call).await?;
+    if matches!(plan.status, Approved | AwaitingApproval | AwaitingWindow) {
+        let found = schedule_warnings(&api, &call, &plan.plan_hash, Changes::Pending).await?;
+        plan.schedule_warnings = found.of_schedules;
+    }
+    Reply::json(200, &plan)
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -164,7 +164,7 @@ pub(super) fn filters(
     let schedule = match query.filter("schedule") {
         None => None,
         Some(text) => Some(
-            ScheduleId::new(text)
+            punctual_validate::convert::schedule_key::parse(text)
                 .map_err(|why| Error::parameter("query:schedule", format!("the name {why}")))?,
         ),
     };

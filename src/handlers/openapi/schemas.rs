@@ -129,7 +129,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("ParentResult", &["expired", "kind", "result_types"]),
-    ("Plan", &["outcome"]),
+    ("Plan", &["outcome", "schedule_warnings"]),
     (
         "Token",
         &["collections", "providers", "grants", "created_by", "person"],

@@ -9,6 +9,7 @@ use punctual_api::Api;
 use punctual_api::actions::{self, unexpected};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
+use punctual_base::excerpt::excerpt;
 use punctual_calendar::planner::CatchUp;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_validate::declared::PRUNED;
@@ -21,7 +22,18 @@ pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.write_context(&call, None)?;
     let warning = deletion_warning(&api, &call, &target)
         .filter(|_| purpose.reason.as_deref() != Some(PRUNED));
-    let done = actions::schedule_control::delete_schedule(&api, &call, target, &purpose).await?;
+    let cancel_open = match call.param("cancel_open")? {
+        None => None,
+        Some("request") => Some(wire::CancelMode::Request),
+        Some("now") => Some(wire::CancelMode::Now),
+        Some(other) => {
+            let detail = format!("{:?} is not valid; use request or now", excerpt(other));
+            return Err(Error::parameter("query:cancel_open", detail));
+        }
+    };
+    let done =
+        actions::schedule_control::delete_schedule(&api, &call, target, cancel_open, &purpose)
+            .await?;
     Ok(match warning {
         Some(text) => deleted_reply(&done).with("x-warning", text),
         None => deleted_reply(&done),

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use super::declared::{BodyForm, edit_warning};
 use super::edits::removal_warning;
-use super::history_hint::history_hint;
-use super::time_warnings::{WELL_PAST, time_warning};
 use crate::{precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::actions::schedule_batch::BatchContext;
@@ -17,16 +15,21 @@ use punctual_api::http_jobs::{JobTargets, warnings_about_items};
 use punctual_api::reads::{read_schedule_of, schedule_rows, tenant_no};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
+use punctual_api::schedule_warnings::of_saved;
 use punctual_base::excerpt::excerpt;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
+use punctual_base::time::Timestamp;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
-use punctual_validate::convert::rule_warnings::{self, Surroundings};
-use punctual_validate::convert::short_history::stored_retention;
+use punctual_validate::convert::schedule_warnings::{WELL_PAST, is_about_change};
+use punctual_validate::convert::{rule_warnings, schedule_key};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::newer_fields::{IfMissing, batch_items, missing};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Warning, limits, v1};
+
+/// Maximum number of a batch's new or unchanged schedules that are read again for the warnings about their rules.
+const RULES_CHECKED_MAX: usize = 100;
 
 /// Collects the parameters of a `PUT` or `PATCH`. `of_body` is true if `expect` comes only from the body's `revision`.
 fn put_of(
@@ -51,6 +54,7 @@ fn put_of(
         expect,
         of_body,
         drops_pending,
+        create_paused: call.flag("create_paused")?,
         purpose,
         together: Some(Arc::default()),
     })
@@ -58,6 +62,11 @@ fn put_of(
 
 pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: v1::Schedule = call.body()?;
+    if let Some((group, key)) = schedule_key::split(call.part("schedule")) {
+        body.schedule_group.get_or_insert_with(|| group.to_owned());
+        body.schedule_key.get_or_insert_with(|| key.to_owned());
+        schedule_key::derive_id(&mut body);
+    }
     if let (Some(_), Ok(tenant)) = (&body.revision, call.tenant()) {
         keep_group(
             &api,
@@ -136,30 +145,31 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
             status.warnings.extend(warning);
         }
     }
-    if let Some(status) = &mut shown.0.status {
-        status
-            .warnings
-            .extend(hints(api, call, (&tenant, &id), &done));
-    }
+    add_warnings(api, call, (&tenant, &id), &done, &mut shown.0);
     written_reply(&done, &shown)
 }
 
-/// The warnings that only a write that creates or changes the schedule gets.
-fn hints(
+/// Adds the warnings that only a write that creates or changes the schedule gets. Every read has the others.
+fn add_warnings(
     api: &Api,
     call: &Call,
     ids: (&TenantId, &ScheduleId),
     done: &WriteResult,
-) -> Vec<Warning> {
-    let Outcome::Schedule {
+    shown: &mut v1::Schedule,
+) {
+    if let Outcome::Schedule {
         written: Written::Created | Written::Updated,
         ..
     } = done.outcome
-    else {
-        return Vec::new();
-    };
-    let found = [history_hint(api, call, ids), time_warning(api, call, ids)];
-    found.into_iter().flatten().collect()
+        && let Some(status) = &mut shown.status
+    {
+        let mut found = of_saved(api, call, ids, true).unwrap_or_default();
+        found.retain(|new| status.warnings.iter().all(|it| it.code != new.code));
+        for hint in found.iter_mut().filter(|it| it.code == "short_history") {
+            hint.detail = format!("{}: {}", ids.1, hint.detail);
+        }
+        status.warnings.extend(found);
+    }
 }
 
 /// The schedule to show in the response to a write. A retried request gets the definition that it first wrote, even if
@@ -196,7 +206,8 @@ pub(super) fn shown_after(
 }
 
 pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
-    let body: v1::Schedule = call.body()?;
+    let mut body: v1::Schedule = call.body()?;
+    schedule_key::derive_id(&mut body);
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
     if body.revision.is_some() {
@@ -227,11 +238,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, &tenant, &id, &done)?;
-    if let Some(status) = &mut shown.0.status {
-        status
-            .warnings
-            .extend(hints(&api, &call, (&tenant, &id), &done));
-    }
+    add_warnings(&api, &call, (&tenant, &id), &done, &mut shown.0);
     if is_drawn && call.dry_run.is_some() {
         // A dry run omits the generated schedule name, because the real write will generate a different one.
         shown.0.schedule_id = None;
@@ -242,6 +249,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: v1::ScheduleBatch = call.body()?;
+    body.items.iter_mut().for_each(schedule_key::derive_id);
     let deleted = body.delete.take().unwrap_or_default();
     let count = body.items.len() + deleted.len();
     let mut issues = ValidationErrors::default();
@@ -273,22 +281,14 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             (tenant.as_str(), name, JobTargets::of_schedule(item))
         }),
     );
-    let calendars = Arc::clone(&api.replica.memory().calendar_data);
-    let (zones, now) = (api.compiler.zones(&calendars), api.leader.now().shown());
-    warnings.extend(rule_warnings::of_batch(
-        tenant.as_str(),
-        &body.items,
-        Surroundings {
-            zones: &zones,
-            now,
-            retention_of: &|name| stored_retention(&api.replica.memory(), name),
-        },
-    ));
+    let now = api.leader.now().shown();
     let batch = BatchContext {
         call: &call,
         tenant,
         purpose: &purpose,
         skips_before: skip_past.map(|span| now.minus(span)),
+        create_paused: body.create_paused.unwrap_or_default(),
+        cancel_open: body.cancel_open,
     };
     let mut obstacles = DowngradeObstacles::default();
     for item in &body.items {
@@ -296,41 +296,57 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         obstacles.check(name, item.notify.as_ref());
     }
     warnings.extend(obstacles.warning(&api));
-    // Reading each new schedule again would slow down a large import.
     let creates_old = skip_past.is_none_or(|span| span > WELL_PAST);
+    let checked = worth_checking(&body.items, creates_old, now);
+    let items = actions::schedule_batch::put_schedules(&api, &batch, body.items, deleted).await?;
+    warnings.extend(item_warnings(&api, &batch, &items, &checked));
+    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
+}
+
+/// Marks the items that get warnings even if they are no edits. Reading each new schedule again would slow down a large
+/// import, so there only the first with each rule is marked, and those whose time may be long past.
+fn worth_checking(items: &[v1::Schedule], creates_old: bool, now: Timestamp) -> Vec<bool> {
     let is_old = |at: &String| {
         !at.parse::<wire::Instant>()
             .is_ok_and(|at| now.since(at.0) <= WELL_PAST)
     };
-    let may_be_old = body
-        .items
-        .iter()
-        .map(|it| creates_old && it.rule.at.as_ref().is_some_and(is_old));
-    let may_be_old: Vec<bool> = may_be_old.collect();
-    let items = actions::schedule_batch::put_schedules(&api, &batch, body.items, deleted).await?;
-    warnings.extend(item_warnings(&api, &batch, &items, &may_be_old));
-    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
+    let mut rules = Vec::new();
+    let marks = items.iter().map(|item| {
+        let is_first = rules.len() < RULES_CHECKED_MAX && !rules.contains(&&item.rule);
+        if is_first {
+            rules.push(&item.rule);
+        }
+        is_first
+            || items.len() <= RULES_CHECKED_MAX
+            || (creates_old && item.rule.at.as_ref().is_some_and(is_old))
+    });
+    marks.collect()
 }
 
-/// The warnings about the schedules that a batch has changed, and about the new ones that `may_be_old` marks.
+/// The warnings about the schedules that a batch has changed, and about the other stored ones that `checked` marks.
 fn item_warnings(
     api: &Api,
     batch: &BatchContext<'_>,
     items: &[wire::ScheduleResult],
-    may_be_old: &[bool],
+    checked: &[bool],
 ) -> Vec<Warning> {
-    let (call, mut warnings, mut texts) = (batch.call, Vec::new(), None);
-    for (position, (item, may_be_old)) in items.iter().zip(may_be_old).enumerate() {
-        let is_edit = match item.outcome.as_deref() {
-            Some("updated") => true,
-            Some("created") if *may_be_old => false,
+    let (call, mut texts) = (batch.call, None);
+    let (mut shared, mut own) = (Vec::new(), Vec::new());
+    for (position, (item, is_checked)) in items.iter().zip(checked).enumerate() {
+        let (is_edit, has_changed) = match item.outcome.as_deref() {
+            Some("updated") => (true, true),
+            Some("created") if *is_checked => (false, true),
+            Some("unchanged") if *is_checked => (false, false),
             _ => continue,
         };
         let Some(Ok(id)) = item.schedule_id.as_deref().map(ScheduleId::new) else {
             continue;
         };
         let ids = (&batch.tenant, &id);
-        let mut found = Vec::from_iter(time_warning(api, call, ids));
+        let all = of_saved(api, call, ids, has_changed).into_iter().flatten();
+        // A library finds the warnings of each call by the name at their start, so these are never merged.
+        let (mut found, of_rule): (Vec<_>, Vec<_>) = all.partition(is_about_change);
+        shared.push((id.to_string(), of_rule));
         if is_edit {
             let texts = texts.get_or_insert_with(|| batch_items(&call.request.body));
             let json = texts.get(position).copied().unwrap_or_default();
@@ -339,8 +355,10 @@ fn item_warnings(
         }
         for mut warning in found {
             warning.detail = format!("{id}: {}", warning.detail);
-            warnings.push(warning);
+            own.push(warning);
         }
     }
+    let mut warnings = rule_warnings::grouped(shared.into_iter());
+    warnings.extend(own);
     warnings
 }

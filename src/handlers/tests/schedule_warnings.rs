@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::testing::TestNode;
-use crate::testing::user::JOBS;
+use crate::testing::user::{JOBS, with};
 use punctual_base::time::Millis;
 
 /// Writes a schedule, and returns the details of its warnings with this code. The clock starts at 2026-03-01T08:00:00Z.
@@ -125,4 +125,136 @@ async fn the_hint_at_long_history_names_its_schedule() {
     let body = json!({"rule": {"cron": "0 9 1 * *"}});
     let detail = warned(&TestNode::leading(), "rare", body, "short_history").await;
     assert!(detail.starts_with("rare: "), "{detail}");
+}
+
+/// The codes of all warnings in a response, sorted.
+fn codes(response: &Value) -> Vec<String> {
+    assert!(response["errors"].is_null(), "{response}");
+    let lists = ["/status/warnings", "/warnings", "/schedule_warnings"];
+    let lists = lists
+        .iter()
+        .filter_map(|it| response.pointer(it)?.as_array());
+    let mut codes = Vec::from_iter(
+        lists
+            .flatten()
+            .map(|it| it["code"].as_str().unwrap().to_owned()),
+    );
+    codes.sort();
+    codes
+}
+
+#[tokio::test]
+async fn every_way_to_save_a_schedule_gets_the_same_warnings() {
+    let daily = |zone: &str| json!({"rule": {"cron": "0 9 * * *", "time_zone": zone}});
+    let limited = |max: u32| with(daily("UTC"), "rule.max_occurrences", json!(max));
+    let old_time = json!({"rule": {"at": "2020-01-01T00:00:00Z"}});
+    let weekly = json!({"rule": {"rrule": "FREQ=WEEKLY", "start_at": "2030-01-07T08:00:00+09:00"}});
+    let skipping = json!({"rule": {"every": "1m"}, "overlap": {"policy": "skip"}});
+    for (old, new, expected) in [
+        (None, old_time.clone(), vec!["past_time"]),
+        (
+            Some(old_time.clone()),
+            with(old_time, "priority", json!(1)),
+            vec![],
+        ),
+        (
+            Some(daily("America/New_York")),
+            daily("Asia/Tokyo"),
+            vec!["time_zone_change"],
+        ),
+        (Some(daily("UTC")), limited(1), vec!["occurrences_used_up"]),
+        (Some(daily("UTC")), limited(9), vec![]),
+        (
+            Some(limited(1)),
+            with(limited(1), "priority", json!(1)),
+            vec![],
+        ),
+        (None, weekly.clone(), vec!["no_time_zone"]),
+        (
+            None,
+            with(weekly, "rule.time_zone", json!("Asia/Tokyo")),
+            vec![],
+        ),
+        (
+            None,
+            json!({"rule": {"rrule": "DTSTART:20300101T000000Z\nRRULE:FREQ=MONTHLY"}}),
+            vec!["short_history"],
+        ),
+        (
+            None,
+            json!({"rule": {"cron": "*/7 * * * *"}}),
+            vec!["no_time_zone", "uneven_step"],
+        ),
+        (None, skipping, vec!["retries_outlast_period"]),
+    ] {
+        let (node, case) = (TestNode::leading(), format!("{old:?} to {new}"));
+        let ask = async |method: &str, path: &str, body: &Value| {
+            node.ask(method, path, &body.to_string()).await.body
+        };
+        if let Some(old) = &old {
+            for name in ["put", "item", "planned"] {
+                ask("PUT", &format!("{JOBS}/{name}"), old).await;
+            }
+        }
+        for wait in [Millis::hours(1), Millis::hours(25)] {
+            node.wait(wait);
+            node.settled().await;
+        }
+        let manifests = json!([{"kind": "Schedule", "name": "default/planned", "spec": new}]);
+        let request = json!({"collection": "c", "adopt": true, "manifests": manifests});
+        let diff = ask("POST", "/v1/plans?dry_run=true", &request).await;
+        let plan = ask("POST", "/v1/plans", &request).await;
+        let (path, decision) = (
+            format!("/v1/plans/{}", plan["plan_id"].as_str().unwrap()),
+            json!({"plan_hash": plan["plan_hash"]}),
+        );
+        let stored = node.ask("GET", &path, "").await.body;
+        assert_eq!(
+            stored["schedule_warnings"], plan["schedule_warnings"],
+            "{case}"
+        );
+        let mut general = plan["warnings"].as_array().into_iter().flatten();
+        assert!(general.all(|it| it["code"] != "past_time"), "{plan}");
+        let items = json!({"items": [with(new.clone(), "schedule_id", json!("item"))]});
+        for (way, response) in [
+            (
+                "the console's dry run",
+                ask("PUT", &format!("{JOBS}/put?dry_run=true"), &new).await,
+            ),
+            ("put", ask("PUT", &format!("{JOBS}/put"), &new).await),
+            ("batch", ask("POST", &format!("{JOBS}:batch"), &items).await),
+            ("diff", diff),
+            ("plan", plan),
+            (
+                "apply",
+                ask("POST", &format!("{path}:apply"), &decision).await,
+            ),
+        ] {
+            assert_eq!(codes(&response), expected, "{way}: {case}");
+        }
+        let unchanged = ask("POST", "/v1/plans", &request).await;
+        assert_eq!(codes(&unchanged), [""; 0], "{case}");
+    }
+}
+
+#[tokio::test]
+async fn the_advice_for_a_used_up_count_restarts_the_series() {
+    let node = TestNode::leading();
+    let series = |max: u32| json!({"rule": {"every": "1h", "max_occurrences": max}});
+    assert_eq!(
+        warned(&node, "s", series(9), "occurrences_used_up").await,
+        ""
+    );
+    for _ in 0..3 {
+        node.wait(Millis::hours(1));
+        node.settled().await;
+    }
+    let detail = warned(&node, "s", series(2), "occurrences_used_up").await;
+    assert!(detail.contains("for 2 more, set it to 5"), "{detail}");
+    assert_eq!(
+        warned(&node, "s", series(5), "occurrences_used_up").await,
+        ""
+    );
+    let schedule = node.ask("GET", &format!("{JOBS}/s"), "").await.body;
+    assert!(schedule["status"]["next"].is_object(), "{schedule}");
 }

@@ -297,6 +297,14 @@ impl<'a> BulkTargetSearch<'a> {
     }
 
     fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
+        // The mark of a bulk pause is exact, so an edit during the resume must not leave the schedule paused.
+        if self.spec.action == OperationAction::ResumeSchedules
+            && let Some(pause) = self.spec.selection.operation
+        {
+            return status.paused_in_bulk == Some(pause)
+                && self.spec.selection.states.is_empty()
+                && self.selector.matches_schedule(row);
+        }
         let fits = match self.spec.action {
             OperationAction::PauseSchedules => status.state == ScheduleState::Active,
             OperationAction::ResumeSchedules => match &status.state {

@@ -184,6 +184,7 @@ async fn ten_thousand_schedules_of_one_minute_fire_within_it() {
             expect: Expect::Any,
             dropped: Vec::new(),
             kept: None,
+            create_paused: false,
             basis: Default::default(),
         };
         commands.push(envelope(Command::Schedule(ScheduleCommand::Put(Box::new(

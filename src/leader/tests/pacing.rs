@@ -50,6 +50,7 @@ fn new_schedule(leader: &Leader, tenant: &TenantId, name: &str, spec: ScheduleSp
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        create_paused: false,
         basis: Default::default(),
     };
     envelope(Command::Schedule(ScheduleCommand::Put(Box::new(put))))

@@ -91,6 +91,8 @@ pub struct PutSchedule {
     /// The revision of the calendars and time zone data used for `plan`: the latest, or the revision that the schedule
     /// already uses if the rule is unchanged.
     pub basis: Revision,
+    /// Whether a new schedule starts paused. An existing one keeps its state.
+    pub create_paused: bool,
 }
 
 /// Creates schedules in order, each as a [`PutSchedule`] would. It stops before the first that exists, would be
@@ -99,6 +101,8 @@ pub struct PutSchedule {
 pub struct CreateSchedules {
     pub tenant: TenantId,
     pub groups: Vec<SimilarSchedules>,
+    /// See [`PutSchedule::create_paused`].
+    pub create_paused: bool,
 }
 
 impl CreateSchedules {
@@ -158,6 +162,7 @@ impl DeleteSchedule {
 }
 
 /// Pauses a schedule. If it is already paused, only `until` changes; the pause keeps its start time, author and reason.
+/// A pause that a bulk operation made then no longer counts as that operation's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSchedule {
     pub tenant: TenantId,

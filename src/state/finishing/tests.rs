@@ -47,6 +47,7 @@ fn put(world: &mut StateFixture, spec: ScheduleSpec) {
             expect: Expect::Any,
             dropped: Vec::new(),
             kept: None,
+            create_paused: false,
             basis: Default::default(),
         },
     ))));

@@ -290,6 +290,7 @@ impl Model {
             expect: command.expect,
             dropped: Vec::new(),
             kept: None,
+            create_paused: false,
         })
     }
 

@@ -84,6 +84,7 @@ impl Model {
                     expect: punctual_model::command::Expect::Absent,
                     dropped: Vec::new(),
                     kept: None,
+                    create_paused: command.create_paused,
                     basis: group.basis,
                 };
                 match self.keyed(&put.into(), item.idempotency) {
@@ -167,6 +168,15 @@ impl Model {
         answer
     }
 
+    fn new_pause(&self) -> PauseInfo {
+        PauseInfo {
+            by: self.caller.actor.as_str().to_owned(),
+            reason: self.caller.reason.clone(),
+            since: self.now,
+            until: None,
+        }
+    }
+
     fn created(&self, command: &PutSchedule, tenant: u32, queue: QueueNo) -> ModelSchedule {
         let row = Schedule {
             tenant: TenantNo(tenant),
@@ -186,6 +196,9 @@ impl Model {
             missed_hosts: [].into(),
         };
         planned.status.offset = self.cluster.corrections.offset();
+        if command.create_paused {
+            planned.status.state = ScheduleState::Paused(self.new_pause());
+        }
         self.apply_plan(&mut planned, &command.plan);
         self.set_alarm(&mut planned);
         planned
@@ -365,16 +378,19 @@ impl Model {
         check_revision(command.expect, Some(planned.row.revision))?;
         let mut pause = match planned.status.state.clone() {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted),
-            ScheduleState::Paused(pause) if pause.until == command.until => {
-                return planned.wrote(Written::Unchanged);
+            ScheduleState::Paused(pause) => {
+                let was_in_bulk = planned.status.paused_in_bulk.take().is_some();
+                if pause.until == command.until && !was_in_bulk {
+                    return planned.wrote(Written::Unchanged);
+                }
+                pause
             }
-            ScheduleState::Paused(pause) => pause,
-            ScheduleState::Active => PauseInfo {
-                by: self.caller.actor.as_str().to_owned(),
-                reason: self.caller.reason.clone(),
-                since: self.now,
-                until: None,
-            },
+            ScheduleState::Active => {
+                if self.cluster.has(feature::BULK_PAUSES) {
+                    planned.status.paused_in_bulk = self.operation;
+                }
+                self.new_pause()
+            }
         };
         pause.until = command.until;
         self.stop(&mut planned, pause);
@@ -416,6 +432,7 @@ impl Model {
             return Err(Refusal::Superseded);
         }
         planned.status.state = ScheduleState::Active;
+        planned.status.paused_in_bulk = None;
         planned.status.failures_in_row = 0;
         self.restart_alarm(&mut planned);
         let (created, count) = self.decide(&mut planned, &command.steps);

@@ -49,6 +49,7 @@ impl Apply for CreateSchedules {
                 expect: Expect::Absent,
                 dropped: Vec::new(),
                 kept: None,
+                create_paused: self.create_paused,
                 basis: group.basis,
             };
             for item in &group.items {

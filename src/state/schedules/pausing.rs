@@ -11,7 +11,9 @@ use crate::notifications::{self, EventDetails, alarm};
 use crate::preconditions;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
+use punctual_base::feature::BULK_PAUSES;
 use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{PauseSchedule, ResumeSchedule};
@@ -19,7 +21,8 @@ use punctual_model::notification::NoticeEvent;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
-/// Pauses a schedule. If it is already paused, only `until` changes.
+/// Pauses a schedule. If it is already paused, only `until` changes, and the pause no longer ends with the bulk pause
+/// that began it.
 impl Apply for PauseSchedule {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -35,21 +38,20 @@ impl Apply for PauseSchedule {
             return Err(Refusal::ScheduleNotFound.into());
         };
         preconditions::expect(self.expect, Some(schedule.revision))?;
+        let was_in_bulk = status.paused_in_bulk.take().is_some();
         let pause = match &status.state {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted.into()),
-            ScheduleState::Paused(present) if present.until == self.until => {
+            ScheduleState::Paused(present) if present.until == self.until && !was_in_bulk => {
                 return Ok(schedule_outcome(Written::Unchanged, &schedule));
             }
             ScheduleState::Paused(present) => PauseInfo {
                 until: self.until,
                 ..present.clone()
             },
-            ScheduleState::Active => PauseInfo {
-                by: context.caller.actor.as_str().to_owned(),
-                reason: context.caller.reason.clone(),
-                since: context.now,
-                until: self.until,
-            },
+            ScheduleState::Active => {
+                status.paused_in_bulk = context.operation.filter(|_| context.has(BULK_PAUSES));
+                by_caller(context, self.until)
+            }
         };
         enter(context, &schedule, &mut status, pause);
         crate::problems::reindex_as(context, &schedule, &mut status)?;
@@ -57,6 +59,16 @@ impl Apply for PauseSchedule {
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.pause", target(&self.tenant, &self.id))?;
         Ok(schedule_outcome(Written::Updated, &schedule))
+    }
+}
+
+/// A pause that the command's caller begins now.
+pub(super) fn by_caller(context: &Context<'_>, until: Option<Timestamp>) -> PauseInfo {
+    PauseInfo {
+        by: context.caller.actor.as_str().to_owned(),
+        reason: context.caller.reason.clone(),
+        since: context.now,
+        until,
     }
 }
 
@@ -143,6 +155,7 @@ impl Apply for ResumeSchedule {
         }
         disarm(context, &schedule, &mut status);
         status.state = ScheduleState::Active;
+        status.paused_in_bulk = None;
         crate::problems::index_pause(context, &schedule, false);
         // Resuming resets the count for `pause_after_failures`.
         status.failures_in_row = 0;

@@ -158,6 +158,7 @@ impl Apply for UpdateSchedule {
             expect: self.expect,
             dropped: Vec::new(),
             kept: None,
+            create_paused: false,
             basis: status.basis,
         };
         put.apply(context)
@@ -230,6 +231,10 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, 1)?;
     followers::add(context, &schedule)?;
     groups::add(context, &schedule)?;
+    if command.create_paused {
+        status.state = ScheduleState::Paused(super::pausing::by_caller(context, None));
+        crate::problems::index_pause(context, &schedule, true);
+    }
     apply_plan(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;

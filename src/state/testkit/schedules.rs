@@ -78,6 +78,7 @@ pub(crate) fn a_put(id: &str) -> PutSchedule {
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        create_paused: false,
         basis: Default::default(),
     }
 }

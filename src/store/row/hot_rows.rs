@@ -109,7 +109,7 @@ impl HotRow for ScheduleStatus {
             state, open, recent, skipped, last_skip, buffered, told, days, ran,
             cursor: _, next: _, due_key: _, created_count: _, failures_in_row: _, succeeded: _, dead_lettered: _, cancelled: _,
             expired: _, catching_up: _, alarm: _, succeeded_at: _, offset: _, basis: _, parent_skips: _,
-            decided_until: _, usual_minutes: _, evidence, muted_until: _, hours: _,
+            decided_until: _, usual_minutes: _, evidence, muted_until: _, hours: _, paused_in_bulk: _,
         } = self;
         let is_plain = *state == ScheduleState::Active && last_skip.is_none() && evidence.is_none();
         let names = texts(recent.iter().map(|it| Some(execution_name(it))));

@@ -26,6 +26,8 @@ pub mod result;
 pub mod rule;
 pub mod rule_warnings;
 pub mod schedule;
+pub mod schedule_key;
+pub mod schedule_warnings;
 pub mod short_history;
 pub mod trace;
 

@@ -1,7 +1,7 @@
 //! Converts bulk operations between JSON and the model.
 
 use crate::convert::filters::{group_name, group_of, label_of, reversed};
-use crate::convert::{paused, policy, queue_name, schedule_name};
+use crate::convert::{paused, policy, queue_name, schedule_key};
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::Error;
@@ -186,8 +186,8 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
         (
             "operation",
             filter.operation.is_some(),
-            is_about_work,
-            "replay, discard and cancel",
+            is_about_work || action == OperationAction::ResumeSchedules,
+            "replay, discard, cancel and resume_schedules",
         ),
     ] {
         if given && !fits {
@@ -205,7 +205,8 @@ pub fn selection(issues: &mut ValidationErrors, body: &v1::CreateOperation) -> O
     let queue = filter.queue.as_deref();
     let queue = queue.map(|text| queue_name(issues, &place.key("queue"), text));
     let schedule = filter.schedule.as_deref();
-    let schedule = schedule.map(|text| schedule_name(issues, &place.key("schedule"), text));
+    let schedule =
+        schedule.map(|text| schedule_key::reference(issues, &place.key("schedule"), text));
     let kind = filter.kind.as_deref();
     let kind = kind.map(|text| super::kind(issues, &place.key("kind"), text));
     let group = filter.group.as_deref().map(group_of);

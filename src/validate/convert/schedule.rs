@@ -126,22 +126,15 @@ fn group(
     given: Option<&str>,
     key: Option<&str>,
 ) -> Option<Kind> {
-    let group = given.and_then(|text| super::kind(issues, &at.key("schedule_group"), text));
-    let Some(key) = key else { return group };
-    let place = at.key("schedule_key");
-    let bound = &limits::SCHEDULE_KEY_BYTES;
-    if !(1..=bound.longest()).contains(&key.len()) {
-        issues.length(&place, key.len(), bound);
-    } else if given.is_none() {
-        issues.add(&place, "invalid", "is valid only with schedule_group");
-    } else if let Some(own) = group.as_ref().map(|group| ScheduleId::of_key(group, key))
+    let group = super::schedule_key::check(issues, at, given, key);
+    if let Some(own) = (group.as_ref().zip(key)).map(|(group, key)| ScheduleId::of_key(group, key))
         && own != *id
     {
         let detail = format!(
-            "belongs to the schedule {own} in this schedule_group; write that schedule, because a schedule cannot change its key or \
-             the group of its key"
+            "belongs to the schedule {own} in this schedule_group; write that schedule, or GROUP=KEY, because a schedule cannot \
+             change its key or the group of its key"
         );
-        issues.add(&place, "invalid", detail);
+        issues.add(&at.key("schedule_key"), "invalid", detail);
     }
     group
 }

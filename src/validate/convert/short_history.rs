@@ -1,15 +1,14 @@
-//! Decides which schedules get the warning `short_history`, for single writes, batches and manifests alike.
+//! Decides which schedules get the warning `short_history`.
 
-use punctual_base::command_job::CRONTAB_LABEL;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
 use punctual_model::control::{ResourceKind, ResourceName};
-use punctual_model::execution::Labels;
 use punctual_model::retention::RetentionClass;
 use punctual_state::history::KEEP_SUCCEEDED;
 use punctual_state::memory::MemoryState;
 use punctual_wire::Warning;
 
+use crate::convert::schedule_warnings::Definition;
 use crate::declared::Owner;
 
 /// The shortest gap of a monthly rule whose runs roll around holidays.
@@ -41,45 +40,28 @@ pub fn stored_retention(memory: &MemoryState, name: &ResourceName) -> Option<Mil
     retention.succeeded
 }
 
-/// The settings of a schedule that decide how long its runs are kept.
-#[derive(Clone, Copy, Debug)]
-pub struct HistorySettings<'a> {
-    pub tenant: &'a str,
-    pub queue: &'a str,
-    pub sets_long_history: bool,
-    pub is_command: bool,
-    pub has_key: bool,
-    pub labels: &'a Labels,
-    pub requires: &'a Labels,
-}
-
-impl HistorySettings<'_> {
-    /// Whether the schedule gets the warning if its rule [is rare](is_rare). The schedules of a task never do, because
-    /// libraries put every warning into the log of a running application.
-    #[must_use]
-    pub fn may_surprise(&self, retention_of: RetentionOf<'_>) -> bool {
-        let owner = Owner::of(self.labels, self.requires);
-        let is_task = self.has_key || matches!(owner, Some(Owner::App(_) | Owner::Beat));
-        let is_long_by_default = self.is_command || self.requires.contains_key(CRONTAB_LABEL);
-        if is_task || is_long_by_default || self.sets_long_history {
-            return false;
-        }
-        retention_of(&ResourceName::new(ResourceKind::Queue, self.queue))
-            .or_else(|| retention_of(&ResourceName::new(ResourceKind::Tenant, self.tenant)))
-            .is_none_or(|span| RetentionClass::for_span(span).span() == KEEP_SUCCEEDED)
+/// Whether the schedule gets the warning if its rule [is rare](is_rare). The schedules of a task never do, because
+/// libraries put every warning into the log of a running application.
+pub(super) fn may_surprise(schedule: Definition<'_>, retention_of: RetentionOf<'_>) -> bool {
+    let spec = schedule.spec;
+    let owner = Owner::of(&spec.template.labels, &spec.template.requires);
+    let is_task = spec.key.is_some() || matches!(owner, Some(Owner::App(_) | Owner::Beat));
+    if is_task || spec.long_history.is_some() || spec.has_long_history() {
+        return false;
     }
+    retention_of(&ResourceName::new(ResourceKind::Queue, schedule.queue))
+        .or_else(|| retention_of(&ResourceName::new(ResourceKind::Tenant, schedule.tenant)))
+        .is_none_or(|span| RetentionClass::for_span(span).span() == KEEP_SUCCEEDED)
 }
 
 /// Whether a rule fires monthly or less often.
-#[must_use]
-pub fn is_rare(rule: &CompiledRule, now: Timestamp) -> bool {
+pub(super) fn is_rare(rule: &CompiledRule, now: Timestamp) -> bool {
     let next = |at: &Timestamp| Some(rule.next(*at)?.nominal);
     let later = |at: &Timestamp| next(at).filter(|it| it.since(*at) >= MONTHLY);
     std::iter::successors(next(&now), later).nth(2).is_some()
 }
 
-#[must_use]
-pub fn warning() -> Warning {
+pub(super) fn warning() -> Warning {
     Warning {
         code: "short_history".to_owned(),
         detail: "by default, a successful run and its log are deleted after 3 days, long before the next run; set \

@@ -247,6 +247,7 @@ impl Client {
             expect: Expect::Any,
             dropped: Vec::new(),
             kept: None,
+            create_paused: false,
             basis: Default::default(),
         };
         self.schedule(&leader, ScheduleCommand::Put(Box::new(put)))

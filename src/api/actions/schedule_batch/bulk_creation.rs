@@ -90,6 +90,7 @@ pub(super) async fn create(
         let command = CreateSchedules {
             tenant: batch.tenant.clone(),
             groups: draft.groups,
+            create_paused: batch.create_paused,
         };
         // The command would stop at once, and only add a log entry.
         if let Some(first) = command.items().next()

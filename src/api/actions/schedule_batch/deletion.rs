@@ -11,7 +11,7 @@ use crate::actions::schedule_control::delete_schedule;
 use crate::actions::schedules::read_existing;
 use punctual_base::ids::ScheduleId;
 use punctual_model::command::outcome::Refusal;
-use punctual_validate::convert::schedule_name;
+use punctual_validate::convert::schedule_key;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::batches::BatchErrors;
 use punctual_validate::problem::{Code, Error};
@@ -28,7 +28,16 @@ pub(super) async fn delete_all(
     let mut errors = BatchErrors::default();
     let mut done = stream::iter(names.into_iter().enumerate().map(|(i, name)| async move {
         let result = match id_of(i, &name) {
-            Ok(id) => delete(api, batch, &batch.purpose.item(first + i), id).await,
+            Ok(id) => {
+                delete(
+                    api,
+                    batch,
+                    &batch.purpose.item(first + i),
+                    id,
+                    batch.cancel_open,
+                )
+                .await
+            }
             Err(error) => Err(error),
         };
         (first + i, result)
@@ -42,7 +51,7 @@ pub(super) async fn delete_all(
 
 fn id_of(index: usize, name: &str) -> Result<ScheduleId, Error> {
     let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
-    let id = schedule_name(&mut issues, &root.key("delete").index(index), name);
+    let id = schedule_key::reference(&mut issues, &root.key("delete").index(index), name);
     issues.finish()?;
     Ok(id.ok_or(Refusal::ScheduleNotFound)?)
 }
@@ -52,6 +61,7 @@ pub(super) async fn delete(
     batch: &BatchContext<'_>,
     purpose: &WriteContext,
     id: ScheduleId,
+    cancel_open: Option<punctual_wire::CancelMode>,
 ) -> ItemResult {
     let call = batch.call;
     // As in a `DELETE`, a schedule in a queue that the token cannot access does not exist.
@@ -65,7 +75,7 @@ pub(super) async fn delete(
     {
         return Ok(ItemOutcome::Absent);
     }
-    match delete_schedule(api, call, (batch.tenant.clone(), id), purpose).await {
+    match delete_schedule(api, call, (batch.tenant.clone(), id), cancel_open, purpose).await {
         Ok(_) => Ok(ItemOutcome::Deleted),
         Err(error) if error.code == Code::ScheduleNotFound => Ok(ItemOutcome::Absent),
         Err(error) => Err(error),

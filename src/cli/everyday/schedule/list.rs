@@ -70,7 +70,13 @@ pub(super) async fn schedules(
         let status = s.status.clone().unwrap_or_default();
         let last = status.last.map_or("", |l| l.state.as_str());
         vec![
-            s.schedule_id.clone().unwrap_or_default(),
+            match (&s.schedule_group, &s.schedule_key) {
+                // Scripts read the id from this column.
+                (Some(group), Some(key)) if !by_group && output.is_for_display() => {
+                    keyed_name(group, key)
+                }
+                _ => s.schedule_id.clone().unwrap_or_default(),
+            },
             state(&status.state),
             chain::rule(s) + s.each.as_ref().map_or("", |_| " on every host"),
             s.rule.time_zone.clone().unwrap_or_default(),
@@ -85,6 +91,14 @@ pub(super) async fn schedules(
         ]
     };
     paging::list(&list.page, output, &headings, fetch, row).await
+}
+
+/// `GROUP=KEY`, which commands accept as a name. A long key is cut, because a table never narrows its first column.
+fn keyed_name(group: &str, key: &str) -> String {
+    const SHOWN: usize = 48;
+    let shown: String = key.chars().take(SHOWN).collect();
+    let rest = if shown.len() < key.len() { "…" } else { "" };
+    format!("{group}={shown}{rest}")
 }
 
 pub(super) async fn groups(

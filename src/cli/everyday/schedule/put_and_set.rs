@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::chain::{self, ChainArgs, HOST_FIELDS, PARENT_FIELDS};
+use super::target::NameOrKey;
 use crate::args::pair;
 use crate::display::field_diff;
 use crate::failure::Failure;
@@ -36,8 +37,8 @@ Examples:
   punctual schedule get nightly -o json > nightly.json
   punctual schedule put nightly --file nightly.json")]
 pub(crate) struct PutScheduleArgs {
-    /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
-    schedule: String,
+    #[command(flatten)]
+    name: NameOrKey,
     /// Read the schedule from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -46,6 +47,9 @@ pub(crate) struct PutScheduleArgs {
     /// Fail if the schedule already exists.
     #[arg(long, conflicts_with = "if_revision")]
     create_only: bool,
+    /// If the schedule is new, create it paused. An existing schedule keeps its state.
+    #[arg(long)]
+    create_paused: bool,
     /// Fail unless the current revision is this one.
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<String>,
@@ -63,8 +67,8 @@ Examples:
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
 pub(crate) struct SetScheduleArgs {
-    /// Schedule name.
-    schedule: String,
+    #[command(flatten)]
+    name: NameOrKey,
     /// Read the changes from a JSON file, where `null` removes a field. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -88,7 +92,7 @@ struct ScheduleFieldArgs {
     rule: RuleArgs,
     #[command(flatten)]
     command: CommandArgs,
-    /// Job kind, which selects the worker's handler (default: the schedule's name).
+    /// Job kind, which selects the worker's handler (default: the schedule's name, or the group of its key).
     #[arg(long)]
     kind: Option<String>,
     /// Queue for the schedule's executions.
@@ -180,6 +184,7 @@ pub(super) async fn put(
 ) -> Result<(), Failure> {
     put.fields.http.require_url()?;
     let mut body = Body::from_file(put.file.as_deref())?;
+    let group = put.fields.schedule_group.clone();
     put.fields.apply_to(&mut body, BodyType::Whole)?;
     if !body.has("rule") && !body.has("after_schedules") {
         return Err(Failure::usage(
@@ -191,11 +196,16 @@ pub(super) async fn put(
         None if put.create_only => PutCondition::Absent,
         None => PutCondition::None,
     };
-    let before = before(&put.schedule, !output.is_json(), client).await?;
-    let answer = client
-        .v1()
-        .put_schedule(&put.schedule, &body, &condition, put.dry_run)
-        .await?;
+    let name = put.name.reference(group.as_deref(), client).await?;
+    let before = before(&name, !output.is_json(), client).await?;
+    let (v1, is_dry) = (client.v1(), put.dry_run);
+    let answer = match put.create_paused {
+        true => {
+            v1.put_schedule_create_paused(&name, &body, &condition, is_dry)
+                .await?
+        }
+        false => v1.put_schedule(&name, &body, &condition, is_dry).await?,
+    };
     show_written(before.as_ref(), &answer, put.dry_run, output);
     hint_at_new_settings(before.as_ref(), &answer.value, false, client, output).await;
     Ok(())
@@ -207,6 +217,7 @@ pub(super) async fn set(
     output: &Output,
 ) -> Result<(), Failure> {
     let mut patch = Body::from_file(set.file.as_deref())?;
+    let group = set.fields.schedule_group.clone();
     let displaced = set.fields.rule.replaced_fields();
     let by_call = set.fields.http.replaced_fields();
     let (gains_parents, gains_times) = (set.fields.chain.has_parents(), set.fields.rule.has_kind());
@@ -231,7 +242,8 @@ pub(super) async fn set(
             "nothing to change; name a field, such as --cron '0 3 * * *' or --unset rule.end_at",
         ));
     }
-    let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
+    let name = set.name.reference(group.as_deref(), client).await?;
+    let before = before(&name, !output.is_json() || gains_times, client).await?;
     // A time rule replaces `after_schedules` and its related fields. Remove only those that the stored schedule has,
     // because an older server rejects even the removal of an unknown field.
     let stored = before.as_ref().filter(|_| gains_times);
@@ -245,9 +257,9 @@ pub(super) async fn set(
     let revision = set.if_revision.as_deref();
     let answer = client
         .v1()
-        .patch_schedule(&set.schedule, &patch, revision, set.dry_run)
+        .patch_schedule(&name, &patch, revision, set.dry_run)
         .await
-        .map_err(|error| missing(&set.schedule, error))?;
+        .map_err(|error| missing(&name, error))?;
     show_written(before.as_ref(), &answer, set.dry_run, output);
     hint_at_new_settings(before.as_ref(), &answer.value, true, client, output).await;
     Ok(())
@@ -365,6 +377,9 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
             format_time(Some(next.nominal_at)),
             next.local
         ));
+    }
+    if status.paused.is_some() && answer.outcome.as_deref() == Some("created") {
+        output.line("paused");
     }
     if schedule.after_schedules.is_some() {
         output.line(&format!("runs {}", chain::rule(schedule)));

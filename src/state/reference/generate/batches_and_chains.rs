@@ -217,6 +217,7 @@ fn put(model: &Model, (no, tenant): (u32, &TenantId), dice: &mut TestRng) -> Com
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        create_paused: false,
     }
     .into()
 }

@@ -3,6 +3,7 @@
 use super::{TestRng, expect, kind, queue, tenant};
 use crate::reference::{Model, ModelSchedule};
 use punctual_base::feature;
+use punctual_base::feature::BULK_PAUSES;
 use punctual_base::ids::{
     CalendarId, ExecutionId, QueueNo, Revision, ScheduleId, TenantId, TenantNo,
 };
@@ -236,6 +237,7 @@ fn create(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     ScheduleCommand::Create(CreateSchedules {
         groups: groups.collect(),
         tenant: tenant(dice),
+        create_paused: model.cluster.has(BULK_PAUSES) && dice.once_in(8),
     })
 }
 
@@ -286,6 +288,7 @@ fn put(model: &Model, dice: &mut TestRng) -> Box<PutSchedule> {
         dropped,
         kept,
         basis,
+        create_paused: model.cluster.has(BULK_PAUSES) && dice.once_in(8),
     })
 }
 

@@ -1,0 +1,160 @@
+//! Computes the warnings about saving a schedule. Single writes, batches and plans all call [`of_change`], and the console
+//! sends single writes.
+
+use crate::convert::rule;
+use crate::convert::short_history::{self, RetentionOf};
+use punctual_base::rule::When;
+use punctual_base::time::{Millis, Timestamp, duration};
+use punctual_calendar::CompiledRule;
+use punctual_model::policy::Overlap;
+use punctual_model::schedule::{Schedule, ScheduleSpec};
+use punctual_wire::Warning;
+
+/// A time that passed more recently is usually meant as "now".
+pub const WELL_PAST: Millis = Millis::hours(1);
+/// A rule that fires more often loses nothing worth a warning when its runs shift.
+const RARE: Millis = Millis::hours(3);
+
+/// A schedule as it is after a change.
+#[derive(Clone, Copy)]
+pub struct Definition<'a> {
+    pub tenant: &'a str,
+    pub queue: &'a str,
+    pub spec: &'a ScheduleSpec,
+    pub rule: &'a CompiledRule,
+    pub is_paused: bool,
+}
+
+/// A schedule as it is before a change.
+#[derive(Clone, Copy)]
+pub struct Previous<'a> {
+    pub row: &'a Schedule,
+    /// The runs that count towards `max_occurrences`.
+    pub created_count: u64,
+    /// Compiles its rule, which few changes need.
+    pub compile: &'a dyn Fn() -> Option<CompiledRule>,
+}
+
+/// The warnings about replacing `old` with `new` at `now`, or about creating `new`.
+#[must_use]
+pub fn of_change(
+    old: Option<Previous<'_>>,
+    new: Definition<'_>,
+    now: Timestamp,
+    retention_of: RetentionOf<'_>,
+) -> Vec<Warning> {
+    let mut warnings = rule::warnings(new.rule, now);
+    if short_history::may_surprise(new, retention_of) && short_history::is_rare(new.rule, now) {
+        warnings.push(short_history::warning());
+    }
+    if let Some(warning) = old.and_then(|old| used_up(old, new)) {
+        warnings.push(warning);
+    } else if !new.is_paused {
+        let next = new.rule.next(now);
+        warnings.extend(next.and_then(|it| long_retries(new.spec, new.rule, it.nominal)));
+        warnings.extend(moved_time(old, new, now));
+    }
+    warnings
+}
+
+/// Whether a warning depends on the old definition, so that the schedule's owner hears of it only once.
+#[must_use]
+pub fn is_about_change(warning: &Warning) -> bool {
+    ["occurrences_used_up", "past_time", "time_zone_change"].contains(&warning.code.as_str())
+}
+
+/// Warns if a new rule allows no more runs than the schedule has had.
+fn used_up(old: Previous<'_>, new: Definition<'_>) -> Option<Warning> {
+    let (max, count) = (new.spec.rule.max_occurrences?, old.created_count);
+    (count >= max && old.row.spec.rule != new.spec.rule).then(|| Warning {
+        code: "occurrences_used_up".to_owned(),
+        detail: format!(
+            "the schedule will not run again, because rule.max_occurrences is {max} and its earlier runs count ({count} so \
+             far); for {max} more, set it to {}, or delete the schedule and create it again",
+            count.saturating_add(max)
+        ),
+    })
+}
+
+/// Warns if a change makes the schedule run at a time that the user may not expect.
+fn moved_time(old: Option<Previous<'_>>, new: Definition<'_>, now: Timestamp) -> Option<Warning> {
+    let rule = &new.spec.rule;
+    let same_times = old.filter(|old| old.row.spec.rule.when == rule.when);
+    match (&rule.when, same_times) {
+        (When::At(at), None) if now.since(*at) > WELL_PAST => Some(Warning {
+            code: "past_time".to_owned(),
+            detail: format!(
+                "rule.at is {at}, over an hour ago, so the job runs now, even if a deleted schedule with this name has run it; \
+                 to get an error instead, set past to \"reject\""
+            ),
+        }),
+        (When::Cron(_) | When::Rrule(_), Some(old))
+            if old.row.spec.rule.time_zone != rule.time_zone =>
+        {
+            zone_change(
+                (&(old.compile)()?, new.rule),
+                old.row.created_at.shown(),
+                now,
+            )
+        }
+        _ => None,
+    }
+}
+
+/// Warns if the same local time runs in both time zones, or in neither.
+fn zone_change(
+    (old, new): (&CompiledRule, &CompiledRule),
+    created_at: Timestamp,
+    now: Timestamp,
+) -> Option<Warning> {
+    let last = old.prev(now.plus(Millis(1)))?.nominal;
+    let (planned, next) = (old.next(now)?.nominal, new.next(now)?.nominal);
+    if planned == next || planned.since(last) < RARE {
+        return None;
+    }
+    // The date and time of day, without the offset.
+    let local = |rule: &CompiledRule, at| rule.local(at).chars().take(19).collect::<String>();
+    let effect = if local(new, next) <= local(old, last) && last > created_at {
+        format!("repeats a run: the job was due at {}", old.local(last))
+    } else if local(new, next) > local(old, planned) {
+        format!(
+            "drops a run: the job will not run at {}",
+            old.local(planned)
+        )
+    } else {
+        return None;
+    };
+    Some(Warning {
+        code: "time_zone_change".to_owned(),
+        detail: format!(
+            "the new time zone {effect}, and it runs next at {}",
+            new.local(next)
+        ),
+    })
+}
+
+/// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
+/// that the job needs, the schedule would then not run for up to a whole backoff period.
+#[must_use]
+pub fn long_retries(spec: &ScheduleSpec, rule: &CompiledRule, next: Timestamp) -> Option<Warning> {
+    if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)
+        || rule.after_end().is_some()
+    {
+        return None;
+    }
+    let period = rule.next(next)?.nominal.since(next);
+    let is_long = spec.template.retry.outlasts(period)
+        && spec
+            .template
+            .timeouts
+            .total
+            .is_none_or(|total| total > period);
+    is_long.then(|| Warning {
+        code: "retries_outlast_period".to_owned(),
+        detail: format!(
+            "while a failed execution is being retried, the overlap policy prevents the schedule's next runs: lower \
+             retry.max_attempts, or set retry.max_elapsed to {}",
+            duration::format(period)
+        ),
+    })
+}
