@@ -62,16 +62,25 @@ fn a_bulk_pause_has_a_button_that_resumes_only_its_schedules() {
     let all = json!({"action": "pause_schedules", "tenant": "billing", "filter": {}, "schedule_group": "digest"});
     let started = teams.api("POST", "operations", &all);
     let id = started["operation"].as_str().expect("an id");
-    while teams.api("GET", &format!("operations/{id}"), &serde_json::Value::Null)["state"] != "done"
-    {
-        std::thread::yield_now();
+    let page = format!("/operations/{id}");
+    teams.admin.waits_for(&page, "Resume these schedules");
+    let body = teams.admin.get(&page).body;
+    let form = body
+        .split('"')
+        .find(|it| it.starts_with("/do/createOperation"));
+    let form = form
+        .expect("the button")
+        .replace("&#38;", "&")
+        .replace("&amp;", "&");
+    let resume = teams.admin.submits(&form, &[]);
+    teams.admin.waits_for(&resume, "1 done, 0 remaining");
+    for (key, state) in [("own", "paused"), ("plain", "active")] {
+        let path = format!("tenants/billing/schedules/digest={key}");
+        assert_eq!(
+            teams.api("GET", &path, &json!(null))["status"]["state"],
+            state
+        );
     }
-    let filter = format!("operation={id}");
-    teams.admin.shows(
-        &format!("/operations/{id}"),
-        &["Resume these schedules", &filter],
-        &[],
-    );
 }
 
 #[test]
