@@ -68,7 +68,7 @@ impl Unfit {
         matches!(self, Self::Damaged | Self::NoState)
     }
 
-    const fn is_space(self) -> bool {
+    pub(super) const fn is_space(self) -> bool {
         matches!(self, Self::LowSpace | Self::NoSpace)
     }
 }

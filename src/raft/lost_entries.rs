@@ -76,10 +76,11 @@ pub(super) fn check_purged(
     is_damaged: bool,
 ) -> Result<(), Fault> {
     let what = "the state lacks entries that were purged from the log";
-    match machine.applied().position < log.status()?.purged {
+    let applied = machine.applied().position;
+    match applied < log.status()?.purged {
         false => Ok(()),
-        // The node has skipped a snapshot while it ran without its state.
-        true if is_damaged => Err(super::damage::of_state(Fault::corrupt(what))),
+        // A truncated manifest takes the state back, and a stand-in skips snapshots. An empty state may be a missing mount.
+        true if is_damaged || applied.is_some() => Err(super::damage::of_state(Fault::corrupt(what))),
         true => Err(Fault::Lost(format!(
             "{what}. Check that the whole data directory is mounted. If it is, {REJOIN_INSTRUCTIONS}"
         ))),
