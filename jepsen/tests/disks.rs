@@ -30,7 +30,7 @@ fn noise(seed: usize) -> String {
 }
 
 /// Submits `count` executions whose ids start with `name`, and waits until all are acknowledged.
-async fn write(api: &Api, name: &str, count: usize) {
+pub(crate) async fn write(api: &Api, name: &str, count: usize) {
     let one = |i| async move {
         let payload = noise(i);
         let body = json!({
@@ -43,7 +43,7 @@ async fn write(api: &Api, name: &str, count: usize) {
         .await;
 }
 
-async fn assert_kept(api: &Api, node: usize, name: &str, count: usize) {
+pub(crate) async fn assert_kept(api: &Api, node: usize, name: &str, count: usize) {
     for i in 0..count {
         let path = format!("{EXECUTIONS}/{name}-{i}");
         let found = api.at(node, Method::GET, &path, None).await;
@@ -90,7 +90,7 @@ async fn an_old_copy_of_a_data_directory_is_rejected_before_it_takes_part() {
     assert_kept(&api, other, "after", 50).await;
 }
 
-async fn wait_for_log(cluster: &Cluster, node: usize, words: &str) {
+pub(crate) async fn wait_for_log(cluster: &Cluster, node: usize, words: &str) {
     let said = wait::until(words, TIMEOUT, || async {
         cluster.log_has(node, words).then_some(())
     });
@@ -261,7 +261,7 @@ fn compaction_failed(cluster: &Cluster, node: usize) -> bool {
 }
 
 /// Stops a node, and flips a bit in its largest SST file.
-async fn damage(cluster: &mut Cluster, fault: usize) {
+pub(crate) async fn damage(cluster: &mut Cluster, fault: usize) {
     // A graceful shutdown flushes all data to SST files.
     cluster.signal(fault, "TERM").expect("a signal");
     cluster.exited(fault, TIMEOUT).await.expect("a stop");
@@ -321,7 +321,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
 }
 
 /// The largest SST file of a node's state database.
-fn largest_table(data: &Path) -> PathBuf {
+pub(crate) fn largest_table(data: &Path) -> PathBuf {
     let generations = fs::read_dir(data.join("state")).expect("the state");
     let mut tables = Vec::new();
     for generation in generations.flatten().filter(|e| e.path().is_dir()) {
@@ -399,7 +399,7 @@ async fn a_node_whose_state_differed_does_not_start_again() {
     assert!(cluster.log_has(0, "from starting: at log index 7"));
 }
 
-async fn stop(cluster: &mut Cluster, i: usize) {
+pub(crate) async fn stop(cluster: &mut Cluster, i: usize) {
     cluster.signal(i, "TERM").expect("a signal");
     cluster.exited(i, TIMEOUT).await.expect("a stop");
 }

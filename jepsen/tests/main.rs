@@ -24,6 +24,7 @@ mod planned_stops;
 mod power_cut;
 mod providers;
 mod retries_and_bursts;
+mod self_repair;
 mod settings_in_git;
 mod slow_links;
 mod snapshots;

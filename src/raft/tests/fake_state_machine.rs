@@ -11,7 +11,7 @@ use punctual_base::fault::Fault;
 use punctual_base::framing::fields::{Reader, Writer};
 use punctual_state::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::{Checkpoint, Family, MemStore, StagingArea, StateStore, View, WriteBatch};
+use punctual_store::{Checkpoint, CheckpointFile, Family, MemStore, StagingArea, StateStore, View, WriteBatch};
 
 const APPLIED: &[u8] = b"applied";
 
@@ -63,6 +63,8 @@ pub(super) struct FakeStateMachine {
     pub(super) applied_bytes: AtomicU64,
     fails: AtomicBool,
     flush_fails: AtomicBool,
+    /// Whether new checkpoints fail their verification.
+    pub(super) is_damaged: AtomicBool,
     checkpoint_barrier: Mutex<Option<Receiver<()>>>,
 }
 
@@ -74,6 +76,7 @@ impl FakeStateMachine {
             applied_bytes: AtomicU64::new(0),
             fails: AtomicBool::new(false),
             flush_fails: AtomicBool::new(false),
+            is_damaged: AtomicBool::new(false),
             checkpoint_barrier: Mutex::default(),
         })
     }
@@ -173,7 +176,10 @@ impl ReplicatedStateMachine for FakeStateMachine {
         if let Some(condition) = condition {
             let _opened = condition.recv();
         }
-        Ok((applied, checkpoint))
+        match self.is_damaged.load(Ordering::SeqCst) {
+            true => Ok((applied, Arc::new(DamagedCheckpoint(checkpoint)))),
+            false => Ok((applied, checkpoint)),
+        }
     }
 
     fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
@@ -183,5 +189,25 @@ impl ReplicatedStateMachine for FakeStateMachine {
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
         self.store.install(staged)?;
         Ok(self.applied())
+    }
+}
+
+struct DamagedCheckpoint(Arc<dyn Checkpoint>);
+
+impl Checkpoint for DamagedCheckpoint {
+    fn files(&self) -> &[CheckpointFile] {
+        self.0.files()
+    }
+
+    fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, Fault> {
+        self.0.read(name, offset, len)
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        Err(Fault::corrupt("block checksum mismatch"))
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Fault> {
+        self.0.view()
     }
 }

@@ -1,6 +1,7 @@
 //! Tests who leads when a node lacks space or is damaged, and when a damaged node may repair itself.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -113,6 +114,28 @@ async fn a_full_follower_gets_entries_only_while_it_is_needed() -> Result<(), Fa
     cluster.kill(6 - leader - full).await;
     cluster.write(3).await?;
     assert!(cluster.node(full)?.status().last_log > before);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_a_damaged_snapshot_lets_an_intact_node_send_one() -> Result<(), Fault> {
+    let (mut cluster, [_, behind, _]) = start(RaftSettings::default()).await?;
+    cluster.kill(behind).await;
+    cluster.write(20).await?;
+    cluster.settle().await?;
+    let damaged = cluster.leader().await?;
+    let machine = &cluster.running[&damaged].machine;
+    machine.is_damaged.store(true, Ordering::SeqCst);
+    for running in cluster.running.values() {
+        running.node.snapshot_and_purge(20).await?;
+    }
+    cluster.restart(behind).await?;
+    let receiver = cluster.node(behind)?;
+    until("a snapshot", || receiver.installed_snapshots() > 0).await;
+    cluster.write(5).await?;
+    assert_ne!(cluster.leader().await?, damaged);
+    assert!(cluster.storage[&damaged].recovery.damage().is_some());
+    assert!(!cluster.node(damaged)?.shared.stop.is_stopping());
     Ok(())
 }
 
