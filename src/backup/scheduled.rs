@@ -116,6 +116,7 @@ impl BackupScheduler {
                 Ok(name) => tracing::info!(name, "took a scheduled backup"),
                 Err(error) => tracing::error!(error, "the scheduled backup failed"),
             }
+            let has_uploads = (self.api.replica.memory().cluster).has(feature::EXPECTED_BACKUPS);
             let attempt = BackupAttempt {
                 started_at,
                 node: self.api.config.node,
@@ -123,8 +124,7 @@ impl BackupScheduler {
                     .as_ref()
                     .err()
                     .map(|text| text.chars().take(ERROR_CHARACTERS).collect()),
-                is_uploaded: (self.api.replica.memory().cluster)
-                    .has(feature::EXPECTED_BACKUPS)
+                is_uploaded: has_uploads
                     .then_some(taken.is_ok() && !self.config.command.is_empty()),
                 directory: self
                     .kept_in()
