@@ -204,6 +204,10 @@ pub const EXPECTED_UPLOADS: Feature = Feature(8);
 pub const SELF_REPAIR: Feature = Feature(8);
 /// Schedules, groups and one-off jobs find the same statuses in their errors, also after the word `error`.
 pub const ERROR_STATUSES: Feature = Feature(8);
+/// An external job with a write that the cluster does not know, as after a restore, is quarantined instead of overwritten.
+pub const NEWER_EXTERNAL_JOBS: Feature = Feature(8);
+/// Followers tell the leader when they meet another copy of the cluster.
+pub const OTHER_COPIES: Feature = Feature(8);
 /// The command that removes a completed schedule says whether the schedule's problem is acknowledged.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
 /// The cluster records its latest restore, which can hold it.

@@ -323,8 +323,12 @@ fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: boo
     }
 }
 
-fn quarantine_advice(cause: QuarantineCause, name: &ResourceName, provider: &str) -> String {
+fn quarantine_advice(cause: QuarantineCause, row: &Reconciliation, provider: &str) -> String {
+    let (name, job) = (&row.name, row.checkpoint.observed.as_ref());
     match cause {
+        QuarantineCause::Conflict if job.is_some_and(|job| steps::is_newer(row, job)) => format!(
+            "the job at {provider} is newer than this cluster's manifest, as after a restore: apply your current manifests, or overwrite the job with `punctual quarantine resolve {name}`"
+        ),
         QuarantineCause::Conflict => format!(
             "the job at {provider} has another owner: take it over with `punctual quarantine resolve {name}`, or prune it"
         ),
@@ -344,7 +348,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
     let (provider, _) = row.watched()?;
     let name = &row.name;
     if let Some(cause) = row.quarantine {
-        return Some(quarantine_advice(cause, name, provider));
+        return Some(quarantine_advice(cause, row, provider));
     }
     let finding = row
         .operation

@@ -106,6 +106,16 @@ pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
         .unwrap_or(0)
 }
 
+/// Whether `job` has a write of this owner that `row` does not know, because a restore has undone it. An operation that
+/// began after that write is meant to replace it.
+#[must_use]
+pub fn is_newer(row: &Reconciliation, job: &ObservedJob) -> bool {
+    let (site, operation) = (row.subject(), &row.operation);
+    let is_unknown =
+        |fence: u64| fence > site.fenced.max(operation.number) && fence != operation.fence;
+    !site.takes_over && job.owner.as_ref() == Some(&row.owner) && job.fence.is_some_and(is_unknown)
+}
+
 impl<'a> Reconciler<'a> {
     pub const fn new(row: &'a mut Reconciliation, now: Timestamp, token: u64) -> Self {
         Self {
@@ -286,6 +296,11 @@ impl<'a> Reconciler<'a> {
             })
     }
 
+    fn must_keep(&self, job: Option<&ObservedJob>) -> bool {
+        feature::NEWER_EXTERNAL_JOBS.is_in(self.level)
+            && job.is_some_and(|job| is_newer(self.row, job))
+    }
+
     /// Checks whether the provider's job differs from its manifest while no change is in progress. A difference is
     /// recorded. Its [`DriftClass`] decides whether the job is also repaired, or set aside for an operator
     /// (quarantined).
@@ -313,6 +328,9 @@ impl<'a> Reconciler<'a> {
         self.row.repairs = drift::recent_repairs(self.row, self.now);
         match class {
             _ if self.row.quarantine.is_some() => {}
+            _ if kind != DriftKind::Duplicate && self.must_keep(job) => {
+                self.quarantine(QuarantineCause::Conflict)
+            }
             DriftClass::Automatic if self.row.repairs.len() >= limits::FLAPS.longest() => {
                 self.quarantine(QuarantineCause::Flapping)
             }

@@ -117,6 +117,10 @@ impl Reconciler<'_> {
             self.undo("an operator asked for it");
             return NextStepAction::Done;
         }
+        if self.must_keep(job) {
+            self.quarantine(QuarantineCause::Conflict);
+            return NextStepAction::Done;
+        }
         if matches!(step, VerifyTarget | Soak) {
             return self
                 .unsettled(attempt)

@@ -449,3 +449,105 @@ fn a_pruned_job_is_disabled_as_it_was_seen_unless_its_newest_version_was_taken()
         assert_eq!(row.site.desired.spec, sent, "{ended:?}");
     }
 }
+
+impl Simulation {
+    /// Starts an operation that gives the first resource the definition `spec`.
+    fn apply(&mut self, spec: &str, provider: &str) {
+        let mut wanted = self.wanted[0].clone();
+        (wanted.desired.spec, wanted.desired.provider) = (spec.into(), provider.into());
+        (wanted.version, wanted.held_until) = (self.rows[0].operation.resource_version + 1, None);
+        let plan = ChangePlan {
+            evaluation: self.evaluation(),
+            ..ChangePlan::default()
+        };
+        self.ask(0, |it| {
+            it.start_operation(&wanted, &plan, ChangeAction::Update, Millis::secs(1))
+        });
+        self.wanted[0] = wanted;
+    }
+
+    fn work_until(&mut self, step: Option<StepKind>) {
+        for _ in 0..100 {
+            (self.log_index, self.now) = (self.log_index + 1, self.now.plus(Millis(200)));
+            if self.rows[0].step() != step {
+                self.work(0);
+            }
+        }
+    }
+
+    /// Lets the first resource see its job at the provider `a`, as after a scan.
+    fn scan(&mut self, level: u16) {
+        let job = self.jobs[&(0, "a".to_owned())].1.clone();
+        let mut machine = Reconciler::new(&mut self.rows[0], self.now, self.log_index);
+        machine.level = level;
+        machine.check_drift(job.as_ref());
+        self.work_until(None);
+    }
+
+    fn with_one_job() -> Self {
+        let mut world = Self::new(1);
+        world.is_fault_free = true;
+        world.apply(FAULTY, "a");
+        world.work_until(None);
+        world
+    }
+
+    fn assert_job(&self, provider: &str, spec: &str, quarantine: Option<QuarantineCause>) {
+        assert_eq!(self.jobs_of(0), [(provider.into(), spec.into(), true)]);
+        assert_eq!(self.rows[0].quarantine, quarantine);
+    }
+}
+
+const FAULTY: &str = r#"{"task":"faulty"}"#;
+const CORRECTED: &str = r#"{"task":"corrected"}"#;
+const CONFLICT: Option<QuarantineCause> = Some(QuarantineCause::Conflict);
+
+fn restored_after_a_correction(level: u16) -> Simulation {
+    let mut world = Simulation::with_one_job();
+    let backup = (world.rows.clone(), world.wanted.clone());
+    world.apply(CORRECTED, "a");
+    world.work_until(None);
+    (world.rows, world.wanted) = backup;
+    world.scan(level);
+    world
+}
+
+#[test]
+fn a_job_that_is_newer_than_the_restored_state_is_kept_until_somebody_decides() {
+    restored_after_a_correction(7).assert_job("a", FAULTY, None);
+    restored_after_a_correction(8).assert_job("a", CORRECTED, CONFLICT);
+    for spec in [CORRECTED, r#"{"task":"third"}"#] {
+        let mut world = restored_after_a_correction(8);
+        world.apply(spec, "a");
+        world.work_until(None);
+        world.scan(8);
+        world.assert_job("a", spec, None);
+    }
+    let mut world = restored_after_a_correction(8);
+    world.steer(0, ResourceAction::Repair);
+    world.work_until(None);
+    world.assert_job("a", FAULTY, None);
+}
+
+#[test]
+fn an_edit_that_keeps_the_fence_is_still_repaired() {
+    let mut world = Simulation::with_one_job();
+    let (_, job) = world.jobs.get_mut(&(0, "a".to_owned())).unwrap();
+    job.as_mut().unwrap().spec = CORRECTED.into();
+    world.scan(8);
+    world.assert_job("a", FAULTY, None);
+}
+
+#[test]
+fn a_restored_move_does_not_undo_itself_over_a_newer_job() {
+    let mut world = Simulation::with_one_job();
+    world.apply(FAULTY, "b");
+    world.work_until(Some(Soak));
+    let backup = (world.rows.clone(), world.wanted.clone());
+    world.work_until(None);
+    world.apply(CORRECTED, "b");
+    world.work_until(None);
+    (world.rows, world.wanted) = backup;
+    world.work_until(None);
+    world.assert_job("b", CORRECTED, CONFLICT);
+}
