@@ -44,6 +44,10 @@ pub const PREFIX: &str = "punctual_";
 /// Length of a token: the prefix, plus 256 bits as hexadecimal digits.
 const TOKEN_LENGTH: usize = PREFIX.len() + 64;
 
+/// A token that is newer than the backup cannot be told from any other unknown token.
+const AFTER_RESTORE: &str = ". This cluster was restored from a backup, and knows no newer token. Ask for a new token; a \
+    host must join again, with an invitation from `punctual invite host NAME`";
+
 /// Whether requests must be authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuthMode {
@@ -532,9 +536,12 @@ impl Api {
             if self.token_of_file.get() == Some(hash) {
                 return unauthenticated(first_token::UNUSED_FILE);
             }
-            unauthenticated(
-                "the token is not valid: it was revoked, has expired, or does not belong to this cluster",
-            )
+            // Only a restore raises the base, and it does so at every feature level.
+            let was_restored = self.replica.memory().cluster.index_base > 0;
+            let advice = if was_restored { AFTER_RESTORE } else { "" };
+            unauthenticated(&format!(
+                "the token is not valid: it was revoked, has expired, or does not belong to this cluster{advice}"
+            ))
         };
         self.rights_of(hash).ok_or_else(unknown)
     }

@@ -41,6 +41,7 @@ pub mod memory;
 pub mod metrics;
 pub mod node_settings;
 pub mod offload;
+pub mod other_copies;
 pub mod pages;
 pub mod problems;
 pub mod quorum;
@@ -163,6 +164,7 @@ pub struct Api {
     /// Set on a node that has a backup schedule.
     pub backup_schedule: OnceLock<expected_backups::BackupSchedule>,
     pub settings: node_settings::KnownSettings,
+    pub copies: other_copies::OtherCopies,
     pub disk_stall: disk_stall::DiskStall,
     pub runner: parking_lot::Mutex<embedded::RunnerState>,
     stopping: AtomicBool,
@@ -209,6 +211,7 @@ impl Api {
             member_changes: Arc::default(),
             backup_schedule: OnceLock::new(),
             settings: node_settings::KnownSettings::default(),
+            copies: other_copies::OtherCopies::default(),
             disk_stall: disk_stall::DiskStall::default(),
             runner: parking_lot::Mutex::default(),
             stopping: AtomicBool::new(false),

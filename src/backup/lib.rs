@@ -21,6 +21,7 @@ mod backup_directory;
 mod check;
 mod clients;
 mod input_directory;
+mod old_addresses;
 mod receive;
 pub mod recovery;
 mod restore;
@@ -32,6 +33,7 @@ pub use backup_directory::{Found, list};
 pub use check::{check, check_with_cache, manifest};
 pub use clients::Clients;
 pub use input_directory::Source;
+pub use old_addresses::old_address_warning;
 pub use receive::Incoming;
 pub use restore::{
     RestoreError, RestoreOptions, Restored, check_holdable, check_restorable, restore,

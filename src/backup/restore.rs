@@ -15,7 +15,7 @@ use punctual_base::feature::RESTORE_RECORDS;
 use punctual_base::time::Timestamp;
 use punctual_config::ServeConfig;
 use punctual_node::{DataDir, DataDirError, own_address};
-use punctual_raft::sole_member;
+use punctual_raft::{NodeAddress, member_addresses, names_a_host, sole_member};
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::manifest::Manifest;
@@ -76,6 +76,8 @@ pub struct Restored {
     /// The work that the cluster starts, at once or after its hold.
     pub work: RestoredWork,
     pub is_held: bool,
+    /// The addresses of the nodes in the backup.
+    pub old_nodes: Vec<NodeAddress>,
 }
 
 /// The choices of a restore.
@@ -179,7 +181,10 @@ pub fn restore_unfinished(
         return Err(RestoreError::Unsound(report.problem_count));
     }
     store.install(staging)?;
+    let old_nodes = old_nodes(&store)?;
+    let old_peers = old_nodes.iter().map(|it| it.peer.clone());
     let new = NewClusterParams {
+        old_peers: old_peers.filter(|it| names_a_host(it)).collect(),
         cluster_id: draw.max(1),
         node: config.node_id,
         members: sole_member(config.node_id, own_address(config))?,
@@ -216,6 +221,14 @@ pub fn restore_unfinished(
         renewed,
         work,
         is_held,
+        old_nodes,
     };
     Ok((restored, data))
+}
+
+fn old_nodes(view: &dyn View) -> Result<Vec<NodeAddress>, Fault> {
+    let membership = MemoryState::load(view)?.membership;
+    // These addresses only serve warnings, so an unreadable list must not stop a restore.
+    let found = membership.and_then(|(_, members)| member_addresses(members).ok());
+    Ok(found.unwrap_or_default())
 }

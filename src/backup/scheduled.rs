@@ -223,6 +223,7 @@ impl BackupScheduler {
             let _may_be_gone = self.on_disk(move || remove(&earlier)).await;
         }
         if let Some((program, arguments)) = self.config.command.split_first() {
+            punctual_api::other_copies::check_upload(&self.api).await?;
             let arguments = arguments.iter().map(|word| word.replace("{name}", &name));
             child_processes::upload(self.api.runtime.as_ref(), program, arguments, path).await?;
         }

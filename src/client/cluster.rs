@@ -195,6 +195,15 @@ impl Client {
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
+    /// Confirms that the latest restore has been reviewed, which removes its warning.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn acknowledge_restore(&self) -> Result<Answer<RestoreStatus>, Error> {
+        self.call(Call::new(Method::Post, "/v1/cluster/restore:acknowledge"))
+            .await
+    }
+
     /// Confirms that uploads of backups were switched off on purpose, so that missing ones are no longer a problem.
     ///
     /// # Errors

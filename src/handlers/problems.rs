@@ -4,6 +4,7 @@ mod bulk;
 mod deadlines;
 mod endpoints;
 mod rerun;
+mod restore_record;
 mod warnings;
 mod watcher;
 

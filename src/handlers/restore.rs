@@ -1,4 +1,5 @@
-//! Handles the endpoints of a restored cluster: the list of the work that would start, and the request to continue.
+//! Handles the endpoints of a restored cluster: the list of the work that would start, and the requests to continue and to
+//! acknowledge.
 
 use std::sync::Arc;
 
@@ -37,6 +38,15 @@ pub(super) fn routes() -> Vec<Route> {
             .request::<ContinueRestore>()
             .response::<RestoreStatus>(200, "The restore. `continuing` is true if the cluster was held.")
             .errors(&[Code::InvalidRequest]),
+        Route::new("POST", "/v1/cluster/restore:acknowledge", "acknowledgeRestore", handler!(acknowledge, Small))
+            .summary(
+                "cluster",
+                "Confirms that you have reviewed the people and tokens that the latest restore brought back, which removes its \
+                 warning. It does not end a hold.",
+            )
+            .writes()
+            .needs(Permission::Administer)
+            .response::<RestoreStatus>(200, "The restore."),
     ]
 }
 
@@ -47,6 +57,7 @@ fn status_of(restore: Option<&Restore>) -> RestoreStatus {
         status.state_at = Some(restore.state_at.into());
         status.held = restore.hold.is_some();
         status.continuing = restore.hold.as_ref().is_some_and(|it| it.choice.is_some());
+        status.acknowledged = restore.is_acknowledged;
         status.interrupted_jobs = restore.interrupted_jobs;
         status.skipped_jobs = restore.skipped_jobs;
     }
@@ -93,6 +104,20 @@ async fn proceed(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         done => done?,
     };
     status.continuing = true;
+    Ok(Reply::json(200, &status)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}
+
+async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let purpose = api.write_context(&call, None)?;
+    let mut status = status_of(api.state(&call).cluster.restore.as_deref());
+    if status.restored_at.is_none() {
+        return Reply::json(200, &status);
+    }
+    let command = stored::AcknowledgeRestore {}.into();
+    let done = api.submit_or_fail(&call, &purpose, command).await?;
+    status.acknowledged = true;
     Ok(Reply::json(200, &status)?
         .at_index(done.index)
         .replayed(done.is_replayed))

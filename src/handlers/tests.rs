@@ -62,6 +62,7 @@ mod request_dispatch;
 mod request_edge_cases;
 mod rerun;
 mod restore_hold;
+mod restore_record;
 mod schedule_firing;
 mod schedule_groups;
 mod schedule_keys;

@@ -155,6 +155,9 @@ impl Backup {
             ));
         }
         punctual_terminal::restored_work::announce(&restored.work, is_held, output);
+        if let Some(warning) = punctual_backup::old_address_warning(&restored.old_nodes) {
+            output.note(&warning);
+        }
         if is_held {
             machine.write(config.data_dir.join(RESTORED_HELD), "", Access::Node)?;
         }
@@ -180,7 +183,7 @@ impl Backup {
         let old_urls = Vec::from_iter(members.into_iter().flatten().map(|it| it.api.as_str()));
         let is_same = |old: &&str| old.trim_end_matches('/').eq_ignore_ascii_case(&url);
         if old_urls.iter().any(is_same) {
-            output.note(&format!("hosts and applications that know {url} reconnect by themselves, because the cluster has its old authority"));
+            output.note(&format!("hosts and applications that know {url} reconnect by themselves, because the cluster has its old authority; a host that joined after the backup must join again"));
             machine
                 .result_fields
                 .insert("reconnect".into(), json!({"hosts": [], "tokens": []}));

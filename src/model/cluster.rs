@@ -143,6 +143,12 @@ impl ClusterState {
         self.troubled.push((tenant, id.clone()));
     }
 
+    /// The name of the admin token that a restore adds to this cluster.
+    #[must_use]
+    pub fn restore_token_name(&self) -> String {
+        format!("restore-{:08x}", self.id >> 32)
+    }
+
     /// The hold of a restored cluster, while it lasts.
     #[must_use]
     pub fn hold(&self) -> Option<&RestoreHold> {

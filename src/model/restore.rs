@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::policy::PauseInfo;
 use punctual_base::ids::{QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_base::time::corrections::Corrections;
 
 /// The latest restore of the cluster. It is stored from feature level 8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +28,22 @@ pub struct Restore {
     pub hold: Option<RestoreHold>,
     /// Whether an admin has acknowledged the restore.
     pub is_acknowledged: bool,
+    /// Whether the audit log has the restore. Only a log entry can extend its hash chain, so the first leader adds it.
+    pub is_audited: bool,
+    /// The id of the cluster in the backup, by which that cluster is recognised if it still runs.
+    pub old_cluster_id: u64,
+    /// The peer addresses of that cluster's nodes.
+    pub old_peers: Vec<String>,
 }
 
 impl Restore {
+    /// Says which writes the restore has lost.
+    #[must_use]
+    pub fn lost_period(&self, corrections: &Corrections) -> String {
+        let [from, to] = [self.state_at, self.restored_at].map(|at| corrections.shown(at));
+        format!("writes between {from} and {to} are lost")
+    }
+
     /// Whether an object with this revision is from the backup of the restore at `log_index`, and no user has changed it
     /// since.
     #[must_use]
@@ -110,3 +124,7 @@ pub struct StepRestore {
     /// Maximum number of rows to read.
     pub rows: u32,
 }
+
+/// Records that an admin has reviewed the latest restore. It changes nothing if there is none to review.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AcknowledgeRestore {}

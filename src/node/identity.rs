@@ -16,7 +16,8 @@ use crate::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_config::ServeConfig;
 use punctual_raft::net::{
-    LocalPeer, MembershipView, PeerRejection, PeerRejections, TcpTransport, handshake_with_all,
+    CopyMeetings, LocalPeer, MembershipView, PeerRejection, PeerRejections, TcpTransport,
+    handshake_with_all,
 };
 use punctual_raft::{Consensus, NodeAddress, TokioNode, configured_id, replacement_id};
 use punctual_state::replica::Replica;
@@ -249,6 +250,7 @@ pub(super) fn presence(
             }
         }),
         rejections: PeerRejections::default(),
+        copies: CopyMeetings::default(),
         on_rejected: Arc::new(move |why, by| {
             end_process_rejected(&told, why, by, known.last_node())
         }),

@@ -27,6 +27,7 @@ use punctual_api::access::first_token::maintain_access;
 use punctual_api::forward::{self, ForwardReceiver};
 use punctual_api::invitations::Inviter;
 use punctual_api::members::audit_members;
+use punctual_api::other_copies::watch_original;
 use punctual_api::{Api, ApiComponents};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
@@ -39,7 +40,9 @@ use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
 use punctual_oidc::Sso;
 use punctual_raft::damage::of_state;
-use punctual_raft::net::{ListenerDependencies, TcpTransport, handshake_with_all, listen};
+use punctual_raft::net::{
+    ListenerDependencies, LocalPeer, TcpTransport, handshake_with_all, listen,
+};
 use punctual_raft::{
     Consensus, ForwardHandler, RaftDependencies, RequestForwarder, TokioNode, other_voters,
 };
@@ -48,7 +51,6 @@ use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::LogStore;
-use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::high_water_mark::{LogDataLoss, REJOIN_INSTRUCTIONS};
 use punctual_store::log::peer_positions::PeerLogPositions;
 use punctual_store::log::recovery_files::RecoveryFiles;
@@ -117,6 +119,7 @@ pub(super) async fn serve(
         config: api_config(&config, reserve),
     });
     api.enable_sso(issuers);
+    api.copies.local.get_or_init(|| raft.local.clone());
     enable_invitations(&config, &api, &tls, &raft);
     crate::shared_settings::publish(&as_written, &api);
     api.set_pages(Arc::new(Console::default()));
@@ -154,7 +157,7 @@ async fn stop_raft_and_flush(
 
 fn enable_invitations(config: &ServeConfig, api: &Api, tls: &Certificates, raft: &RunningRaft) {
     if let Some(authority) = &tls.authority {
-        let known = Arc::clone(&raft.directory_ids);
+        let known = Arc::clone(&raft.local.directory_ids);
         api.inviter.get_or_init(|| Inviter {
             certificate: authority.certificate(),
             fingerprint: authority.fingerprint(),
@@ -184,6 +187,7 @@ fn start_tasks(
             "problems",
             Box::pin(punctual_handlers::watch_problems(Arc::clone(api))),
         ),
+        rt.spawn("original", Box::pin(watch_original(Arc::clone(api)))),
         rt.spawn("background", background(Arc::clone(api), config)),
     ];
     if config.peer_listen.is_some() {
@@ -361,7 +365,7 @@ fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore>
 struct RunningRaft {
     log: Weak<RocksLog>,
     node: Arc<TokioNode>,
-    directory_ids: Arc<DirectoryIds>,
+    local: LocalPeer,
     is_authenticated: bool,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
@@ -415,7 +419,6 @@ async fn start_raft(
     };
     let members = members(config);
     let id = config.node_id;
-    let directory_ids = Arc::clone(&presence.directory_ids);
     let is_authenticated = crate::identity::is_authenticated(&presence);
     let may_found = !config.join || data.path().join(crate::FOUNDER_MARKER).exists();
     let is_alone = may_found && members.len() == 1 && !has_generated_id(config);
@@ -440,7 +443,7 @@ async fn start_raft(
     let greetings = presence.start_handshakes(&transport, consensus, &rt);
     let joining = join_cluster(config, &node, &presence, rt.as_ref());
     let parts = ListenerDependencies {
-        local: presence,
+        local: presence.clone(),
         handler,
         rt,
         forward_rt: Arc::clone(api_rt),
@@ -450,7 +453,7 @@ async fn start_raft(
     Ok(RunningRaft {
         log: measured,
         node,
-        directory_ids,
+        local: presence,
         is_authenticated,
         _listener: listener.transpose()?,
         _greetings: greetings.into(),

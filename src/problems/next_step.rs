@@ -104,6 +104,7 @@ pub enum NextStep {
     /// Move a deadline.
     Renew(Expiring),
     SetPeerAddress,
+    StopOneCopy,
     FixBackup,
     ResumeBackups(MissingBackup),
 }

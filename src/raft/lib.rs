@@ -96,7 +96,7 @@ pub use settings::{PROPOSAL_BYTES_MAX, RaftSettings};
 pub use stand_in::StandIn;
 pub use stop_hook::StopHook;
 pub use transport::{ConnectionKind, PeerError, PeerHandler, PeerTransport};
-pub use types::sole_member;
+pub use types::{member_addresses, sole_member};
 
 /// A proposal that is committed and applied on this node.
 #[derive(Clone, Debug)]

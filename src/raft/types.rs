@@ -220,6 +220,15 @@ pub fn sole_member(node: u64, address: NodeAddress) -> Result<Bytes, Fault> {
     Ok(encode_members(&members))
 }
 
+/// The addresses of the nodes in a stored membership.
+///
+/// # Errors
+/// If `members` is not in the stored format.
+pub fn member_addresses(members: Bytes) -> Result<Vec<NodeAddress>, Fault> {
+    let members = decode_members(members)?;
+    Ok(members.nodes().map(|(_, it)| it.clone()).collect())
+}
+
 pub(super) fn decode_members(bytes: Bytes) -> Result<MemberSet, Fault> {
     let mut r = Reader::new(bytes, "membership");
     let (format, version) = (r.u8()?, r.u8()?);

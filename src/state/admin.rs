@@ -63,6 +63,7 @@ impl Apply for TakeOffice {
         if !planted("election_ends_leases") {
             cluster.took_office_at = now;
         }
+        crate::restore_record::audit(context)?;
         Ok(Outcome::Done)
     }
 }

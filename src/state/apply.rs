@@ -27,7 +27,7 @@ use punctual_model::command::{
 };
 use punctual_model::log::{DeleteLogs, PutLogLimit};
 use punctual_model::problem::{AcknowledgeProblem, ReviewProblems};
-use punctual_model::restore::{ContinueRestore, StepRestore};
+use punctual_model::restore::{AcknowledgeRestore, ContinueRestore, StepRestore};
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, View, WriteBatch, keys};

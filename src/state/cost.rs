@@ -112,7 +112,7 @@ impl<'a> Cost<'a> {
             Admin::DeleteLogs(it) => self.items(1 + it.logs.len()),
             Admin::EndHolds(it) => self.items(1 + 2 * it.names.len()),
             Admin::RestrictQueue(it) => self.grows(|state| growth::host_queue(state, it)),
-            Admin::ContinueRestore(_) => self,
+            Admin::ContinueRestore(_) | Admin::AcknowledgeRestore(_) => self,
             Admin::StepRestore(it) => self.items(it.rows as usize),
             Admin::PurgeRecord(_) => self.items(10),
             Admin::NoteHosts(it) => self.items(it.workers.len()),

@@ -40,6 +40,7 @@ pub mod reader;
 pub mod replica;
 pub mod report_grace;
 pub mod restore_hold;
+mod restore_record;
 pub mod state_machine;
 pub mod verify;
 

@@ -18,6 +18,8 @@ pub struct RestoreStatus {
     pub held: bool,
     /// Whether an admin has continued. The hold ends once the choice is applied to all work.
     pub continuing: bool,
+    /// Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`.
+    pub acknowledged: bool,
     /// The number of jobs that were running in the backup. Their leases end, and their retry policies apply.
     pub interrupted_jobs: u64,
     /// The number of jobs that continuing has cancelled.

@@ -51,6 +51,7 @@ impl HandshakeEndpoint {
                 ..MembershipView::of(&machine.applied(), &founders)
             }),
             rejections: Arc::default(),
+            copies: punctual_raft::net::CopyMeetings::default(),
             on_rejected: Arc::new(move |why, _| stop(&Fault::Lost(format!("refused as {why:?}")))),
         };
         Arc::new(Self {

@@ -1,4 +1,5 @@
-//! Finds the problems of a node's own disk, certificates and backup files. Followers report theirs to the leader.
+//! Finds the problems of a node's own disk, certificates and backup files, and the other copies of its cluster.
+//! Followers report theirs to the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 use crate::disk::DiskSpace;
 use crate::request::Request;
 use crate::{Api, forward};
+use punctual_base::feature;
 use punctual_model::problem::ProblemCause;
 use punctual_problems::deadlines::Deadline;
 use punctual_problems::text::{deadline_detail, disk_warning};
@@ -74,12 +76,20 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
         );
         (ProblemCause::Backup, text)
     });
-    disk.into_iter().chain(certificate).chain(backup).collect()
+    let copy = api.copies.warning().map(|it| (ProblemCause::OtherCopy, it));
+    [disk, certificate, backup, copy]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Sends this follower's warnings to the leader, if it has any.
 pub async fn report_warnings(api: &Api) {
-    let warnings = own_warnings(api);
+    let mut warnings = own_warnings(api);
+    // A leader of an older release would drop the whole report.
+    if !feature::OTHER_COPIES.is_in(api.replica.published().level) {
+        warnings.retain(|it| it.0 != ProblemCause::OtherCopy);
+    }
     let status = api.consensus.status();
     let Some(leader) = status
         .leader

@@ -330,6 +330,7 @@ const ROWS: &[Added] = &[
     row("RestoreChoice", "", 0, 8),
     row("ContinueRestore", "", 0, 8),
     row("StepRestore", "", 0, 8),
+    row("AcknowledgeRestore", "", 0, 8),
     row("Selection", "", 12, 8),
     row("ProblemWork", "", 0, 8),
     row("WorkSource", "Chain", 0, 8),

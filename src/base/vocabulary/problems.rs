@@ -83,5 +83,7 @@ words! {
         Holidays: "holidays",
         /// A dead letter holds a sequence.
         SequenceHeld: "sequence_held",
+        /// Another copy of the cluster is running.
+        OtherCopy: "other_copy",
     }
 }

@@ -331,8 +331,12 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
         renewed,
         work,
         is_held,
+        old_nodes,
     } = made;
     punctual_terminal::restored_work::announce(work, *is_held, output);
+    if let Some(warning) = punctual_backup::old_address_warning(old_nodes) {
+        output.note(&warning);
+    }
     if recovery::is_complete(manifest) {
         output.note(
             "this command restores only the data; `punctual init --restore` with the recovery key also restores the \

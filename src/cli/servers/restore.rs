@@ -1,4 +1,5 @@
-//! Implements `punctual restore`, which shows the work that a held cluster would start, and ends the hold.
+//! Implements `punctual restore`, which shows the work that a held cluster would start, ends the hold, and acknowledges
+//! the restore.
 
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub(crate) enum RestoreCommand {
     },
     /// End the hold, and run or skip the work from the backup. Work that arrived since is never skipped.
     Continue(ContinueArgs),
+    /// Confirm that you have reviewed the people and tokens that the restore brought back. This does not end a hold.
+    Acknowledge,
 }
 
 /// The arguments of `punctual restore continue`.
@@ -64,6 +67,16 @@ pub(crate) async fn run(
             output.response(&answer, |status| show(status, output));
         }
         RestoreCommand::Continue(args) => proceed(args, client, output).await?,
+        RestoreCommand::Acknowledge => {
+            let answer = client.acknowledge_restore().await?;
+            output.response(&answer, |status| {
+                output.line(match (status.acknowledged, status.held) {
+                    (false, _) => "no restore is recorded",
+                    (true, true) => "acknowledged the restore; the cluster is still held",
+                    (true, false) => "acknowledged the restore",
+                });
+            });
+        }
     }
     Ok(Code::Ok)
 }

@@ -11,6 +11,12 @@ pub(super) const ACTIONS: &[Action] = &[
     ),
     action("resumeCluster", "Resume", "Resumed.", &[REASON]),
     action(
+        "acknowledgeRestore",
+        "Acknowledge the restore",
+        "The restore was acknowledged.",
+        &[],
+    ),
+    action(
         "transferLeadership",
         "Transfer leadership",
         "Leadership transfer was requested.",

@@ -118,6 +118,8 @@ pub(super) struct ProblemList {
     pub(super) acknowledged: u64,
     pub(super) paused_schedules: u64,
     pub(super) warnings: Vec<punctual_wire::Warning>,
+    /// Shown with the warning `cluster_restored`.
+    pub(super) acknowledge_restore: Button,
     pub(super) deadlines: Vec<Deadline>,
     pub(super) more_deadlines: u64,
 }
@@ -149,6 +151,7 @@ impl ProblemList {
             acknowledged: found.acknowledged,
             paused_schedules: found.paused_schedules.unwrap_or(0),
             warnings: found.warnings,
+            acknowledge_restore: visitor.button("acknowledgeRestore", &[]),
             deadlines: found.deadlines,
             more_deadlines: found.more_deadlines.unwrap_or(0),
         })

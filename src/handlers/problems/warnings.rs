@@ -33,6 +33,7 @@ pub(crate) fn warnings(
     if let (more @ 1.., Some(last)) = (hosts.count(), all.last_mut()) {
         last.detail = format!("{}; further tenants with such hosts: {more}", last.detail);
     }
+    all.extend(super::restore_record::warning(api, rights));
     all.extend(omitted_queues(api, rights));
     all.extend(unexamined_pauses(api, rights, tenant));
     all

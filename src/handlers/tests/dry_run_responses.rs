@@ -275,8 +275,8 @@ async fn a_dry_run_returns_the_same_response_as_the_write() {
             && route.id != "testChannel"
             // This route needs lost work: see `problems::alerts::reruns`.
             && route.id != "rerunProblem"
-            // This route needs a restore: see `restore_hold`.
-            && route.id != "continueRestore"
+            // These routes need a restore: see `restore_hold` and `restore_record`.
+            && !["continueRestore", "acknowledgeRestore"].contains(&route.id)
             // This route needs a worker: see `job_groups::permissions`.
             && route.id != "retireHost"
             // These routes need a provider: see `providers`.

@@ -29,6 +29,7 @@ impl FakeCluster {
             .expect("readable");
         }
         let new = NewClusterParams {
+            old_peers: Vec::new(),
             cluster_id: 99,
             node: 0,
             members: Bytes::new(),

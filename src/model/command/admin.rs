@@ -108,6 +108,8 @@ pub enum AdminCommand {
     ContinueRestore(crate::restore::ContinueRestore),
     /// Applies that decision to some of the work.
     StepRestore(crate::restore::StepRestore),
+    /// Records that an admin has reviewed the latest restore.
+    AcknowledgeRestore(crate::restore::AcknowledgeRestore),
     /// Asks the leader for a backup now.
     RequestBackup(RequestBackup),
     /// Records that backups are no longer uploaded, on purpose.

@@ -21,7 +21,7 @@ use crate::command::{
 };
 use crate::log::{DeleteLogs, PutLogLimit};
 use crate::problem::{AcknowledgeProblem, ReviewProblems};
-use crate::restore::{ContinueRestore, StepRestore};
+use crate::restore::{AcknowledgeRestore, ContinueRestore, StepRestore};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -247,6 +247,7 @@ macro_rules! commands {
             199, 1: Admin(AdminCommand::ExpectBackups(ExpectBackups));
             284, 1: Admin(AdminCommand::ContinueRestore(ContinueRestore));
             285, 1: Admin(AdminCommand::StepRestore(StepRestore));
+            291, 1: Admin(AdminCommand::AcknowledgeRestore(AcknowledgeRestore));
             289, 1: Admin(AdminCommand::RequestBackup(RequestBackup));
             290, 1: Admin(AdminCommand::ConfirmUploadsOff(ConfirmUploadsOff));
             192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));

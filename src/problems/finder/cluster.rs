@@ -72,6 +72,11 @@ impl Finder<'_> {
         for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
             self.damage(name, &facts.nodes);
         }
+        // Several nodes usually meet the same copy.
+        let mut warnings = facts.nodes.iter().flat_map(|it| &it.warnings);
+        if let Some((cause, text)) = warnings.find(|it| it.0 == ProblemCause::OtherCopy) {
+            self.add_of_cluster(None, *cause, SystemSymptom::NodeWarning(text.clone()));
+        }
         for (node, address) in &facts.peer_addresses {
             if facts.peer_addresses.len() > 1 && !punctual_raft::names_a_host(address) {
                 self.add_of_cluster(
@@ -147,7 +152,8 @@ impl Finder<'_> {
 
     fn node(&mut self, facts: &NodeFacts) {
         let (node, entries) = (facts.id, facts.missing_entries);
-        for (cause, text) in &facts.warnings {
+        let warnings = facts.warnings.iter();
+        for (cause, text) in warnings.filter(|it| it.0 != ProblemCause::OtherCopy) {
             self.add_of_cluster(Some(node), *cause, SystemSymptom::NodeWarning(text.clone()));
         }
         // Each entry that the node stores changes the key, and so restarts the time.
@@ -206,6 +212,7 @@ impl Finder<'_> {
             ProblemCause::Disk => problem.next_step = NextStep::FreeDisk,
             ProblemCause::Certificate => problem.next_step = NextStep::ReplaceCertificate,
             ProblemCause::Address => problem.next_step = NextStep::SetPeerAddress,
+            ProblemCause::OtherCopy => problem.next_step = NextStep::StopOneCopy,
             // The others can be part of a restart or a burst.
             _ => self.must_last(&mut problem, LASTING),
         }

@@ -59,7 +59,7 @@ rows! {
     | N::StartHosts | N::CheckQueue | N::CheckQueueOrTimeout | N::SuspendCronJob | N::CreateChannel(_) | N::CorrectCalendars
     | N::CheckParent(_) | N::FixParent(..) | N::RaiseQuota | N::AllowTenant | N::ReplayOrDiscard { .. } | N::Resubmit | N::SubmitAgain
     | N::FixLargest | N::CorrectCrontab | N::FreeDisk | N::CheckDisk { .. } | N::FreeMemory(_) | N::ReplaceCertificate
-    | N::Renew(Expiring::Certificate(_)) | N::SetPeerAddress | N::FixBackup => [],
+    | N::Renew(Expiring::Certificate(_)) | N::SetPeerAddress | N::StopOneCopy | N::FixBackup => [],
 }
 
 #[test]

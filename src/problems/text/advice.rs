@@ -378,6 +378,7 @@ impl Advice<'_> {
             N::ReplaceCertificate | N::Renew(Expiring::Certificate(_)) => {
                 self.say("replace the certificate's files, which the node then reloads")
             }
+            N::StopOneCopy => self.say("decide which copy to keep, and stop every node of the other; in a drill, leave this copy held"),
             N::SetPeerAddress => self
                 .say("set peer_listen and peer_addr in the node's configuration, and restart it"),
             N::ResumeBackups(MissingBackup::NoUpload(_)) => self

@@ -1,6 +1,9 @@
 //! Runs either side of a peer handshake over any stream, and decides whether the connection may be used. Both the TCP
 //! transport and the simulation use it.
 
+use std::net::IpAddr;
+
+use super::super::configured_id;
 use super::super::transport::ConnectionKind;
 use super::handshake::{self, HandshakeHello, HandshakeStatus, IncomingHandshake, send};
 use super::peer_identity::LocalPeer;
@@ -21,6 +24,9 @@ impl LocalPeer {
         let hello = self.hello(to, priority, nonce);
         let answer = handshake::initiate(stream, &hello, &self.secrets).await?;
         self.record_status(to, answer.status);
+        if answer.status == HandshakeStatus::Cluster && (self.membership)().members.contains(&to) {
+            self.note_copy(format!("the address of node {}", configured_id(to)));
+        }
         if answer.status != HandshakeStatus::Ok {
             return Err(answer.status.to_caller().to_owned());
         }
@@ -38,6 +44,7 @@ impl LocalPeer {
     pub(super) async fn accept_handshake(
         &self,
         stream: &mut Stream,
+        caller: Option<IpAddr>,
         rt: &dyn Runtime,
     ) -> Option<HandshakeHello> {
         let call = match IncomingHandshake::receive(stream).await {
@@ -56,6 +63,11 @@ impl LocalPeer {
         let nonce = [rt.random_u64(), rt.random_u64()];
         let answer = self.response_to(&call, nonce);
         let proven = call.respond(stream, &answer, &self.secrets).await;
+        let is_copy =
+            proven && answer.status == HandshakeStatus::Cluster && hello.cluster == self.cluster;
+        if let Some(ip) = caller.filter(|_| is_copy) {
+            self.note_copy(ip.to_canonical().to_string());
+        }
         let why = match (proven || planted("secret_not_checked"), answer.status) {
             (true, HandshakeStatus::Ok) => return Some(call.hello),
             (true, refused) => refused.to_listener(),
@@ -89,7 +101,7 @@ impl LocalPeer {
                 .is_ok()
         };
         let hearing = async {
-            match host.accept_handshake(&mut stream_of(there), rt).await {
+            match host.accept_handshake(&mut stream_of(there), None, rt).await {
                 Some(hello) => {
                     host.check_directory_id(rt, hello.from, hello.from_directory_id)
                         .await

@@ -134,10 +134,11 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
 async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: OwnedSemaphorePermit) {
     let parts = &listener.parts;
     let shaking = async {
+        let caller = stream.peer_addr().ok().map(|it| it.ip());
         let mut stream = secured(stream, &parts.local).await?;
         let hello = parts
             .local
-            .accept_handshake(&mut stream, parts.rt.as_ref())
+            .accept_handshake(&mut stream, caller, parts.rt.as_ref())
             .await?;
         Some((stream, hello))
     };

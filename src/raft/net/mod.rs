@@ -34,6 +34,7 @@
 
 mod authenticate;
 mod connect;
+mod copies;
 mod frame;
 mod handshake;
 mod listen;
@@ -43,6 +44,7 @@ mod stream;
 
 pub(crate) use connect::PAUSE_MAX;
 pub use connect::TcpTransport;
+pub use copies::CopyMeetings;
 pub use listen::{CONNECTIONS_MAX, ListenerDependencies, listen};
 pub use peer_identity::{
     LocalPeer, MembershipView, PeerRejection, PeerRejections, RejectionHook, handshake_with_all,

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 use super::super::transport::{ConnectionKind, PeerTransport};
 use super::super::types::stored_members;
 use super::super::{ANY_NODE, Consensus, NodeAddress, configured_id};
-use super::TcpTransport;
 use super::handshake::{HandshakeHello, HandshakeResponse, HandshakeStatus, IncomingHandshake};
 use super::secret::PeerSecrets;
 use super::stream::PeerTls;
+use super::{CopyMeetings, TcpTransport};
 use punctual_base::canary::planted;
 use punctual_base::record;
 use punctual_base::rt::{Runtime, TaskHandle, blocking};
@@ -112,6 +112,7 @@ pub struct LocalPeer {
     pub rejections: PeerRejections,
     /// Called when most other members reject this node.
     pub on_rejected: RejectionHook,
+    pub copies: CopyMeetings,
 }
 
 impl LocalPeer {

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 use super::connect::within;
 use super::{
-    ListenerDependencies, LocalPeer, MembershipView, PeerRejections, PeerSecrets, RejectionHook,
-    TcpTransport, listen,
+    CopyMeetings, ListenerDependencies, LocalPeer, MembershipView, PeerRejections, PeerSecrets,
+    RejectionHook, TcpTransport, listen,
 };
 use crate::NodeAddress;
 use crate::transport::{ConnectionKind, PeerError, PeerHandler, PeerTransport};
@@ -87,6 +87,7 @@ fn local_peer(cluster: &str, id: u64, directory_id: u64, told: &Arc<AtomicUsize>
         membership: fixed_view(two_members()),
         rejections: PeerRejections::default(),
         on_rejected: tell,
+        copies: CopyMeetings::default(),
     }
 }
 

@@ -187,6 +187,7 @@ impl LoopbackCluster {
             secrets: PeerSecrets::read(&"s".repeat(32)).expect("long enough"),
             membership: Arc::new(move || MembershipView::of(&standing.applied(), &founders)),
             rejections: PeerRejections::default(),
+            copies: crate::net::CopyMeetings::default(),
             on_rejected: Arc::new(|why, by| tracing::error!(?why, by, "refused")),
         };
         let transport = TcpTransport::new(presence.clone(), Arc::clone(&self.rt));

@@ -42,6 +42,8 @@ pub struct NewClusterParams {
     pub wall: Timestamp,
     /// Whether the cluster starts held. This raises the feature level of an older backup.
     pub is_held: bool,
+    /// The peer addresses of the nodes in the backup.
+    pub old_peers: Vec<String>,
 }
 
 /// The writes that prepare a restored state, and a summary of their effect.
@@ -100,9 +102,9 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
     if state.cluster.has(punctual_base::feature::PROBLEM_ALERTS) && !state.channels.is_empty() {
         state.cluster.original_id.get_or_insert(state.cluster.id);
     }
+    record_restore(&mut state, new, token);
     state.cluster.id = new.cluster_id;
     state.cluster.recorded_members.clear();
-    record_restore(&mut state, new, token);
     state.cluster.repairs.clear();
     if state.feed.retention.is_some() {
         // Feed consumers may have seen events that the restore undoes, so they must all start again.
@@ -144,6 +146,9 @@ fn record_restore(state: &mut MemoryState, new: &NewClusterParams, log_index: u6
         skipped_jobs: 0,
         hold: new.is_held.then(|| RestoreHold::new(restored_at)),
         is_acknowledged: false,
+        is_audited: false,
+        old_cluster_id: state.cluster.id,
+        old_peers: new.old_peers.clone(),
     }));
 }
 
@@ -154,7 +159,7 @@ fn record_restore(state: &mut MemoryState, new: &NewClusterParams, log_index: u6
 pub fn plan_admin_token(view: &dyn View, secret: SecretHash) -> Result<WriteBatch, Fault> {
     let (state, mut writes) = (MemoryState::load(view)?, WriteBatch::default());
     if state.token_by_hash_prefix(&secret).is_none() {
-        let name = format!("restore-{:08x}", state.cluster.id >> 32);
+        let name = state.cluster.restore_token_name();
         let row = Token {
             id: TokenId::new(&name).map_err(|why| Fault::invariant(why.to_string()))?,
             spec: TokenSpec::admin(secret),

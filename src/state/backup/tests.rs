@@ -138,6 +138,7 @@ fn restored(world: &StateFixture) -> (Arc<MemStore>, RestorePlan) {
     staging.seal().expect("sealed");
     store.install(staging).expect("installed");
     let new = NewClusterParams {
+        old_peers: Vec::new(),
         cluster_id: 99,
         node: 4,
         members: Bytes::from_static(b"members"),
@@ -257,6 +258,7 @@ fn consumers_of_the_feed_begin_anew_after_a_restore() {
 #[test]
 fn an_empty_state_cannot_be_restored() {
     let new = NewClusterParams {
+        old_peers: Vec::new(),
         cluster_id: 1,
         node: 1,
         members: Bytes::new(),

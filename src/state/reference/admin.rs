@@ -100,6 +100,7 @@ impl Model {
                 written: Written::Unchanged,
                 revision: self.cluster.revision,
             }),
+            AdminCommand::AcknowledgeRestore(_) => Ok(Outcome::Done),
             AdminCommand::StepRestore(_) => Err(Refusal::Superseded),
             AdminCommand::PutStateLimits(c) => {
                 self.cluster.state_limits = c.limits;

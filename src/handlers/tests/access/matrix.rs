@@ -15,6 +15,7 @@ pub(super) const MATRIX: &[(&str, &str)] = &[
     ("completeLeases", "wa"),
     ("confirmBackupsOff", "a"),
     ("continueRestore", "a"),
+    ("acknowledgeRestore", "a"),
     ("confirmUploadsOff", "a"),
     ("createBatch", "poa"),
     ("createOperation", "poa"),

@@ -67,6 +67,7 @@ const UNSEEN: &[&str] = &[
     // They have times only after a restore: see `restore_hold`.
     "getRestore",
     "continueRestore",
+    "acknowledgeRestore",
 ];
 
 /// The times in one response, each with its JSON pointer.

@@ -270,3 +270,42 @@ async fn a_newer_handshake_is_read_as_far_as_it_is_known() {
     let refused = IncomingHandshake::receive(&mut b"PNCT\x02".as_slice()).await;
     assert_eq!(refused, Err(Some(HandshakeStatus::Version)));
 }
+
+#[tokio::test]
+async fn only_a_node_with_the_secret_and_another_cluster_id_is_a_copy() {
+    for (here, there, is_copy) in [
+        (Some(OLD), Some(OLD), true),
+        (Some(NEW), Some(OLD), false),
+        (None, None, false),
+    ] {
+        let mut pair = pair_of("c", 2).await;
+        pair.listener = None;
+        let node = |id, cluster_id, secret: Option<&str>| LocalPeer {
+            secrets: secret.map(secrets).unwrap_or_default(),
+            membership: fixed_view(MembershipView {
+                cluster_id,
+                ..two_members()
+            }),
+            ..local_peer("c", id, id, &pair.stopped_by)
+        };
+        let (copy, original) = (node(1, 8, here), node(2, 7, there));
+        serve_as(&mut pair, original.clone()).await;
+        let (address, rt) = (&pair.address.peer, pair.rt.as_ref());
+        assert_eq!(copy.finds_copy(7, address, rt).await, is_copy);
+        assert!(!copy.finds_copy(9, address, rt).await);
+        assert_eq!(original.copies.recent(), None, "a probe leaves no trace");
+        assert_eq!(original.directory_ids.of(1), None);
+
+        let caller = TcpTransport::new(copy.clone(), Arc::clone(&pair.rt));
+        assert!(caller.check_peer(2, &pair.address, LONG).await.is_err());
+        assert_eq!(copy.copies.recent().is_some(), is_copy);
+        // The listener reads the caller's proof after the caller has finished.
+        let noted = async {
+            while is_copy && original.copies.recent().is_none() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(LONG, noted).await.expect("a meeting");
+        assert_eq!(original.copies.recent().is_some(), is_copy);
+    }
+}

@@ -9,7 +9,7 @@ use punctual_model::command::admin::{
     ConfirmUploadsOff, ExpectBackups, PermitRepair, PutStateLimits, RecordBackup, RecordMembers,
     RequestBackup, RestrictQueue, StartWriteEpoch,
 };
-use punctual_model::restore::{ContinueRestore, RestoreChoice, StepRestore};
+use punctual_model::restore::{AcknowledgeRestore, ContinueRestore, RestoreChoice, StepRestore};
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4) {
@@ -24,6 +24,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
         let choice = RestoreChoice::default();
         return match dice.once_in(2) {
             true => ContinueRestore { choice }.into(),
+            false if dice.once_in(2) => AcknowledgeRestore {}.into(),
             false => StepRestore { rows: 1 }.into(),
         };
     }

@@ -1,0 +1,103 @@
+//! Finds out whether another copy of this cluster is running, as after a restore beside the original.
+//!
+//! Invariants:
+//! 1. Only the restored cluster stops uploading. It knows the original by the cluster id in its backup.
+//! 2. A held cluster does not announce itself, so a drill opens no problem in the original.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use crate::Api;
+use punctual_base::ticks::next_tick;
+use punctual_base::time::Millis;
+use punctual_raft::net::LocalPeer;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// After this time, the old addresses may belong to somebody else. An original that still responds is watched until it stops.
+const WATCHED_FOR: Millis = Millis::days(30);
+
+#[derive(Default)]
+pub struct OtherCopies {
+    /// Absent in tests that have no peer transport.
+    pub local: OnceLock<LocalPeer>,
+    /// The addresses at which the original responded to the latest probe.
+    original: Mutex<Vec<String>>,
+}
+
+impl OtherCopies {
+    /// Describes the copy that this node knows to be running.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let original = self.original.lock().join(", ");
+        let subject = match original.is_empty() {
+            true => {
+                let place = self.local.get()?.copies.recent()?;
+                format!("Another copy of this cluster is running at {place}")
+            }
+            false => format!(
+                "The cluster from which this one was restored is still running at {original}"
+            ),
+        };
+        Some(format!(
+            "{subject}. Unless one copy is held, both start every job"
+        ))
+    }
+}
+
+/// Returns the old addresses at which the original responds now.
+async fn find_original(api: &Api) -> Vec<String> {
+    let now = api.leader.now();
+    let restore = api.replica.memory().cluster.restore.clone();
+    let Some((restore, local)) = restore.zip(api.copies.local.get()) else {
+        return Vec::new();
+    };
+    if now.since(restore.restored_at) > WATCHED_FOR && api.copies.original.lock().is_empty() {
+        return Vec::new();
+    }
+    let (id, is_held, rt) = (
+        restore.old_cluster_id,
+        restore.hold.is_some(),
+        api.runtime.as_ref(),
+    );
+    let probes = restore.old_peers.into_iter().map(|address| async move {
+        let is_found = local.finds_copy(id, &address, rt).await;
+        if is_found && !is_held {
+            local.greet_copy(&address, rt).await;
+        }
+        is_found.then_some(address)
+    });
+    let found = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+    api.copies.original.lock().clone_from(&found);
+    found
+}
+
+/// Checks that an upload cannot replace one of the original's, whose backups have the same names.
+///
+/// # Errors
+/// A message with the cause and the fix.
+pub async fn check_upload(api: &Api) -> Result<(), String> {
+    let found = find_original(api).await;
+    if found.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the backup was not uploaded, because the cluster from which this one was restored is still running at {}, and \
+         uses the same names; stop one of the two",
+        found.join(", ")
+    ))
+}
+
+/// Looks for the original while this node leads. Runs until it is dropped.
+pub async fn watch_original(api: Arc<Api>) {
+    loop {
+        if api.leader.is_leading() {
+            find_original(&api).await;
+        } else {
+            api.copies.original.lock().clear();
+        }
+        next_tick(INTERVAL).await;
+    }
+}
