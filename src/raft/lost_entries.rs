@@ -80,7 +80,9 @@ pub(super) fn check_purged(
     match applied < log.status()?.purged {
         false => Ok(()),
         // A truncated manifest takes the state back, and a stand-in skips snapshots. An empty state may be a missing mount.
-        true if is_damaged || applied.is_some() => Err(super::damage::of_state(Fault::corrupt(what))),
+        true if is_damaged || applied.is_some() => {
+            Err(super::damage::of_state(Fault::corrupt(what)))
+        }
         true => Err(Fault::Lost(format!(
             "{what}. Check that the whole data directory is mounted. If it is, {REJOIN_INSTRUCTIONS}"
         ))),

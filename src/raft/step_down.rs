@@ -194,7 +194,10 @@ impl LeaderCheck {
         let keeps_up = |id| status.replicated.get(&id).copied().flatten() >= written;
         pause_full_members(shared, status, keeps_up);
         // Clocks and hung disks have their own ways of giving up leadership.
-        let unfit = gate.fitness.own().filter(|it| it.is_space() || it.is_damage());
+        let unfit = gate
+            .fitness
+            .own()
+            .filter(|it| it.is_space() || it.is_damage());
         if let Some(unfit) = unfit.filter(|_| reason.is_none()) {
             self.hand_over(shared, unfit, keeps_up).await;
         }

@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::{INIT, Machine, until};
 
 impl Machine {
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} -o json"))).expect(line)
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(super) fn path(&self, name: &str) -> String {
         self.home.path().join(name).display().to_string()
     }
 

@@ -105,7 +105,8 @@ def test_scheduled_backups_work_under_the_unit(install_on: Callable[[int], Machi
     (uploaded,) = off_site.glob("punctual/*.tar")
     shutil.copy(uploaded, machine.root / "BACKUP")
     assert "0 problems" in machine.run("punctual backup verify BACKUP")
-    assert "leader" in machine.shell("trap 'kill $(jobs -p)' EXIT\n" + examples("backup", "Test a restore")[0])
+    drill = "".join(examples("backup", "Test a restore")).replace(" --recovery-key-file KEY_FILE", "")
+    assert "still responds" in machine.shell(drill)
     by_hand = examples("backup", "Back up and restore")[0]
     assert "0 problems" in machine.run(re.sub(r"local-[\d-]+", "*", by_hand))
 

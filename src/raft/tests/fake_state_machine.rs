@@ -11,7 +11,9 @@ use punctual_base::fault::Fault;
 use punctual_base::framing::fields::{Reader, Writer};
 use punctual_state::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::{Checkpoint, CheckpointFile, Family, MemStore, StagingArea, StateStore, View, WriteBatch};
+use punctual_store::{
+    Checkpoint, CheckpointFile, Family, MemStore, StagingArea, StateStore, View, WriteBatch,
+};
 
 const APPLIED: &[u8] = b"applied";
 
