@@ -203,6 +203,82 @@ fn a_follower_behind_a_narrow_link_catches_up() {
 }
 
 #[test]
+fn a_leader_that_is_low_on_space_hands_over() {
+    assert_survives(FaultScenario::LowSpace);
+}
+
+#[test]
+fn a_damaged_node_repairs_itself_only_with_a_majority() {
+    let cases = [
+        "repairs",
+        "stand_ins",
+        "damaged_log",
+        "damaged_without_majority",
+        "damaged_during_replacement",
+    ];
+    assert_covers(FaultScenario::Damage, &cases);
+}
+
+#[test]
+fn a_damaged_node_without_the_setting_gives_safe_advice() {
+    assert_covers(
+        FaultScenario::DamageWithoutRepair,
+        &["damaged_nodes_stopped"],
+    );
+}
+
+/// Whether this process has the planted bug `name`. If not, runs `test` again in one that has.
+fn has_planted_bug(name: &str, test: &str) -> bool {
+    if std::env::var_os("PUNCTUAL_CANARY").is_some_and(|it| it == name) {
+        return true;
+    }
+    let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = again
+        .arg(test)
+        .env("PUNCTUAL_CANARY", name)
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("ok. 1 passed"), "{text}");
+    false
+}
+
+fn assert_unsafe_repair_is_caught() {
+    let overrides = Overrides {
+        scenario: Some(FaultScenario::Damage),
+        nodes: Some(3),
+        ..Overrides::default()
+    };
+    let mut violations = (0..40).flat_map(|seed| {
+        let report = run_seed(Seed(seed), &overrides, &|seed, options| {
+            WorkloadKind::Scheduler.make(seed, options)
+        });
+        report.violations
+    });
+    assert!(violations.any(|it| it.contains("no majority without it has entry")));
+}
+
+#[test]
+fn a_permit_without_a_majority_is_caught() {
+    if has_planted_bug(
+        "repair_without_majority",
+        "a_permit_without_a_majority_is_caught",
+    ) {
+        assert_unsafe_repair_is_caught();
+    }
+}
+
+#[test]
+fn a_repair_without_a_permit_is_caught() {
+    if has_planted_bug(
+        "repair_without_permission",
+        "a_repair_without_a_permit_is_caught",
+    ) {
+        assert_unsafe_repair_is_caught();
+    }
+}
+
+#[test]
 fn chains_batches_and_hosts_keep_their_invariants() {
     let report = run_seed(Seed(1), &Overrides::default(), &|seed, options| {
         WorkloadKind::Groups.make(seed, options)
@@ -241,14 +317,10 @@ fn sequences_keep_their_order_through_holds() {
 
 #[test]
 fn a_member_that_starts_out_of_turn_is_caught() {
-    const BUG: &str = "sequence_takes_the_newest";
-    // A planted bug is switched on for a whole process, so the test starts itself again.
-    if std::env::var_os("PUNCTUAL_CANARY").is_none_or(|name| name != BUG) {
-        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-        again.arg("a_member_that_starts_out_of_turn_is_caught");
-        let output = again.env("PUNCTUAL_CANARY", BUG).output().unwrap();
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains("ok. 1 passed"), "{text}");
+    if !has_planted_bug(
+        "sequence_takes_the_newest",
+        "a_member_that_starts_out_of_turn_is_caught",
+    ) {
         return;
     }
     let mut violations = runs_with_sequences().flat_map(|report| report.violations);

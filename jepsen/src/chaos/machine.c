@@ -13,11 +13,12 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { LEAP_MS, JUMP_MS, DRIFT_PERCENT, DRIFT_SINCE_MS, SYNC_MS, SYNC_FAILS, FULL, HUNG, HITS, DIALS };
+enum { LEAP_MS, JUMP_MS, DRIFT_PERCENT, DRIFT_SINCE_MS, SYNC_MS, SYNC_FAILS, FULL, HUNG, FREE_MIB, HITS, DIALS };
 static int64_t at_rest[DIALS];
 static volatile int64_t *dial = at_rest;
 static int home, journal;
@@ -72,6 +73,15 @@ static int is_full(int fd) {
 ssize_t write(int fd, const void *bytes, size_t count) { return is_full(fd) ? -1 : syscall(SYS_write, fd, bytes, count); }
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) { return is_full(fd) ? -1 : syscall(SYS_pwrite64, fd, bytes, count, at); }
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) { return pwrite(fd, bytes, count, at); }
+
+int statvfs(const char *path, struct statvfs *disk) {
+  static int (*real)(const char *, struct statvfs *);
+  if (!real) real = dlsym(RTLD_NEXT, "statvfs");
+  int failed = real(path, disk);
+  int64_t free_mib = felt(FREE_MIB);
+  if (!failed && free_mib) disk->f_bavail = (free_mib << 20) / disk->f_frsize;
+  return failed;
+}
 
 // What a power cut leaves of a file is what the journal says, so the real disk is not waited for.
 int fsync(int fd) {

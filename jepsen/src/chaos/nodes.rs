@@ -46,6 +46,7 @@ pub(super) enum FaultControlField {
     SyncFails,
     Full,
     Hung,
+    FreeMib,
     Hits,
 }
 
@@ -71,6 +72,8 @@ pub(super) struct Node {
     pub(super) machine: PathBuf,
     /// Whether an injected fault may legitimately make this process exit.
     pub(super) may_exit: Cell<bool>,
+    /// Whether the node has repaired itself under its present id.
+    pub(super) was_repaired: Cell<bool>,
     /// Which release the node imitates at its next start (`--rehearse-upgrade`): `before` or `after` the upgrade.
     pub(super) version: Cell<Option<&'static str>>,
     pub(super) process: NodeProcess,
@@ -151,6 +154,7 @@ impl Nodes {
                 data: at.join(format!("data-{id}")),
                 machine,
                 may_exit: Cell::new(false),
+                was_repaired: Cell::new(false),
                 version: Cell::new(None),
                 process: NodeProcess::new(
                     dir.join(format!("node-{id}.toml")),
@@ -239,6 +243,7 @@ impl Nodes {
         // Keep the id's last digit, so that readers can tell which node was replaced.
         let id = node.id.get() + 10;
         node.id.set(id);
+        node.was_repaired.set(false);
         let listens = format!("{}:17170", self.network.host(place));
         let peer = self.network.connect(place, id, listens).await?;
         self.configure(place, "")?;

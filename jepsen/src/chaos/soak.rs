@@ -25,8 +25,8 @@ use super::{ChaosResult, JsonFields, require};
 const CI: [&str; 6] = [
     "--workload register,set,audit --nemesis partition,one-way,bridge,ring,pause,kill --nodes 5",
     "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss,bandwidth",
-    "--workload queue,idempotency,feed --nemesis power-cut,disk-full,disk-slow,disk-fail,disk-corrupt",
-    "--workload failover,limits,retries --nemesis membership,snapshot,descriptors,transfer",
+    "--workload queue,idempotency,feed --nemesis power-cut,disk-full,disk-slow,disk-fail,disk-corrupt,low-space",
+    "--workload failover,limits,retries --nemesis membership,snapshot,descriptors,transfer,damage",
     "--workload upgrade,targets,noisy --nemesis restart,partition,delay --proxy",
     "--workload misfire --nemesis outage",
 ];

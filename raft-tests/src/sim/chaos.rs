@@ -7,12 +7,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use punctual_raft::{Consensus, MembershipError, RaftNode};
+use punctual_raft::{Consensus, MembershipError, RaftNode, configured_id};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::faults::{FaultEvent, FaultTarget, PlannedFault};
 use super::network::LinkQuality;
+use super::recovery::DamagedFile;
 use super::runtime::{SimRuntime, pause, resume};
 use super::world::{World, address};
 
@@ -101,7 +102,13 @@ fn inject(world: &World, event: FaultEvent) -> bool {
             true
         }
         FaultEvent::Replace { target } => replace(world, target),
+        FaultEvent::Damage {
+            target,
+            file,
+            found_ms,
+        } => damage(world, target, file, found_ms),
         FaultEvent::Crash { target, .. }
+        | FaultEvent::LowSpace { target, .. }
         | FaultEvent::Isolate { target, .. }
         | FaultEvent::OneWay { target, .. }
         | FaultEvent::SlowLinks { target, .. }
@@ -181,6 +188,10 @@ fn inject_on_node(world: &World, node: u64, event: FaultEvent) {
             slot.may_stop = true;
             slot.disk.fail_next();
         }),
+        FaultEvent::LowSpace { free, for_ms, .. } => {
+            world.set_free_space(node, free);
+            after(world, for_ms, move |w| w.set_free_space(node, u64::MAX));
+        }
         FaultEvent::ClockJump { by_ms, .. } => {
             with_node(world, node, |slot| slot.clock.jump(by_ms))
         }
@@ -200,6 +211,7 @@ fn inject_on_node(world: &World, node: u64, event: FaultEvent) {
         | FaultEvent::CrashAll { .. }
         | FaultEvent::Split { .. }
         | FaultEvent::Transfer
+        | FaultEvent::Damage { .. }
         | FaultEvent::Replace { .. } => {}
     }
 }
@@ -259,6 +271,34 @@ fn fast_return(world: &World, slow_ms: u64, down_ms: u64) -> bool {
     true
 }
 
+/// Damages a voter that may repair itself, unless another node has lost its data too.
+fn damage(world: &World, target: FaultTarget, file: DamagedFile, found_ms: u64) -> bool {
+    let members = world.newest_members();
+    let has_disk = |id: &u64| !world.inner.nodes.lock()[id].gone;
+    let is_whole = members.voters.len() >= 3
+        && members.voters.keys().all(has_disk)
+        && world.recovering_node().is_none()
+        && !world.inner.changing_members.load(Ordering::SeqCst);
+    // A cluster has an id once its feature level has risen. A node with a generated id has had its one repair.
+    let may_repair = |id: &u64| {
+        members.voters.contains_key(id)
+            && world.inner.workload.cluster_id(*id) != 0
+            && *id == configured_id(*id)
+    };
+    let Some(node) = resolve(world, target).filter(|id| is_whole && may_repair(id)) else {
+        return false;
+    };
+    world.damage(node, file);
+    let world = world.clone();
+    world.clone().spawn(async move {
+        sleep(Duration::from_millis(found_ms)).await;
+        while world.read_bad_table(node) {
+            sleep(Duration::from_millis(found_ms)).await;
+        }
+    });
+    true
+}
+
 /// Destroys a follower's disk, removes it, and lets an empty node join under a new id.
 fn replace(world: &World, target: FaultTarget) -> bool {
     let Some(node) = resolve(world, target).filter(|node| world.leader() != Some(*node)) else {
@@ -271,6 +311,7 @@ fn replace(world: &World, target: FaultTarget) -> bool {
             .is_some_and(|raft| raft.status().last_log.is_some())
     };
     if world.running().into_iter().filter(has_log).count() < 3
+        || world.recovering_node().is_some()
         || world.inner.changing_members.swap(true, Ordering::SeqCst)
     {
         return false;
@@ -280,7 +321,7 @@ fn replace(world: &World, target: FaultTarget) -> bool {
     world.clone().spawn(async move {
         let fresh = {
             let nodes = world.inner.nodes.lock();
-            nodes.keys().next_back().copied().unwrap_or(0) + 1
+            nodes.keys().copied().map(configured_id).max().unwrap_or(0) + 1
         };
         if remove(&world, node).await && join(&world, fresh).await {
             world.counters().add("nodes_replaced", 1);

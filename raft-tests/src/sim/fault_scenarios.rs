@@ -5,6 +5,7 @@
 
 mod lasting_faults;
 mod narrow_link;
+mod sick_nodes;
 mod unknown_nodes;
 
 pub(super) use unknown_nodes::send_forged_request;
@@ -68,6 +69,13 @@ pub enum FaultScenario {
     HungDisk,
     /// A follower returns behind a link that carries only two or three times the load. It must catch up.
     NarrowLink,
+    /// The leader runs low on disk space, and must hand over. Its log may grow only while the others need it.
+    LowSpace,
+    /// A file of a node is damaged, also while other nodes are down or being replaced. The node must repair itself once
+    /// the others are a majority, and not before.
+    Damage,
+    /// The same without `auto_repair`. The node must stop with advice that is safe to follow.
+    DamageWithoutRepair,
 }
 
 /// Picks a fault scenario for one in five of the runs that have enough nodes and time.
@@ -84,8 +92,12 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
         Some(FaultScenario::Rot) => options.raft.log_tail_bytes = 1 << 30,
         // Their deadlines are for the default timeouts, and leave no time to copy a snapshot in tiny chunks.
         Some(
-            FaultScenario::PartialPartition | FaultScenario::ClosedPort | FaultScenario::HungDisk,
+            FaultScenario::PartialPartition
+            | FaultScenario::ClosedPort
+            | FaultScenario::HungDisk
+            | FaultScenario::LowSpace,
         ) => options.raft = punctual_raft::RaftSettings::default(),
+        Some(FaultScenario::DamageWithoutRepair) => options.raft.auto_repair = false,
         Some(FaultScenario::NarrowLink) => options.raft = narrow_link::settings(),
         Some(FaultScenario::Upgrade) => options.raft.supported_level = FIRST_LEVEL,
         _ => {}
@@ -137,7 +149,10 @@ pub(super) async fn inject(world: &World, fault: FaultScenario) {
         FaultScenario::PartialPartition
         | FaultScenario::ClosedPort
         | FaultScenario::HungDisk
-        | FaultScenario::NarrowLink => {
+        | FaultScenario::NarrowLink
+        | FaultScenario::LowSpace
+        | FaultScenario::Damage
+        | FaultScenario::DamageWithoutRepair => {
             return lasting_faults::inject(world, fault, &mut rng).await;
         }
         FaultScenario::WipedDisk => wipe(world, node).await,

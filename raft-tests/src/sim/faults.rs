@@ -8,7 +8,9 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::options::Options;
+use super::recovery::DamagedFile;
 use super::seed::Seed;
+use super::world::DISK_RESERVE;
 
 /// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +60,18 @@ pub enum FaultEvent {
     },
     /// A sync fails; the node stops by itself and is restarted.
     DiskError { target: FaultTarget },
+    /// Another program leaves only `free` bytes on the node's disk.
+    LowSpace {
+        target: FaultTarget,
+        free: u64,
+        for_ms: u64,
+    },
+    /// A file is damaged, and the node must repair itself. A read meets a damaged table after `found_ms`.
+    Damage {
+        target: FaultTarget,
+        file: DamagedFile,
+        found_ms: u64,
+    },
     /// The wall clock jumps.
     ClockJump { target: FaultTarget, by_ms: i64 },
     /// The wall clock runs too fast or too slow from now on.
@@ -89,6 +103,8 @@ impl FaultEvent {
             Self::NarrowLink { .. } => "narrow_link",
             Self::SlowDisk { .. } => "slow_disk",
             Self::DiskError { .. } => "disk_error",
+            Self::LowSpace { .. } => "low_space",
+            Self::Damage { .. } => "damage",
             Self::ClockJump { .. } => "clock_jump",
             Self::ClockDrift { .. } => "clock_drift",
             Self::Snapshot { .. } => "snapshot",
@@ -120,7 +136,7 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
     let lease = options.raft.election_max_ms;
     let short = options.raft.election_min_ms;
     let for_ms = rng.random_range(lease / 2..lease * 4);
-    match rng.random_range(0..105) {
+    match rng.random_range(0..116) {
         0..=17 => FaultEvent::Crash {
             target: target(rng),
             down_ms: rng.random_range(1..lease * 4),
@@ -178,6 +194,16 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
             target: target(rng),
             bytes_per_second: 1 << rng.random_range(9..15),
             for_ms: 2 * for_ms,
+        },
+        102..=106 => FaultEvent::LowSpace {
+            target: target(rng),
+            free: rng.random_range(0..DISK_RESERVE / 2),
+            for_ms: 3 * for_ms,
+        },
+        107..=112 => FaultEvent::Damage {
+            target: target(rng),
+            file: DamagedFile::ALL[rng.random_range(0..DamagedFile::ALL.len())],
+            found_ms: for_ms,
         },
         _ => FaultEvent::Pause {
             target: target(rng),

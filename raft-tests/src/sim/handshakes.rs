@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use punctual_base::fault::Fault;
 use punctual_base::rt::Runtime;
 use punctual_raft::net::{LocalPeer, MembershipView, PeerSecrets};
-use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_state::state_machine::AppliedPosition;
 
 use super::NodeContext;
 use super::runtime::TaskScope;
@@ -30,7 +30,10 @@ pub(super) fn secret(number: u64) -> PeerSecrets {
 }
 
 impl HandshakeEndpoint {
-    pub(super) fn new(node: &NodeContext, machine: Arc<dyn ReplicatedStateMachine>) -> Arc<Self> {
+    pub(super) fn new(
+        node: &NodeContext,
+        applied: impl Fn() -> AppliedPosition + Send + Sync + 'static,
+    ) -> Self {
         let (id, world) = (node.scope.node, &node.world.inner);
         let mut founders: BTreeSet<u64> = world.founders.keys().copied().collect();
         if !founders.contains(&id) {
@@ -48,18 +51,18 @@ impl HandshakeEndpoint {
             tls: None,
             membership: Arc::new(move || MembershipView {
                 cluster_id: workload.cluster_id(id),
-                ..MembershipView::of(&machine.applied(), &founders)
+                ..MembershipView::of(&applied(), &founders)
             }),
             rejections: Arc::default(),
             copies: punctual_raft::net::CopyMeetings::default(),
             on_rejected: Arc::new(move |why, _| stop(&Fault::Lost(format!("refused as {why:?}")))),
         };
-        Arc::new(Self {
+        Self {
             scope: node.scope,
             presence,
             rt: Arc::clone(&node.rt),
             connections: Mutex::default(),
-        })
+        }
     }
 
     /// Runs a handshake from `caller` to this node. Returns whether the caller accepts it, and whether this node does.

@@ -17,6 +17,7 @@ pub mod faults;
 pub mod handshakes;
 pub mod network;
 pub mod options;
+pub mod recovery;
 pub mod run;
 pub mod runtime;
 pub mod safety_checks;

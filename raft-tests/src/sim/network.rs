@@ -318,9 +318,10 @@ async fn deliver(
     network
         .trace
         .event("deliver", to, &[from, priority as u64, size]);
+    let sender = caller.presence.id;
     let (done_tx, done) = oneshot::channel();
     let work = spawn_in(host.scope, async move {
-        let answer = handler.handle(from, priority, request).await;
+        let answer = handler.handle(sender, priority, request).await;
         let _carrier_gone = done_tx.send(answer);
     });
     let answer = tokio::select! {

@@ -99,6 +99,7 @@ impl Options {
             upkeep_ms: rng.random_range(200..1_500),
             append_entries_max: if rng.random() { 64 } else { 4 },
             barrier_ms: 2_000,
+            auto_repair: true,
             ..RaftSettings::default()
         };
         let loss = if rng.random() {

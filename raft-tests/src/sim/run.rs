@@ -147,12 +147,13 @@ async fn heal(world: &World) {
         let ids: Vec<u64> = nodes.keys().copied().collect();
         let gone: Vec<u64> = nodes
             .iter()
-            .filter(|(_, slot)| slot.gone)
+            .filter(|(_, slot)| slot.gone && !slot.condition.has_successor)
             .map(|(id, _)| *id)
             .collect();
         (ids, gone)
     };
     for id in ids {
+        world.set_free_space(id, u64::MAX);
         world.start(id).await;
     }
     // A destroyed node whose removal was interrupted would count as a dead voter for ever.
@@ -213,6 +214,9 @@ fn unsettled(world: &World, statuses: &[ConsensusStatus]) -> Option<String> {
         .load(std::sync::atomic::Ordering::SeqCst);
     if leader.members.joint || changing {
         return Some("members are changing".to_owned());
+    }
+    if let Some(id) = world.recovering_node() {
+        return Some(format!("node {id} is damaged or rejoining"));
     }
     for id in leader.members.voters.keys() {
         let Some(status) = statuses.iter().find(|s| s.id == *id) else {

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use punctual_store::{Checkpoint, StagingArea};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::counters::Counters;
+use super::recovery::SharedTables;
 use super::runtime::TaskScope;
 use super::trace::Trace;
 
@@ -136,6 +138,13 @@ impl Observer {
         inner.acked.last_key_value().map_or(0, |(index, _)| *index)
     }
 
+    /// The highest index that any node has applied.
+    #[must_use]
+    pub fn last_applied(&self) -> u64 {
+        let inner = self.inner.lock();
+        inner.first.last_key_value().map_or(0, |(index, _)| *index)
+    }
+
     /// How many entries were acknowledged.
     #[must_use]
     pub fn acked(&self) -> u64 {
@@ -149,6 +158,7 @@ pub struct ObservedMachine {
     observer: Observer,
     scope: TaskScope,
     next: Mutex<Option<u64>>,
+    has_bad_table: Arc<AtomicBool>,
 }
 
 impl ObservedMachine {
@@ -158,6 +168,7 @@ impl ObservedMachine {
         inner: Arc<dyn ReplicatedStateMachine>,
         observer: Observer,
         scope: TaskScope,
+        has_bad_table: Arc<AtomicBool>,
     ) -> Self {
         let next = inner.applied().position.map(|p| p.index + 1);
         Self {
@@ -165,11 +176,16 @@ impl ObservedMachine {
             observer,
             scope,
             next: Mutex::new(next),
+            has_bad_table,
         }
     }
 }
 
 impl ReplicatedStateMachine for ObservedMachine {
+    fn has_state(&self) -> bool {
+        self.inner.has_state()
+    }
+
     fn applied(&self) -> AppliedPosition {
         self.inner.applied()
     }
@@ -200,7 +216,9 @@ impl ReplicatedStateMachine for ObservedMachine {
 
     fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault> {
         self.observer.counters.add("checkpoints", 1);
-        self.inner.checkpoint()
+        let (applied, files) = self.inner.checkpoint()?;
+        let shared = SharedTables(files, Arc::clone(&self.has_bad_table));
+        Ok((applied, Arc::new(shared)))
     }
 
     fn digests(&self) -> Vec<Digest> {
@@ -213,6 +231,7 @@ impl ReplicatedStateMachine for ObservedMachine {
 
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
         let applied = self.inner.install(staged)?;
+        self.has_bad_table.store(false, Ordering::Relaxed);
         let index = applied.position.map_or(0, |p| p.index);
         *self.next.lock() = Some(index + 1);
         self.observer

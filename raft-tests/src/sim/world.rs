@@ -24,18 +24,23 @@ use punctual_store::log::mem::MemLog;
 use punctual_store::log::peer_positions::PeerLogPositions;
 use rand::rngs::SmallRng;
 
+use super::chaos::with_node;
 use super::clock::SimClock;
 use super::counters::Counters;
 use super::disk::SimDisk;
 use super::handshakes::HandshakeEndpoint;
 use super::network::SimNetwork;
 use super::options::Options;
+use super::recovery::Condition;
 use super::runtime::{
     ScopedRuntime, SimRuntime, TaskScope, begin_scope, end_scope, is_alive, scoped, spawn_in,
 };
 use super::safety_checks::{ObservedMachine, Observer};
 use super::seed::Seed;
 use super::trace::Trace;
+
+/// Every node's setting `disk_reserve`.
+pub(super) const DISK_RESERVE: u64 = 1_000;
 
 /// The state machine, clients and final checks of a simulation. One instance serves one run, and keeps each node's
 /// store across crashes.
@@ -130,6 +135,8 @@ pub(super) struct SimNode {
     pub(super) must_stop: Option<&'static str>,
     /// Whether the node's disk was destroyed, so that the node never starts again.
     pub(super) gone: bool,
+    pub(super) free_space: u64,
+    pub(super) condition: Condition,
     pub(super) running: Option<RunningNode>,
 }
 
@@ -326,6 +333,8 @@ impl World {
             may_stop: false,
             must_stop: None,
             gone: false,
+            free_space: u64::MAX,
+            condition: Condition::default(),
             running: None,
         };
         self.inner.nodes.lock().insert(id, slot);
@@ -334,7 +343,8 @@ impl World {
     fn next_process(&self, id: u64) -> Option<(TaskScope, SimDisk, SimClock)> {
         let mut nodes = self.inner.nodes.lock();
         let slot = nodes.get_mut(&id)?;
-        if slot.running.is_some() || slot.gone {
+        let is_waiting = slot.condition.absentee.is_some() || slot.condition.has_given_up;
+        if slot.running.is_some() || slot.gone || is_waiting {
             return None;
         }
         slot.start_count += 1;
@@ -377,20 +387,24 @@ impl World {
         if self.inner.options.acknowledge_early {
             log = log.acknowledging_before_sync();
         }
-        let opened = match self.inner.workload.open(&context) {
-            Ok(machine) => machine,
+        let opened = match self.open_state(&context, &log) {
+            Ok(Some(machine)) => machine,
+            Ok(None) => return,
             Err(fault) => {
                 let observer = &self.inner.observer;
                 return observer.violation(format!("node {id} does not open: {fault}"));
             }
         };
+        let condition = self.condition(id);
         let observed: Arc<dyn ReplicatedStateMachine> = Arc::new(ObservedMachine::new(
             Arc::clone(&opened),
             self.inner.observer.clone(),
             scope,
+            condition.has_bad_table,
         ));
         let forwards = self.inner.workload.forwards(&context);
-        let door = HandshakeEndpoint::new(&context, Arc::clone(&opened));
+        let state = Arc::clone(&opened);
+        let door = Arc::new(HandshakeEndpoint::new(&context, move || state.applied()));
         let (settings, remembered) = self.startup_inputs(id);
         let parts = RaftDependencies {
             id,
@@ -398,7 +412,7 @@ impl World {
             settings,
             log: Arc::new(log),
             peer_progress: remembered,
-            recovery: Arc::default(),
+            recovery: condition.files,
             machine: observed,
             transport: self.inner.network.transport(Arc::clone(&door)),
             forwards: forwards.unwrap_or_else(|| Arc::new(NoopForwardHandler)),
@@ -425,12 +439,14 @@ impl World {
     ) {
         let scope = context.scope;
         if let Some(slot) = self.inner.nodes.lock().get_mut(&scope.node) {
+            raft.set_free_space(slot.free_space, DISK_RESERVE);
             slot.running = Some(RunningNode {
                 scope,
                 raft: raft.clone(),
                 machine,
             });
         }
+        self.start_recovery_tasks(scope, &raft);
         if self.inner.founders.contains_key(&scope.node) {
             let members = self.inner.founders.clone();
             drop(spawn_in(scope, async move {
@@ -488,6 +504,9 @@ impl World {
 
     /// Simulates a power loss. Returns `false` if the node was not running.
     pub fn crash(&self, id: u64) -> bool {
+        let mut absentee = None;
+        with_node(self, id, |slot| absentee = slot.condition.absentee.take());
+        absentee.into_iter().for_each(end_scope);
         let (running, disk) = {
             let mut nodes = self.inner.nodes.lock();
             let Some(slot) = nodes.get_mut(&id) else {
@@ -521,6 +540,13 @@ impl World {
         }
         self.inner.workload.wipe(id);
         self.inner.trace.event("destroyed", id, &[]);
+    }
+
+    pub(super) fn set_free_space(&self, id: u64, free: u64) {
+        with_node(self, id, |slot| slot.free_space = free);
+        if let Some(raft) = self.raft(id) {
+            raft.set_free_space(free, DISK_RESERVE);
+        }
     }
 
     pub(super) fn scope_of(&self, id: u64) -> Option<TaskScope> {

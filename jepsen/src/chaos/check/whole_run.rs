@@ -67,7 +67,7 @@ pub(super) fn nodes_healthy(facts: &HistoryView, row: &mut CheckResult) {
     let breaks_disks = |fault: &&HistoryOp| {
         matches!(
             fault.f.as_str(),
-            "disk-full" | "disk-fail" | "disk-corrupt" | "descriptors" | "command"
+            "disk-full" | "disk-fail" | "disk-corrupt" | "damage" | "descriptors" | "command"
         )
     };
     let is_clear = clear_of(facts.faults().filter(breaks_disks));

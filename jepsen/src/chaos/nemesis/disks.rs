@@ -91,9 +91,9 @@ impl ActiveFault<'_> {
         )))
     }
 
-    pub(super) async fn corrupt(&mut self) -> ChaosResult<FaultOutcome> {
+    /// Damages one of the stopped target's files whose path begins with `prefix`, and describes the damage.
+    pub(super) fn damage_a_file(&mut self, prefix: &str) -> ChaosResult<String> {
         let node = self.victim()?;
-        node.stop(SIGKILL).await?;
         let mut files = files_below(&node.data)?;
         let name = |path: &Path| {
             path.strip_prefix(&node.data)
@@ -103,9 +103,8 @@ impl ActiveFault<'_> {
         };
         // Skip files whose contents the node never reads.
         files.retain(|path| {
-            !["LOG", "LOCK", "OPTIONS"]
-                .iter()
-                .any(|word| name(path).contains(word))
+            let unread = ["LOG", "LOCK", "OPTIONS", "damaged-"];
+            name(path).starts_with(prefix) && !unread.iter().any(|word| name(path).contains(word))
         });
         let (mut files, wanted) = (
             self.rng.shuffled(files),
@@ -123,6 +122,13 @@ impl ActiveFault<'_> {
                 fs::write(path, bytes).map(|()| format!("flipped in byte {at}"))
             }
         }?;
+        Ok(format!("{} {damage}", name(path)))
+    }
+
+    pub(super) async fn corrupt(&mut self) -> ChaosResult<FaultOutcome> {
+        let node = self.victim()?;
+        node.stop(SIGKILL).await?;
+        let damage = self.damage_a_file("")?;
         self.nodes()?.start(self.order[0])?;
         node.may_exit.set(true);
         sleep_ms(self.ms).await;
@@ -134,8 +140,7 @@ impl ActiveFault<'_> {
         // Replace the node now. Otherwise the damage might surface much later, when a second disk is also damaged.
         let replaced = self.replace().await?;
         Ok(FaultOutcome::Installed(format!(
-            "{} {damage}, the node {fate}; {replaced}",
-            name(path)
+            "{damage}, the node {fate}; {replaced}"
         )))
     }
 }

@@ -7,6 +7,11 @@ use super::{ActiveFault, FaultOutcome};
 use crate::chaos::client::Request;
 use crate::chaos::{ChaosResult, JsonFields, require, sleep_ms, wait_for};
 
+/// Whether the member has the configured `node_id` `id`. Its Raft id differs if it has rejoined with an empty directory.
+fn is_named(member: &Value, id: u64) -> bool {
+    member["node"] == id || member["name"] == id
+}
+
 impl ActiveFault<'_> {
     /// Repeats `request` until the target node is a voter (`wanted` is `Some(true)`) or is no longer a member (`None`).
     async fn change(&self, request: &Request, wanted: Option<bool>) -> ChaosResult {
@@ -17,7 +22,7 @@ impl ActiveFault<'_> {
             self.nodes()?.start(other)?;
             let asked = servers.at(other, request).await;
             let cluster = servers.at(other, &Request::get("/v1/cluster")).await?;
-            let member = cluster.list("members").iter().find(|m| m["node"] == id);
+            let member = cluster.list("members").iter().find(|m| is_named(m, id));
             let is_done = member.map(|m| m["voter"] == true) == wanted && cluster["joint"] == false;
             require(is_done, &format!("{asked:?}"))
         })
@@ -27,7 +32,13 @@ impl ActiveFault<'_> {
     pub(super) async fn replace(&self) -> ChaosResult<String> {
         let node = self.victim()?;
         node.may_exit.set(true);
-        let path = format!("/v1/cluster/members/{}:remove", node.id.get());
+        let cluster = self.run.servers.retry(&Request::get("/v1/cluster")).await?;
+        let member = cluster
+            .list("members")
+            .iter()
+            .find(|m| is_named(m, node.id.get()));
+        let id = member.ok_or("the node is not a member")?.int("node");
+        let path = format!("/v1/cluster/members/{id}:remove");
         self.change(&Request::post(path, Value::Null), None).await?;
         sleep_ms(self.ms / 4).await;
         let member = self.nodes()?.replace(self.order[0]).await?;

@@ -10,6 +10,7 @@ mod disks;
 mod members;
 mod partitions;
 mod processes;
+mod sick_nodes;
 
 use clap::ValueEnum;
 use serde_json::json;
@@ -67,6 +68,10 @@ pub enum Nemesis {
     DiskFail,
     /// A file of a node has a bit flipped, is truncated or is deleted; later the node is replaced
     DiskCorrupt,
+    /// The same with `auto_repair`, also while other nodes are down or being replaced; the cluster must heal itself
+    Damage,
+    /// A node's free space falls below `disk_reserve`; the cluster must keep accepting jobs
+    LowSpace,
     /// One node, a majority or all are killed and lose what they had not synced
     PowerCut,
     /// A node is removed, and an empty one added
@@ -203,6 +208,14 @@ impl<'a> ActiveFault<'a> {
         names.join(" ")
     }
 
+    /// Passes on whether the cluster has recovered from this fault. A failure makes the run invalid.
+    fn judge_recovery(&self, recovered: ChaosResult) -> ChaosResult {
+        recovered.inspect_err(|error| {
+            let note = json!({"problem": error.to_string()});
+            self.run.history.note("", "recovery", note);
+        })
+    }
+
     /// Cycles one fault setting of the target node through `values` for the fault's duration, and then resets it.
     async fn cycle_setting(
         &self,
@@ -227,7 +240,13 @@ impl<'a> ActiveFault<'a> {
         use Nemesis as N;
         let needs_others = matches!(
             nemesis,
-            N::DiskCorrupt | N::Membership | N::Snapshot | N::ClockJump | N::ClockDrift
+            N::DiskCorrupt
+                | N::Damage
+                | N::LowSpace
+                | N::Membership
+                | N::Snapshot
+                | N::ClockJump
+                | N::ClockDrift
         );
         if self.order.len() < 3 && (needs_others || nemesis.is_network()) {
             return Ok(FaultOutcome::Skipped("needs three nodes"));
@@ -250,6 +269,8 @@ impl<'a> ActiveFault<'a> {
             N::DiskFail => self.fail(FaultControlField::SyncFails, "EIO").await,
             N::DiskSlow => self.slow().await,
             N::DiskCorrupt => self.corrupt().await,
+            N::Damage => self.damage().await,
+            N::LowSpace => self.low_space().await,
             N::PowerCut => self.power_cut().await,
             N::Membership => self.replace().await.map(FaultOutcome::Installed),
             N::Snapshot => self.snapshot().await,

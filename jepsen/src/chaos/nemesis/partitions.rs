@@ -109,7 +109,10 @@ impl ActiveFault<'_> {
         let how = Degradation::BytesPerMs(125);
         let has_bitten = network.degrade(&inward, how, catch_up).await?;
         if is_required && has_bitten.is_some() {
-            require(has_caught_up, "a node at 1 Mbit/s did not catch up")?;
+            self.judge_recovery(require(
+                has_caught_up,
+                "a node at 1 Mbit/s did not catch up",
+            ))?;
         }
         let fate = if has_caught_up {
             "caught up"

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use tokio::time::sleep;
 
-use super::{FaultScenario, wait_for_writes};
+use super::{FaultScenario, narrow_link, sick_nodes, wait_for_writes};
 use crate::sim::chaos::with_node;
 use crate::sim::world::World;
 
@@ -15,7 +15,11 @@ pub(super) async fn inject(world: &World, fault: FaultScenario, rng: &mut SmallR
     let finished = match fault {
         FaultScenario::ClosedPort => close_leaders_port(world, rng).await,
         FaultScenario::HungDisk => stall_disks(world, rng).await,
-        FaultScenario::NarrowLink => super::narrow_link::inject(world, rng).await,
+        FaultScenario::NarrowLink => narrow_link::inject(world, rng).await,
+        FaultScenario::LowSpace => sick_nodes::low_space(world, rng).await,
+        FaultScenario::Damage | FaultScenario::DamageWithoutRepair => {
+            sick_nodes::damage(world, rng).await
+        }
         _ => partition_partly(world, rng).await,
     };
     if finished.is_none() {
@@ -51,12 +55,12 @@ fn election_timeouts(world: &World, count: u64) -> Duration {
     Duration::from_millis(count * world.options().raft.election_max_ms)
 }
 
-fn term(world: &World) -> Option<u64> {
+pub(super) fn term(world: &World) -> Option<u64> {
     Some(world.raft(world.leader()?)?.status().term)
 }
 
 /// Checks that a majority soon serves reads, and that writes then succeed without further elections.
-async fn expect_progress(world: &World, fault: &str) {
+pub(super) async fn expect_progress(world: &World, fault: &str) {
     sleep(Duration::from_secs(6) + election_timeouts(world, 8)).await;
     let (nodes, before) = (world.running(), term(world));
     let reads = nodes
