@@ -264,6 +264,7 @@ impl Rescue<'_> {
                 MembershipView::of(&applied, &BTreeSet::new())
             }),
             rejections: Arc::default(),
+            copies: Default::default(),
             on_rejected: Arc::new(move |why, by| end_process_rejected(&config, why, by, None)),
         })
     }
