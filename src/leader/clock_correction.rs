@@ -40,8 +40,6 @@ pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
     drop(memory);
     let (walking, leadership) = (Arc::clone(shared), shared.inbox.epoch());
     let task = async move {
-        // Recomputing a schedule can skip some of its times.
-        crate::restore_hold::ended(&walking).await;
         if let Err(fault) = retime_all(&walking, leadership, offset).await {
             walking
                 .inbox

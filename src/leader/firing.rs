@@ -287,6 +287,9 @@ pub(crate) fn plan_skips(
         let rows = read_rows(replica, rest, LIMITED_READ)?;
         let (some, later) = rest.split_at(rows.len());
         let mut context = FiringContext::read(replica, restore.restored_at, some);
+        // If the clock was corrected since, it was also wrong at the restore.
+        let corrections = &context.corrections;
+        let until = corrections.logged(restore.restored_at.shifted(-corrections.offset()));
         context.paused.extend(some.iter().map(|it| it.owner.0));
         for (task, rows) in some.iter().zip(rows) {
             let (Some(definition), Some(status)) = rows else {
@@ -298,7 +301,7 @@ pub(crate) fn plan_skips(
                 && status.due_key.is_some()
                 && choice.skips(Some((schedule.tenant, &schedule.id)), [schedule.queue])
             {
-                let command = context.command(rules, restore.restored_at, task, &schedule, &status);
+                let command = context.command(rules, until, task, &schedule, &status);
                 commands.extend(command.map(Command::Schedule));
             }
         }

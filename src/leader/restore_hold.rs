@@ -18,7 +18,7 @@ use punctual_model::restore::{Restore, StepRestore};
 use punctual_state::restore_hold::STEP_ROWS;
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// How often a task checks the hold.
+/// How often the task checks the hold.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of schedules per page.
 const PAGE: usize = 128;
@@ -40,14 +40,6 @@ pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
         }
     };
     Some(shared.runtime.spawn("restore-hold", Box::pin(task)).into())
-}
-
-/// Returns when the cluster is not held.
-pub(crate) async fn ended(shared: &SharedLeaderState) {
-    let is_held = || shared.replica.memory().cluster.is_held();
-    while is_held() {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 async fn end_hold(shared: &Arc<SharedLeaderState>, leadership: u64) -> Result<(), Fault> {

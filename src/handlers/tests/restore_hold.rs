@@ -74,8 +74,7 @@ impl Site {
     }
 
     async fn report(&self, verb: &str, lease: &Value) {
-        let item =
-            json!({"execution_id": lease["execution_id"], "fencing_token": lease["fencing_token"]});
+        let item = super::two_nodes::reference(lease);
         let body = json!({"worker_id": "w", "leases": [item]});
         self.send(&format!("POST /v1/leases:{verb}"), body).await;
     }
@@ -573,4 +572,21 @@ async fn a_bad_choice_is_rejected_and_keeps_the_hold() {
     .await;
     let status = site.get("/v1/cluster/restore").await;
     assert_eq!([&status["held"], &status["continuing"]], [true, false]);
+}
+
+#[tokio::test]
+async fn a_clock_that_was_ahead_at_the_restore_skips_no_future_time() {
+    let old = Site::new();
+    old.daily("invoices").await;
+    let site = old.restored(Millis::hours(252), true).await;
+    super::clocks::set_clock(&site.0, -240 * 3_600_000).await;
+    let status = site.get("/v1/cluster/restore").await;
+    assert_eq!(
+        status["work"]["schedules"][0]["before_restore"], 1,
+        "{status:#}"
+    );
+    site.skip().await;
+    assert!(site.started().await.is_empty());
+    site.0.wait(Millis::hours(13));
+    assert_eq!(site.started().await, ["invoices"]);
 }

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::{FakeCluster, PausedClock};
-use punctual_base::time::Timestamp;
+use crate::clock::BOOT_SYNC_TIME;
+use punctual_base::time::{Clock as _, Timestamp};
 use punctual_budget::MemoryLimit;
 use punctual_state::backup::restore::{NewClusterParams, plan_restore};
 use punctual_store::{Direction, Family, KeyRange, MemStore, StateStore, WriteBatch};
@@ -40,12 +41,10 @@ impl FakeCluster {
         let store = MemStore::default();
         store.write(rows).expect("written");
         store.write(plan.writes).expect("written");
-        let cluster = Self::over(
-            1,
-            vec![store],
-            PausedClock::manual(wall),
-            MemoryLimit::UNLIMITED,
-        );
+        // A node trusts its clock only some time after its machine has started.
+        let clock = PausedClock::manual(wall.minus(BOOT_SYNC_TIME));
+        clock.move_to(wall);
+        let cluster = Self::over(1, vec![store], clock, MemoryLimit::UNLIMITED);
         cluster.commit_within(0);
         let mut log = cluster.shared.log.lock();
         (log.term, log.next_index) = (plan.position.term, plan.position.index);
