@@ -16,6 +16,7 @@ use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
 use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, SavedMembers};
 
 const UNREADABLE: &str = "it cannot read its own state";
+const IF_IT_REPEATS: &str = "If this repeats after a restart";
 const LOG_LOST: &str = "the log has lost data that was durable";
 /// Replaces the advice to empty the data directory if the cluster may depend on it.
 const KEEP_INSTRUCTIONS: &str = "keep its data directory, because no majority of the voters is known to work without it. \
@@ -40,7 +41,7 @@ fn is_proven(text: &str) -> bool {
 #[must_use]
 pub fn unreadable(fault: &Fault) -> Fault {
     Fault::Lost(format!(
-        "{UNREADABLE} ({fault}). Check the disk. If this repeats after a restart, {REJOIN_INSTRUCTIONS}"
+        "{UNREADABLE} ({fault}). Check the disk. {IF_IT_REPEATS}, {REJOIN_INSTRUCTIONS}"
     ))
 }
 
@@ -76,7 +77,9 @@ pub fn advice(damage: &Damage, may_empty: bool) -> String {
     };
     match may_empty {
         true => text,
-        false => text.replace(REJOIN_INSTRUCTIONS, KEEP_INSTRUCTIONS),
+        false => text
+            .replace(&format!(". {IF_IT_REPEATS},"), ", and")
+            .replace(REJOIN_INSTRUCTIONS, KEEP_INSTRUCTIONS),
     }
 }
 

@@ -366,6 +366,7 @@ pub(super) fn fault(doing: impl Into<String>, error: rocksdb::Error) -> Fault {
 
 /// Checks that the database has exactly this build's column families. Runs before it is opened for writing.
 fn check_families(path: &Path) -> Result<(), Fault> {
+    crate::record_types::check(path)?;
     let doing = || format!("list the column families of {}", path.display());
     let found =
         tracked(|| Db::list_cf(&Options::default(), path)).map_err(|e| fault(doing(), e))?;

@@ -29,6 +29,7 @@ mod instance;
 pub mod log;
 mod options;
 mod pending_reads;
+mod record_types;
 mod remover;
 mod statistics;
 

@@ -90,6 +90,7 @@ fn sized_database(
     made.map_err(|e| Fault::storage(format!("create {}", data_dir.display()), e))?;
     let path = data_dir.join("log");
     let open = || {
+        crate::record_types::check(&path)?;
         DB::open_cf_descriptors(
             &database_options(file_bytes),
             &path,

@@ -1,0 +1,41 @@
+//! Finds the one kind of damage on which opening a database would never return.
+//!
+//! If a flipped bit gives a record in a manifest or write-ahead log a type for recycled files, RocksDB's
+//! `ReadPhysicalRecord` rejects the record without moving past it, and is called again forever. We recycle no files.
+
+use std::fs;
+use std::path::Path;
+
+use punctual_base::fault::Fault;
+
+const BLOCK_BYTES: usize = 32 * 1024;
+const HEADER_BYTES: usize = 7;
+
+/// Checks the manifest and write-ahead logs in `directory`. Opening the database reports every other fault.
+pub(super) fn check(directory: &Path) -> Result<(), Fault> {
+    let manifest = fs::read_to_string(directory.join("CURRENT")).unwrap_or_default();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        if (name == manifest.trim_end() || path.extension().is_some_and(|it| it == "log"))
+            && fs::read(&path).is_ok_and(|file| file.chunks(BLOCK_BYTES).any(has_recycled_type))
+        {
+            let path = path.display();
+            return Err(Fault::corrupt(format!("{path} has a damaged record")));
+        }
+    }
+    Ok(())
+}
+
+/// Follows the headers of one block. Their layout and the types are in RocksDB's `db/log_format.h`.
+fn has_recycled_type(mut block: &[u8]) -> bool {
+    while let Some(&[_, _, _, _, low, high, kind]) = block.first_chunk::<HEADER_BYTES>() {
+        let size = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+        match kind {
+            5..=8 | 11 | 131 => return true,
+            // RocksDB skips the rest of a block after zeros.
+            0 => return false,
+            _ => block = block.get(size..).unwrap_or_default(),
+        }
+    }
+    false
+}
