@@ -36,6 +36,7 @@ type fakeJob struct {
 	body    api.SubmitExecution
 	behind  *fakeJob // the holder of its unique key, with buffer_one
 	follows *fakeBatch
+	runOf   *api.ScheduleStatus // identifies the schedule that created it, across edits
 
 	replay      *fakeJob
 	isDiscarded bool

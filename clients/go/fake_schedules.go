@@ -18,8 +18,12 @@ func (t Task[Args, Result]) Trigger(fake *Fake, key string) error {
 	defer fake.mu.Unlock()
 	defer fake.settle()
 	schedule, err := fake.findSchedule(t.tenant(fake.Client), id)
+	if err != nil {
+		return err
+	}
+	job, err := fake.submit(t.tenant(fake.Client), *jobOf(schedule), submitHow{})
 	if err == nil {
-		_, err = fake.submit(t.tenant(fake.Client), *jobOf(schedule), submitHow{})
+		job.runOf = schedule.Status
 	}
 	return err
 }
@@ -40,9 +44,11 @@ func (f *Fake) findSchedule(tenant, id string) (*api.Schedule, error) {
 
 func (f *Fake) writeSchedules(tenant string, content []byte) (any, error) {
 	var body struct {
-		Items    []*api.Schedule
-		Delete   []string
-		SkipPast api.Span `json:"skip_past"`
+		Items        []*api.Schedule
+		Delete       []string
+		SkipPast     api.Span `json:"skip_past"`
+		CreatePaused bool     `json:"create_paused"`
+		CancelOpen   string   `json:"cancel_open"`
 	}
 	if err := decodeStrictly(content, &body); err != nil {
 		return nil, err
@@ -55,12 +61,21 @@ func (f *Fake) writeSchedules(tenant string, content []byte) (any, error) {
 		if err := validate(tenant, jobOf(schedule)); err != nil {
 			return nil, err
 		}
-		add(f.putSchedule(tenant, schedule, body.SkipPast))
+		outcome := f.putSchedule(tenant, schedule, body.SkipPast)
+		if outcome == "created" && body.CreatePaused {
+			schedule.Status.State = api.ScheduleStatePaused
+		}
+		add(outcome)
 	}
 	for _, id := range body.Delete {
-		if f.schedules[tenant+"/"+id] == nil {
+		if schedule := f.schedules[tenant+"/"+id]; schedule == nil {
 			add("absent")
 		} else {
+			for _, job := range f.jobs {
+				if body.CancelOpen != "" && job.runOf == schedule.Status && job.isOpen() {
+					job.end(api.ExecutionStateCancelled)
+				}
+			}
 			delete(f.schedules, tenant+"/"+id)
 			add("deleted")
 		}

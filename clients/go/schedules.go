@@ -26,7 +26,7 @@ const (
 var (
 	notInSlug   = regexp.MustCompile(`[^a-z0-9]`)
 	placeInList = regexp.MustCompile(`(^|\s)/(?:items|delete)/\d+`)
-	isNewField  = regexp.MustCompile(`/(schedule_group|schedule_key|skip_past|delete)$`).MatchString
+	isNewField  = regexp.MustCompile(`/(schedule_group|schedule_key|skip_past|delete|create_paused|cancel_open)$`).MatchString
 )
 
 // When says when the schedule of [Task.Schedule] runs. Set exactly one of Cron, Every, At and Rrule, unless Rule has the times.
@@ -49,6 +49,8 @@ type When struct {
 	// The schedule is skipped if At is further past than SkipPast. Default: one hour.
 	// If it is negative, such a schedule runs at once.
 	SkipPast time.Duration
+	// CreatePaused makes a new schedule start paused. An existing schedule keeps its state.
+	CreatePaused bool
 }
 
 // Scheduled is the result of [Task.Schedule].
@@ -127,6 +129,9 @@ func (t Task[Args, Result]) Schedule(ctx context.Context, client *Client, key st
 	if when.SkipPast >= 0 {
 		envelope = fmt.Sprintf(`{"skip_past":"%s","items":[`, *Span(or(when.SkipPast, time.Hour)))
 	}
+	if when.CreatePaused {
+		envelope = `{"create_paused":true,` + envelope[1:]
+	}
 	result := Scheduled{Key: key, ScheduleID: id}
 	err = client.inTurn(ctx, t.tenant(client), id, func(ctx context.Context) (err error) {
 		if err = client.limitKey(ctx, t.tenant(client), t.defaults); err == nil {
@@ -186,13 +191,23 @@ func isAboutTheRow(err error) bool {
 
 // Unschedule deletes the schedule for this key, and reports whether there was one. Jobs that it has created still run.
 func (t Task[Args, Result]) Unschedule(ctx context.Context, client *Client, key string) (bool, error) {
+	return t.unschedule(ctx, client, key, `{"items":[],"delete":[`)
+}
+
+// UnscheduleAndCancel is like [Task.Unschedule], but also cancels the jobs that the schedule has created.
+// The workers of running ones are asked to stop.
+func (t Task[Args, Result]) UnscheduleAndCancel(ctx context.Context, client *Client, key string) (bool, error) {
+	return t.unschedule(ctx, client, key, `{"items":[],"cancel_open":"request","delete":[`)
+}
+
+func (t Task[Args, Result]) unschedule(ctx context.Context, client *Client, key, envelope string) (bool, error) {
 	id, err := ScheduleID(t.name, key)
 	if err != nil {
 		return false, err
 	}
 	var outcome string
 	err = client.inTurn(ctx, t.tenant(client), id, func(ctx context.Context) (err error) {
-		outcome, _, err = t.write(ctx, client, id, key, oneOfBatch{`{"items":[],"delete":[`, []byte(`"` + id + `"`)})
+		outcome, _, err = t.write(ctx, client, id, key, oneOfBatch{envelope, []byte(`"` + id + `"`)})
 		return err
 	})
 	return outcome == "deleted", err

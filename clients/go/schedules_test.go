@@ -193,3 +193,35 @@ func TestAnOldServerIsNamedAndEndsALoad(t *testing.T) {
 	contains(t, err, "upgrade_unfinished: the server is too old")
 	equal(t, errors.As(err, new(*SchedulesRejectedError)), false)
 }
+
+func TestCreatePausedAppliesOnlyToANewSchedule(t *testing.T) {
+	withNodeAndFake(t, func(t *testing.T, client *Client) {
+		task, paused := newTask[int, struct{}](), weekly
+		paused.CreatePaused = true
+		must(task.Schedule(ctx, client, "old", weekly, 1))
+		must(task.ScheduleMany(ctx, client, []ScheduleRow[int]{{"old", paused, 2}, {"new", paused, 2}, {"plain", weekly, 2}}))
+		for key, state := range map[string]string{"old": "active", "new": "paused", "plain": "active"} {
+			equal(t, must(task.GetSchedule(ctx, client, key)).State, state)
+		}
+	})
+}
+
+func TestUnscheduleCanCancelOpenRuns(t *testing.T) {
+	fake := NewFake()
+	for _, client := range []*Client{connect(nil), fake.Client} {
+		task := newTask[int, struct{}]()
+		for state, unschedule := range map[string]func(context.Context, *Client, string) (bool, error){
+			"ready": task.Unschedule, "cancelled": task.UnscheduleAndCancel,
+		} {
+			id, run := must(task.Schedule(ctx, client, "k", weekly, 1)).ScheduleID, ""
+			if client == fake.Client {
+				equal(t, task.Trigger(fake, "k"), nil)
+				run = fake.jobs[len(fake.jobs)-1].ExecutionID
+			} else {
+				run = *must(client.TriggerSchedule(ctx, "default", id, nil, nil)).ExecutionID
+			}
+			equal(t, must(unschedule(ctx, client, "k")), true)
+			equal(t, must(client.GetExecution(ctx, "default", run, nil)).State, state)
+		}
+	}
+}

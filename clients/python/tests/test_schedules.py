@@ -234,3 +234,36 @@ def test_the_web_application_of_the_guide_works(node, tmp_path, monkeypatch):
     finally:
         for name in ("tasks", "web"):
             sys.modules.pop(name, None)
+
+
+def test_create_paused_applies_only_to_a_new_schedule(task) -> None:
+    task.schedule("0", **WEEKLY)
+    rows = [{"key": str(n), **WEEKLY, "create_paused": n % 2 == 0} for n in range(40)]
+    assert task.schedule_many(rows)["created"] == 39
+    assert {one.key for one in task.list_schedules() if one.state == "paused"} == {str(n) for n in range(2, 40, 2)}
+    task.resume_schedule("2")
+    assert task.schedule("2", every="1d", create_paused=True).outcome == "updated"
+    assert task.get_schedule("2").state == "active"
+    with pytest.raises(TypeError, match="True or False"):
+        task.schedule("2", every="1d", create_paused="false")
+
+
+@pytest.mark.parametrize(("cancel_open", "state"), [(False, "ready"), (True, "cancelled")])
+def test_unschedule_can_cancel_open_runs(task, app, cancel_open: bool, state: str) -> None:
+    name = task.schedule("k", **WEEKLY).schedule_id
+    if isinstance(app.client, testing.FakeClient):
+        run = app.client.trigger(task, "k").execution_id
+    else:
+        run = app.client.call("POST", f"/v1/tenants/default/schedules/{name}:trigger")["execution_id"]
+    assert task.unschedule("k", cancel_open=cancel_open)
+    assert app.client.call("GET", f"/v1/tenants/default/executions/{run}")["state"] == state
+
+
+@pytest.mark.parametrize(("default_zone", "read_in"), [(None, "UTC"), ("Europe/Berlin", "Europe/Berlin")])
+def test_an_rrule_that_loses_the_zone_of_its_start_gets_a_warning(app, queue, default_zone, read_in: str) -> None:
+    task = app.task(name=queue)(lambda: None)
+    task._default_zone = default_zone
+    rule = {"rrule": "FREQ=WEEKLY;BYDAY=MO", "start_at": datetime(2099, 1, 5, 8, tzinfo=ZoneInfo("Asia/Tokyo"))}
+    [warning] = task.schedule("k", **rule).warnings
+    assert f"days and times from {read_in}" in warning
+    assert task.schedule("k", **rule, time_zone="Asia/Tokyo").warnings == ()

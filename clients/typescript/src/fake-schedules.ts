@@ -1,7 +1,7 @@
 /** The schedules of the `FakeClient`. It stores their rules, but does not evaluate them. */
 import { isDeepStrictEqual } from "node:util";
 
-import type { Rule, Schedule, SubmitExecution } from "./calls.js";
+import type { Rule, Schedule, ScheduleBatch, SubmitExecution } from "./calls.js";
 import type { RequestParts } from "./client.js";
 import { PunctualError, refusal } from "./errors.js";
 import { decode, encode } from "./json.js";
@@ -12,6 +12,8 @@ export const SCHEDULE_ROUTE = /^\/v1\/tenants\/([^/]+)\/schedules(?:\/([^/:]+))?
 interface Stored {
   schedule: Schedule & { schedule_group?: string | null };
   isPaused: boolean;
+  /** Cancels each job that the schedule has created. */
+  cancellers: (() => void)[];
 }
 
 export class FakeSchedules {
@@ -21,10 +23,10 @@ export class FakeSchedules {
   respond(method: string, [path, encoded = "", id, action]: string[], { body, query }: RequestParts): unknown {
     const tenant = decodeURIComponent(encoded);
     if (method === "POST" && !id && action === "batch") {
-      const batch = decode(encode(body)) as { items: Schedule[]; delete?: string[]; skip_past?: string };
+      const batch = decode(encode(body)) as ScheduleBatch;
       const outcomes = [
-        ...batch.items.map((schedule) => this.#put(tenant, schedule, batch.skip_past)),
-        ...(batch.delete ?? []).map((one) => (this.stored.delete(`${tenant}/${one}`) ? "deleted" : "absent")),
+        ...(batch.items ?? []).map((schedule) => this.#put(tenant, schedule, batch)),
+        ...(batch.delete ?? []).map((one) => this.#delete(`${tenant}/${one}`, batch)),
       ];
       return { items: outcomes.map((outcome) => ({ outcome, result: { status: 200, problem: null } })) };
     }
@@ -46,13 +48,22 @@ export class FakeSchedules {
     return jobOf(this.#find(tenant, id).schedule);
   }
 
+  addRun(tenant: string, id: string, cancel: () => void): void {
+    this.#find(tenant, id).cancellers.push(cancel);
+  }
+
+  #delete(name: string, { cancel_open }: ScheduleBatch): string {
+    if (cancel_open) for (const cancel of this.stored.get(name)?.cancellers ?? []) cancel();
+    return this.stored.delete(name) ? "deleted" : "absent";
+  }
+
   #find(tenant: string, id: string): Stored {
     const one = this.stored.get(`${tenant}/${id}`);
     if (!one) throw refusal(404, "schedule_not_found", `there is no schedule ${id}`);
     return one;
   }
 
-  #put(tenant: string, schedule: Schedule, skipPast: string | undefined): string {
+  #put(tenant: string, schedule: Schedule, { skip_past: skipPast, create_paused }: ScheduleBatch): string {
     checkSubmission(jobOf(schedule));
     const name = `${tenant}/${schedule.schedule_id}`;
     const before = this.stored.get(name);
@@ -60,7 +71,7 @@ export class FakeSchedules {
       this.stored.delete(name);
       return "skipped";
     }
-    this.stored.set(name, { schedule, isPaused: before?.isPaused ?? false });
+    this.stored.set(name, { isPaused: create_paused ?? false, cancellers: [], ...before, schedule });
     return !before ? "created" : isDeepStrictEqual(before.schedule, schedule) ? "unchanged" : "updated";
   }
 }

@@ -14,7 +14,7 @@ export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
 export type { RelayConnection, RelayOptions } from "./relay.js";
 export { scheduleId, SchedulesRejected } from "./schedules.js";
-export type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
+export type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule, UnscheduleOptions } from "./schedules.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";
 export type { ClientOptions } from "./settings.js";
 export { registerType, type TypeCodec } from "./shapes.js";

@@ -133,8 +133,9 @@ export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values
 export const DEFAULT_OPTIONS = optionNames(JOB_OPTIONS, "keyLimit values retryInvalidArguments retryOn");
 export const SCHEDULE_OPTIONS = optionNames(
   [...JOB_OPTIONS].filter((name) => !["uniqueByArgs", "onConflict", "sequence", "sequenceOnFailure"].includes(name)).join(" "),
-  "cron every at rrule timeZone jitter startAt endAt maxOccurrences overlap skipPast rule schedule",
+  "cron every at rrule timeZone jitter startAt endAt maxOccurrences overlap skipPast createPaused rule schedule",
 );
+export const UNSCHEDULE_OPTIONS = optionNames("cancelOpen");
 export const PERIODIC_OPTIONS = optionNames(
   JOB_OPTIONS,
   "keyLimit values retryOn cron every after runIf parentsWithin includeUpstream each maxParallel maxFailures timeZone rule schedule",

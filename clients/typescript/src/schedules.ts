@@ -17,7 +17,7 @@ const PAGE_SIZE = 1_000;
 const ROWS_AT_ONCE = 4_000;
 const CHARACTERS_AT_ONCE = 8 << 20;
 const ERRORS_MAX = 1_000;
-const NEW_FIELDS = ["/schedule_group", "/schedule_key", "/skip_past", "/delete"];
+const NEW_FIELDS = ["/schedule_group", "/schedule_key", "/skip_past", "/delete", "/create_paused", "/cancel_open"];
 
 /** When a schedule runs, and options of its jobs. Give exactly one of `cron`, `every`, `at` and `rrule`, or a `rule`. */
 export interface ScheduleOptions
@@ -39,6 +39,13 @@ export interface ScheduleOptions
   overlap?: Overlap;
   /** The schedule is skipped if its `at` is further past than this. Default: one hour. With `false`, it runs at once. */
   skipPast?: Duration | false;
+  /** If the schedule is new, it starts paused. An existing schedule keeps its state. */
+  createPaused?: boolean;
+}
+
+export interface UnscheduleOptions {
+  /** Also cancels the jobs that the schedule has created, and asks the workers of running ones to stop. */
+  cancelOpen?: boolean;
 }
 
 /** The parameters of one call of `schedule`. */
@@ -124,8 +131,9 @@ export class KeyedSchedules {
     onEncoded?: (characters: number) => void,
   ): Promise<Scheduled> {
     const id = scheduleId(this.#task, key);
-    const { skipPast = "1h" } = options;
-    const envelope = `{${skipPast === false ? "" : `"skip_past":${encode(spanOf("skipPast", skipPast))},`}"items":[`;
+    const { skipPast = "1h", createPaused } = options;
+    const skip = skipPast === false ? "" : `"skip_past":${encode(spanOf("skipPast", skipPast))},`;
+    const envelope = `{${skip}${createPaused ? '"create_paused":true,' : ""}"items":[`;
     const [rule, others] = [this.#ruleOf(options), options.schedule && copyOf(options.schedule)];
     const overlap = options.overlap ? { ...others?.overlap, policy: options.overlap } : others?.overlap;
     const job = jobOf();
@@ -184,9 +192,10 @@ export class KeyedSchedules {
     return counts;
   }
 
-  async delete(key: string): Promise<boolean> {
+  async delete(key: string, { cancelOpen }: UnscheduleOptions = {}): Promise<boolean> {
     const id = scheduleId(this.#task, key);
-    const { outcome } = await this.#inTurn(id, () => this.#write(id, key, new OneOfBatch('{"items":[],"delete":[', id)));
+    const envelope = `{"items":[],${cancelOpen ? '"cancel_open":"request",' : ""}"delete":[`;
+    const { outcome } = await this.#inTurn(id, () => this.#write(id, key, new OneOfBatch(envelope, id)));
     return outcome === "deleted";
   }
 

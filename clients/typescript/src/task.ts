@@ -10,10 +10,10 @@ import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { inOlderFormat, sendWithTypes, type Readers } from "./older-formats.js";
 import { debounceOf, errorClassesOf, onConflictOf, submissionOf, withDefaults } from "./options.js";
-import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, SCHEDULE_OPTIONS } from "./options.js";
+import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, SCHEDULE_OPTIONS, UNSCHEDULE_OPTIONS } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { KeyedSchedules } from "./schedules.js";
-import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule } from "./schedules.js";
+import type { Scheduled, ScheduleOptions, ScheduleOutcome, ScheduleRow, TaskSchedule, UnscheduleOptions } from "./schedules.js";
 import { validate, type StandardSchema } from "./schema.js";
 import { gap, Lines, type Turn } from "./sequences.js";
 import type { Split } from "./shapes.js";
@@ -192,9 +192,14 @@ export class Task<Args = void, Result = unknown> {
     );
   }
 
-  /** Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run. */
-  unschedule(key: string): Promise<boolean> {
-    return this.#schedules.delete(key);
+  /** Deletes the schedule for this key, and returns whether there was one. Its jobs still run, unless `cancelOpen` is set. */
+  unschedule(key: string, options: UnscheduleOptions): Promise<boolean>;
+  unschedule(key: string): Promise<boolean>;
+  unschedule(key: string, options?: UnscheduleOptions): Promise<boolean> {
+    // `keys.map(task.unschedule, task)` passes an index.
+    const given = isObject(options) ? options : {};
+    reportUnknown("unschedule", given, UNSCHEDULE_OPTIONS);
+    return this.#schedules.delete(key, given);
   }
 
   /** The schedule for this key, if there is one. */

@@ -154,7 +154,12 @@ export class FakeClient extends Client {
   /** Enqueues the job of the task's schedule for this key, as if it were due. */
   async trigger<Args>(task: Task<Args, unknown>, key: string): Promise<RecordedJob<Args>> {
     const tenant = this.#app?.tenant ?? "default";
-    const job = this.#record(tenant, { body: this.#schedules.jobOf(tenant, scheduleId(task.name, key)) });
+    const id = scheduleId(task.name, key);
+    const job = this.#record(tenant, { body: this.#schedules.jobOf(tenant, id) });
+    this.#schedules.addRun(tenant, id, () => {
+      cancelled(job);
+      this.#settle();
+    });
     if (this.#isInline) await this.runAll();
     return job as RecordedJob<Args>;
   }

@@ -168,3 +168,31 @@ test("the example of the guide runs", async (t) => {
   assert.equal(await program.exited, 0, program.output);
   assert.match(program.output, /^user:9 \S+T23:00:00.000Z\n$/);
 });
+
+for (const place of ["a node", "the fake"]) {
+  const setUp = () => {
+    const app = new App({ server: url, timeout: PATIENCE_MS });
+    const fake = place === "the fake" ? mockApp(app) : undefined;
+    return { app, fake, task: app.task(`task${++count}`, { queue: "unserved" }) };
+  };
+
+  test(`in ${place}, createPaused applies only to a new schedule`, async () => {
+    const { task } = setUp();
+    await task.schedule("old", WEEKLY, {});
+    await task.scheduleMany(["old", "paused", "plain"].map((key) => ({ key, ...WEEKLY, args: {}, createPaused: key !== "plain" })));
+    const paused = (await all(task.listSchedules())).filter(({ state }) => state === "paused");
+    assert.deepEqual(paused.map(({ key }) => key), ["paused"]);
+  });
+
+  test(`in ${place}, unschedule can cancel open runs`, async () => {
+    const { app, fake, task } = setUp();
+    for (const [cancelOpen, state] of [[false, "ready"], [true, "cancelled"]]) {
+      const { scheduleId: id } = await task.schedule("k", WEEKLY, {});
+      const run = fake
+        ? (await fake.trigger(task, "k")).id
+        : (await client.call("POST", `/v1/tenants/default/schedules/${id}:trigger`)).execution_id;
+      assert.equal(await task.unschedule("k", { cancelOpen }), true);
+      assert.equal((await app.client.call("GET", `/v1/tenants/default/executions/${run}`)).state, state);
+    }
+  });
+}

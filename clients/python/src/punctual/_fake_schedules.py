@@ -22,13 +22,16 @@ class FakeSchedules:
     def __init__(self) -> None:
         self._stored: dict[tuple[str, str], dict[str, Any]] = {}
         self._paused: set[tuple[str, str]] = set()
+        #: The ids of the jobs that each schedule has created.
+        self.runs: dict[tuple[str, str], list[str]] = {}
+        self._cancelled: list[str] = []
 
     def respond(self, method: str, route: re.Match[str], body: Any, query: Mapping[str, Any]) -> Any:
         tenant, name, action = unquote(route[1]), route[2], route[3]
         if (method, name, action) == ("POST", None, "batch"):
             body = json.loads(json_text(body))
-            outcomes = [self._put(tenant, one, body.get("skip_past")) for one in body["items"]]
-            outcomes += [self._delete((tenant, one)) for one in body.get("delete", ())]
+            outcomes = [self._put(tenant, one, body) for one in body.get("items", ())]
+            outcomes += [self._delete((tenant, one), bool(body.get("cancel_open"))) for one in body.get("delete", ())]
             return {"items": [{"outcome": one, "result": {"status": 200, "problem": None}} for one in outcomes]}
         if (method, name, action) == ("GET", None, None):
             group = query.get("schedule_group")
@@ -43,20 +46,30 @@ class FakeSchedules:
             (self._paused.add if action == "pause" else self._paused.discard)(at)
         return {"schedule": self._view(at)} if action == "resume" else self._view(at)
 
+    def take_cancelled(self) -> list[str]:
+        """The ids of the jobs that the latest request asked to cancel."""
+        cancelled, self._cancelled = self._cancelled, []
+        return cancelled
+
     def job_of(self, tenant: str, name: str) -> dict[str, Any]:
         return _job(self._view((tenant, name)))
 
-    def _put(self, tenant: str, schedule: dict[str, Any], skip_past: str | None) -> str:
+    def _put(self, tenant: str, schedule: dict[str, Any], batch: Mapping[str, Any]) -> str:
         check_submission(_job(schedule))
+        skip_past = batch.get("skip_past")
         before = self._stored.get(at := (tenant, schedule["schedule_id"]))
         if skip_past and _is_over(schedule["rule"], skip_past) and (before is None or before["rule"] != schedule["rule"]):
             self._delete(at)
             return "skipped"
         self._stored[at] = schedule
+        if before is None and batch.get("create_paused"):
+            self._paused.add(at)
         return "created" if before is None else "unchanged" if before == schedule else "updated"
 
-    def _delete(self, at: tuple[str, str]) -> str:
+    def _delete(self, at: tuple[str, str], cancel_open: bool = False) -> str:
         self._paused.discard(at)
+        runs = self.runs.pop(at, [])
+        self._cancelled += runs if cancel_open else []
         return "deleted" if self._stored.pop(at, None) else "absent"
 
     def _view(self, at: tuple[str, str]) -> dict[str, Any]:

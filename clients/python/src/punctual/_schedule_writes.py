@@ -16,6 +16,7 @@ from .errors import Refused, Unavailable
 
 _KEY_BYTES_MAX = 512
 _in_batch = re.compile(r"(^|\s)/(?:items|delete)/\d+")
+_NEWER_FIELDS = ("schedule_group", "schedule_key", "skip_past", "delete", "create_paused", "cancel_open")
 _LOGGED_MAX = 1_000
 _logged: set[tuple[str, str]] = set()
 
@@ -35,12 +36,20 @@ def schedule_id(task: str, key: str) -> str:
     return f"{slug}-{of_task.hexdigest()[:8]}-{of_key.hexdigest()[:32]}"
 
 
-def put(schedule: dict[str, Any], skip_past: str | None) -> OneOfBatch:
-    return OneOfBatch({} if skip_past is None else {"skip_past": skip_past}, "items", schedule)
+def put(schedule: dict[str, Any], skip_past: str | None, create_paused: bool) -> OneOfBatch:
+    shared = {"skip_past": skip_past, "create_paused": create_paused}
+    return OneOfBatch({name: value for name, value in shared.items() if value}, "items", schedule)
 
 
-def delete(schedule_id: str) -> OneOfBatch:
-    return OneOfBatch({"items": []}, "delete", schedule_id)
+def delete(schedule_id: str, cancel_open: bool) -> OneOfBatch:
+    return OneOfBatch({"items": [], **({"cancel_open": "request"} if cancel_open else {})}, "delete", schedule_id)
+
+
+def log_once(task: str, key: str, code: str, detail: str) -> None:
+    """Logs one warning for each cause, because a table may have a million rows with it."""
+    if (task, code) not in _logged and len(_logged) < _LOGGED_MAX:
+        _logged.add((task, code))
+        logging.getLogger("punctual").warning("the schedule of %s for %r: %s", task, key, detail)
 
 
 def result_of(task: str, key: str, response: Any) -> tuple[str, tuple[str, ...]]:
@@ -55,10 +64,7 @@ def result_of(task: str, key: str, response: Any) -> tuple[str, tuple[str, ...]]
         warnings = [one for one in response.get("warnings") or () if one["detail"].startswith(prefix)]
         details = tuple(one["detail"].removeprefix(prefix) for one in warnings)
         for one, detail in zip(warnings, details):
-            # Once for each cause, because a table may have a million rows with it.
-            if (task, one["code"]) not in _logged and len(_logged) < _LOGGED_MAX:
-                _logged.add((task, one["code"]))
-                logging.getLogger("punctual").warning("the schedule of %s for %r: %s", task, key, detail)
+            log_once(task, key, one["code"], detail)
         return item["outcome"], details
     if status > 500:
         raise Unavailable(f"the server responded with status {status}: {problem.get('detail')}")
@@ -72,7 +78,7 @@ def explaining(task: str) -> Iterator[None]:
         yield
     except Refused as error:
         problem: Any = json.loads(json.dumps(error.problem))
-        is_old = any(is_unknown(error, field) for field in ("schedule_group", "schedule_key", "skip_past", "delete"))
+        is_old = any(is_unknown(error, field) for field in _NEWER_FIELDS)
         if is_old or (error.code == "invalid_parameter" and "schedule_group" in str(error)):
             detail = f"the server is too old for the schedules of the task {task}; upgrade every node of the cluster"
             problem.update(code="upgrade_unfinished", detail=detail)

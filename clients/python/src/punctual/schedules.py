@@ -55,6 +55,8 @@ class ScheduleOptions(RuleOptions, total=False):
     misfire: MisfirePolicy
     skip_past: Union[Duration, None]
     """The schedule is skipped if its `at` is further past than this (default: one hour). None: it runs at once."""
+    create_paused: bool
+    """If the schedule is new, it starts paused. An existing schedule keeps its state."""
 
 
 class Scheduled(NamedTuple):
@@ -127,6 +129,11 @@ class _Write(NamedTuple):
     key: str
     schedule_id: str
     body: _batching.OneOfBatch
+    #: The library's own warnings.
+    warnings: tuple[str, ...]
+
+    def result(self, outcome: Outcome, warnings: tuple[str, ...]) -> Scheduled:
+        return Scheduled(self.key, self.schedule_id, outcome, self.warnings + warnings)
 
 
 class TaskSchedules:
@@ -146,7 +153,7 @@ class TaskSchedules:
         write = self._put(key, options)
         with self._turn(write.schedule_id):
             self._write_key_limits()
-            return Scheduled(key, write.schedule_id, *self._send(key, write.body))
+            return write.result(*self._send(key, write.body))
 
     @returns_coroutine
     def schedule_async(self, key: str, **options: Unpack[ScheduleOptions]) -> Coroutine[Any, Any, Scheduled]:
@@ -192,15 +199,18 @@ class TaskSchedules:
                     tally.add(result.outcome)
         return tally.counts()
 
-    def unschedule(self, key: str) -> bool:
-        """Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run."""
-        with self._turn(name := writes.schedule_id(self.name, key)):
-            return bool(self._send(key, writes.delete(name))[0] == "deleted")
+    def unschedule(self, key: str, *, cancel_open: bool = False) -> bool:
+        """Deletes the schedule for this key, and returns whether there was one.
 
-    async def unschedule_async(self, key: str) -> bool:
+        Jobs that it has created still run. `cancel_open` cancels them, and asks the workers of running ones to stop.
+        """
+        with self._turn(name := writes.schedule_id(self.name, key)):
+            return bool(self._send(key, writes.delete(name, cancel_open))[0] == "deleted")
+
+    async def unschedule_async(self, key: str, *, cancel_open: bool = False) -> bool:
         """`unschedule` for asyncio."""
         async with self._turn_async(name := writes.schedule_id(self.name, key)):
-            return bool((await self._send_write_async(key, writes.delete(name)))[0] == "deleted")
+            return bool((await self._send_write_async(key, writes.delete(name, cancel_open)))[0] == "deleted")
 
     def get_schedule(self, key: str) -> TaskSchedule | None:
         """The schedule for this key, if there is one."""
@@ -289,8 +299,14 @@ class TaskSchedules:
         if misfire := given.pop("misfire", None):
             schedule["misfire"] = to_json(misfire)
         skip_past = given.pop("skip_past", None if "skip_past" in options else "1h")
+        create_paused = given.pop("create_paused", False)
+        if not isinstance(create_paused, int):
+            raise TypeError(f"create_paused must be True or False, not {type(create_paused).__name__}")
         schedule["rule"] = _rule(given, self._default_zone)
-        return _Write(key, name, writes.put(schedule, None if skip_past is None else _span("skip_past", skip_past)))
+        if warnings := _lost_zone(given, schedule["rule"]):
+            writes.log_once(self.name, key, "lost_zone", warnings[0])
+        body = writes.put(schedule, None if skip_past is None else _span("skip_past", skip_past), bool(create_paused))
+        return _Write(key, name, body, warnings)
 
     def _puts(self, rows: Sequence[Mapping[str, Any]], tally: _Tally) -> list[_Write]:
         puts = []
@@ -360,7 +376,7 @@ class TaskSchedules:
             raise write
         async with self._turn_async(write.schedule_id):
             await self._write_key_limits_async()
-            return Scheduled(write.key, write.schedule_id, *await self._send_write_async(write.key, write.body))
+            return write.result(*await self._send_write_async(write.key, write.body))
 
     def _call(self, method: str, key: str, action: str = "") -> TaskSchedule:
         with self._turn(name := writes.schedule_id(self.name, key)):
@@ -389,6 +405,17 @@ def _rule(given: dict[str, Any], default_zone: str | None) -> dict[str, Any]:
     return {**{name: to_json(value) for name, value in given.items() if name not in rule}, **rule}
 
 
+def _lost_zone(given: Mapping[str, Any], rule: Mapping[str, Any]) -> tuple[str, ...]:
+    """Warns if a default time zone replaces that of a recurrence's start. The server sees only the start's instant."""
+    start, zone = given.get("start_at"), rule.get("time_zone")
+    if "rrule" not in given or "time_zone" in given or not zone or not isinstance(start, datetime):
+        return ()
+    # A start in UTC, as a database returns it, says nothing about the user's zone.
+    if not start.utcoffset() or str(start.tzinfo) == zone:
+        return ()
+    return (f"no time_zone is given, so the recurrence takes its days and times from {zone}, not from {start.tzinfo}",)
+
+
 def _shown(schedule: Any) -> TaskSchedule:
     status = schedule["status"]
     next_run = _instant(status["next"]["nominal_at"]) if status["next"] else None
@@ -396,16 +423,16 @@ def _shown(schedule: Any) -> TaskSchedule:
 
 
 def _runs(puts: Sequence[_Write]) -> Iterator[list[_Write]]:
-    """Splits the writes into lists that can share a request. A repeated key starts a new list, to keep its order."""
-    run: dict[str, _Write] = {}
-    envelope = ""
+    """Splits the writes into lists that can share a request. A repeated key starts new lists, to keep its order."""
+    runs: dict[str, list[_Write]] = {}
+    keys: set[str] = set()
     for one in puts:
-        if run and (one.key in run or one.body.envelope != envelope):
-            yield list(run.values())
-            run = {}
-        run[one.key], envelope = one, one.body.envelope
-    if run:
-        yield list(run.values())
+        if one.key in keys:
+            yield from runs.values()
+            runs, keys = {}, set()
+        keys.add(one.key)
+        runs.setdefault(one.body.envelope, []).append(one)
+    yield from runs.values()
 
 
 async def _chunks(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncIterator[list[Any]]:

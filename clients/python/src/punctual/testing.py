@@ -160,7 +160,9 @@ class FakeClient(Client):
 
     def trigger(self, task: TaskSchedules, key: str) -> Enqueued:
         """Enqueues the job of the task's schedule for this key, as if it were due."""
-        one = self._record(task._tenant(), self._schedules.job_of(task._tenant(), schedule_id(task.name, key)), {})
+        tenant, name = task._tenant(), schedule_id(task.name, key)
+        one = self._record(tenant, self._schedules.job_of(tenant, name), {})
+        self._schedules.runs.setdefault((tenant, name), []).append(one.execution_id)
         if self._inline:
             self.run_all()
         return one
@@ -200,7 +202,9 @@ class FakeClient(Client):
             self._keys.update({path: body} if method == "PUT" else {})
             return (), lambda: self._keys.get(path, {})
         if route := _fake_schedules.ROUTE.fullmatch(path):
-            response = self._schedules.respond(method, route, body, query)
+            response, cancelled = self._schedules.respond(method, route, body, query), self._schedules.take_cancelled()
+            for run in [one for one in self.enqueued if one.execution_id in cancelled and one.state in _OPEN]:
+                self._handle("POST", f"/v1/tenants/{route[1]}/executions/{run.execution_id}:cancel", None, {}, {})
             return (), lambda: response
         if (route := _DEAD_LETTERS_ROUTE.fullmatch(path)) and "execution_ids" in body:
             items = [self._steer_dead_letter(unquote(route[1]), name, route[2]) for name in body["execution_ids"]]
