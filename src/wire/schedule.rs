@@ -424,7 +424,9 @@ object! {
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
     #[non_exhaustive]
     pub struct ScheduleBatch {
-        /// The schedules, at most 1,000.
+        /// The schedules, at most 1,000. The server also accepts a request that omits this list and only deletes.
+        // Released libraries have this field as required, and older servers need it.
+        #[schema(required)]
         #[serde(default)]
         pub items: Vec<Schedule>,
         /// Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results

@@ -139,6 +139,8 @@ fn codes(response: &Value) -> Vec<String> {
             .flatten()
             .map(|it| it["code"].as_str().unwrap().to_owned()),
     );
+    // This one is about open runs, and every read has it.
+    codes.retain(|it| it != "outdated_run");
     codes.sort();
     codes
 }
