@@ -304,6 +304,9 @@ type BackupStatus struct {
 	// The age of that backup in milliseconds.
 	AgeMS *int64 `json:"age_ms"`
 
+	// The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known.
+	Directory *string `json:"directory,omitempty"`
+
 	// Why the latest attempt failed; `null` if it succeeded.
 	Error *string `json:"error"`
 
@@ -313,14 +316,23 @@ type BackupStatus struct {
 	// The name of that backup.
 	Name *string `json:"name"`
 
+	// When the next backup is due under the responding node's schedule. While a backup runs, this is in the past.
+	NextAt *time.Time `json:"next_at,omitempty"`
+
 	// The node that took that backup.
 	Node *int64 `json:"node"`
+
+	// When an admin asked for a backup that has no result yet.
+	RequestedAt *time.Time `json:"requested_at,omitempty"`
 
 	// Whether the responding node's configuration has a backup schedule.
 	Scheduled bool `json:"scheduled"`
 
 	// When the last good scheduled backup was taken; `null` if there is none.
 	SucceededAt *time.Time `json:"succeeded_at"`
+
+	// Whether `backup.command` uploaded the last good backup; `null` if that is not known.
+	Uploaded *bool `json:"uploaded,omitempty"`
 }
 
 // Batch: A group of executions that is tracked as a whole. A schedule with `each` creates one batch for each run.
@@ -1074,6 +1086,25 @@ const ConcernObjectOperation ConcernObject = "operation"
 const ConcernObjectResources ConcernObject = "resources"
 const ConcernObjectProvider ConcernObject = "provider"
 const ConcernObjectPlans ConcernObject = "plans"
+
+// ContinueRestore: Request body of `POST /v1/cluster/restore:continue`.
+type ContinueRestore struct {
+	// `run` or `skip`: what happens to the work from the backup. Required.
+	Action *string `json:"action,omitempty"`
+
+	// Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`.
+	ExceptQueues []string `json:"except_queues,omitempty"`
+
+	// Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
+	// 1,000. Default: `[]`.
+	ExceptSchedules []string `json:"except_schedules,omitempty"`
+
+	// Never skip a delayed job that was not yet due at the restore.
+	KeepFutureJobs *bool `json:"keep_future_jobs,omitempty"`
+
+	// A reason for the audit log, at most 1 KiB.
+	Reason *string `json:"reason,omitempty"`
+}
 
 // ControlSummary: Summary metrics of the resources that manifests manage.
 type ControlSummary struct {
@@ -2632,6 +2663,9 @@ type Member struct {
 	// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
 	Status *string `json:"status,omitempty"`
 
+	// Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`.
+	Unfit *string `json:"unfit,omitempty"`
+
 	// Whether the node votes in elections and counts towards the majority.
 	Voter bool `json:"voter"`
 }
@@ -2659,6 +2693,36 @@ type MisfirePolicy struct {
 
 	// From 3s to 365d.
 	Threshold *Span `json:"threshold,omitempty"`
+}
+
+// MissedRuns: The scheduled times that a schedule has missed.
+type MissedRuns struct {
+	// Whether counting stopped early.
+	AtLeast bool `json:"at_least"`
+
+	// How many of them were due before the restore, and so may already have run. Only these can be skipped.
+	BeforeRestore int64 `json:"before_restore"`
+
+	// The first missed time.
+	FirstAt *time.Time `json:"first_at"`
+
+	// The last missed time.
+	LastAt *time.Time `json:"last_at"`
+
+	// The number of times that are due.
+	Missed int64 `json:"missed"`
+
+	// The schedule's queue.
+	Queue string `json:"queue"`
+
+	// The schedule's id.
+	Schedule string `json:"schedule"`
+
+	// The schedule's tenant.
+	Tenant string `json:"tenant"`
+
+	// How many of them the schedule's policy for missed runs would start.
+	WouldStart int64 `json:"would_start"`
 }
 
 // Move: The first occurrence of a schedule that would differ.
@@ -3172,7 +3236,8 @@ type OperationFilter struct {
 	// Only objects with this label: `name=value`, or `name` for any value.
 	Label *string `json:"label,omitempty"`
 
-	// Only executions that this operation made.
+	// Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
+	// nobody has paused individually since.
 	Operation *string `json:"operation,omitempty"`
 
 	// Only executions or schedules in this queue.
@@ -3416,6 +3481,10 @@ type Plan struct {
 
 	// Who rejected the plan.
 	Rejected *Attribution `json:"rejected"`
+
+	// Warnings about what the changes do to schedules, such as `past_time`. They are in addition to `warnings`. Present
+	// when a plan is created or applied, and when a pending plan is read, if there are any.
+	ScheduleWarnings []Warning `json:"schedule_warnings,omitempty"`
 
 	// Where the manifests came from.
 	SourceRef *string `json:"source_ref"`
@@ -4562,6 +4631,71 @@ type ResourceSpec struct {
 	Version int64 `json:"version"`
 }
 
+// RestoreStatus: Response body of `GET /v1/cluster/restore`.
+type RestoreStatus struct {
+	// Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`.
+	Acknowledged bool `json:"acknowledged"`
+
+	// Whether an admin has continued. The hold ends once the choice is applied to all work.
+	Continuing bool `json:"continuing"`
+
+	// Whether the cluster is held, so that no job starts.
+	Held bool `json:"held"`
+
+	// The number of jobs that were running in the backup. Their leases end, and their retry policies apply.
+	InterruptedJobs int64 `json:"interrupted_jobs"`
+
+	// When the cluster was last restored; `null` if no restore is recorded.
+	RestoredAt *time.Time `json:"restored_at"`
+
+	// The number of jobs that continuing has cancelled.
+	SkippedJobs int64 `json:"skipped_jobs"`
+
+	// The time of the restored state. Writes between this time and `restored_at` are lost.
+	StateAt *time.Time `json:"state_at"`
+
+	// The work that would start; `null` unless the cluster is held and waits for an admin.
+	Work *RestoredWork `json:"work"`
+}
+
+// RestoredWork: The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all
+// its items.
+type RestoredWork struct {
+	// Whether counting stopped early, so that more schedules may have missed runs.
+	AtLeast bool `json:"at_least"`
+
+	// The number of batches that have not ended.
+	BatchCount int64 `json:"batch_count"`
+
+	// The number of unfinished jobs in all queues.
+	JobCount int64 `json:"job_count"`
+
+	// The number of such operations.
+	OperationCount int64 `json:"operation_count"`
+
+	// The bulk operations that were running.
+	Operations []UnfinishedChange `json:"operations"`
+
+	// The number of such plans.
+	PlanCount int64 `json:"plan_count"`
+
+	// The plans that were approved or partly applied.
+	Plans []UnfinishedChange `json:"plans"`
+
+	// The number of such pairs of a tenant and a queue.
+	QueueCount int64 `json:"queue_count"`
+
+	// The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
+	// are never skipped.
+	Queues []UnfinishedJobs `json:"queues"`
+
+	// The number of such schedules.
+	ScheduleCount int64 `json:"schedule_count"`
+
+	// The schedules with missed runs, infrequent ones first.
+	Schedules []MissedRuns `json:"schedules"`
+}
+
 // ResumeResult: Response body of `:resume`: what happened to the occurrences during the pause.
 type ResumeResult struct {
 	// Number of executions created for runs that were missed during the pause. A dry run returns the number that it
@@ -4843,7 +4977,8 @@ type Schedule struct {
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
-	// Name of the handler that a worker must have; default: the schedule's id.
+	// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+	// the schedule by its group and key.
 	Kind *string `json:"kind,omitempty"`
 
 	// Labels for filtering the schedule and its executions, at most 32.
@@ -4917,12 +5052,13 @@ type Schedule struct {
 	// listed and changed together.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
-	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-	// omitted.
+	// The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
+	// it from `schedule_group` and `schedule_key`, or else generates one.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
-	// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+	// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
+	// that id.
 	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -4951,13 +5087,21 @@ type ScheduleActivity struct {
 }
 
 // ScheduleBatch: Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`.
-// Each needs a `schedule_id`.
+// Each needs a `schedule_id`, or a `schedule_group` and a `schedule_key`.
 type ScheduleBatch struct {
-	// Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`.
+	// Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to
+	// stop; `now` ends their leases.
+	CancelOpen *CancelMode `json:"cancel_open,omitempty"`
+
+	// New schedules start paused, and existing ones keep their state. Needs feature level 8.
+	CreatePaused *bool `json:"create_paused,omitempty"`
+
+	// Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results
+	// follow those of `items`.
 	Delete []string `json:"delete,omitempty"`
 
 	// The schedules, at most 1,000.
-	Items []Schedule `json:"items"`
+	Items []Schedule `json:"items,omitempty"`
 
 	// From 0s to 3650d.
 	SkipPast *Span `json:"skip_past,omitempty"`
@@ -5066,7 +5210,8 @@ type SchedulePatch struct {
 	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
-	// Name of the handler that a worker must have; default: the schedule's id.
+	// Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+	// the schedule by its group and key.
 	Kind *string `json:"kind,omitempty"`
 
 	// Labels for filtering the schedule and its executions, at most 32.
@@ -5141,12 +5286,13 @@ type SchedulePatch struct {
 	// listed and changed together.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
-	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-	// omitted.
+	// The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
+	// it from `schedule_group` and `schedule_key`, or else generates one.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
-	// be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+	// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+	// from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
+	// that id.
 	ScheduleKey *string `json:"schedule_key,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -5840,6 +5986,45 @@ type Tzdata struct {
 	Zones int64 `json:"zones"`
 }
 
+// UnfinishedChange: A bulk operation or a plan that has not ended.
+type UnfinishedChange struct {
+	// The operation's action and filter, or the plan's status.
+	Description string `json:"description"`
+
+	// The number of items that are done.
+	Done int64 `json:"done"`
+
+	// The operation's id, or the plan's hash.
+	ID string `json:"id"`
+
+	// The operation's tenant; `null` for a plan.
+	Tenant *string `json:"tenant"`
+
+	// The number of all items.
+	Total int64 `json:"total"`
+}
+
+// UnfinishedJobs: A tenant's unfinished jobs in one queue.
+type UnfinishedJobs struct {
+	// Jobs that wait for their time, or for other jobs.
+	Delayed int64 `json:"delayed"`
+
+	// The queue.
+	Queue string `json:"queue"`
+
+	// Jobs that wait only for a worker.
+	Ready int64 `json:"ready"`
+
+	// Jobs that wait for another attempt.
+	Retrying int64 `json:"retrying"`
+
+	// Jobs whose old lease has not ended yet.
+	Running int64 `json:"running"`
+
+	// The tenant.
+	Tenant string `json:"tenant"`
+}
+
 // Unique: A key that only one open execution of the tenant may hold.
 type Unique struct {
 	// Any text of 1 to 256 bytes.
@@ -6073,8 +6258,8 @@ type GetBackupStatusOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetBackupStatus sends GET /v1/cluster/backup/status. Shows the last good scheduled backup, and why the latest
-// attempt failed.
+// GetBackupStatus sends GET /v1/cluster/backup/status. Shows the last good scheduled backup, the next one, and why
+// the latest attempt failed.
 func (c Calls) GetBackupStatus(ctx context.Context, options *GetBackupStatusOptions) (*BackupStatus, error) {
 	return fetch[BackupStatus](ctx, c, "GET", "/v1/cluster/backup/status", nil, options)
 }
@@ -6088,6 +6273,28 @@ type ConfirmBackupsOffOptions struct {
 // purpose. The next scheduled backup makes them expected again.
 func (c Calls) ConfirmBackupsOff(ctx context.Context, options *ConfirmBackupsOffOptions) (*BackupStatus, error) {
 	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:confirm-off", nil, options)
+}
+
+// ConfirmUploadsOffOptions has the optional parameters of [Calls.ConfirmUploadsOff].
+type ConfirmUploadsOffOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// ConfirmUploadsOff sends POST /v1/cluster/backup:confirm-uploads-off. Confirms that uploads of backups were
+// switched off on purpose. The next upload makes them expected again.
+func (c Calls) ConfirmUploadsOff(ctx context.Context, options *ConfirmUploadsOffOptions) (*BackupStatus, error) {
+	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:confirm-uploads-off", nil, options)
+}
+
+// RequestBackupOptions has the optional parameters of [Calls.RequestBackup].
+type RequestBackupOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// RequestBackup sends POST /v1/cluster/backup:request. Makes the leader take a backup now and upload it, like a
+// scheduled one. The response does not wait for the backup.
+func (c Calls) RequestBackup(ctx context.Context, options *RequestBackupOptions) (*BackupStatus, error) {
+	return fetch[BackupStatus](ctx, c, "POST", "/v1/cluster/backup:request", nil, options)
 }
 
 // GetConnectionOptions has the optional parameters of [Calls.GetConnection].
@@ -6123,6 +6330,52 @@ type RemoveMemberOptions struct {
 // again.
 func (c Calls) RemoveMember(ctx context.Context, nodeID string, options *RemoveMemberOptions) error {
 	return send(ctx, c, "POST", at("/v1/cluster/members/%s:remove", nodeID), nil, options, nil)
+}
+
+// GetRestoreOptions has the optional parameters of [Calls.GetRestore].
+type GetRestoreOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	Limit int64 `query:"limit"`
+}
+
+// GetRestore sends GET /v1/cluster/restore. Shows the latest restore. While the cluster is held, also lists the
+// work that would start.
+func (c Calls) GetRestore(ctx context.Context, options *GetRestoreOptions) (*RestoreStatus, error) {
+	return fetch[RestoreStatus](ctx, c, "GET", "/v1/cluster/restore", nil, options)
+}
+
+// AcknowledgeRestoreOptions has the optional parameters of [Calls.AcknowledgeRestore].
+type AcknowledgeRestoreOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// AcknowledgeRestore sends POST /v1/cluster/restore:acknowledge. Confirms that you have reviewed the people and
+// tokens that the latest restore brought back, which removes its warning. It does not end a hold.
+func (c Calls) AcknowledgeRestore(ctx context.Context, options *AcknowledgeRestoreOptions) (*RestoreStatus, error) {
+	return fetch[RestoreStatus](ctx, c, "POST", "/v1/cluster/restore:acknowledge", nil, options)
+}
+
+// ContinueRestoreOptions has the optional parameters of [Calls.ContinueRestore].
+type ContinueRestoreOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// ContinueRestore sends POST /v1/cluster/restore:continue. Ends the hold after a restore, and runs or skips the
+// work from the backup. The hold lasts until all work is handled; `GET /v1/cluster/restore` shows when. Nothing
+// changes if the cluster is not held.
+func (c Calls) ContinueRestore(ctx context.Context, body ContinueRestore, options *ContinueRestoreOptions) (*RestoreStatus, error) {
+	return fetch[RestoreStatus](ctx, c, "POST", "/v1/cluster/restore:continue", body, options)
 }
 
 // GetClusterThrottleOptions has the optional parameters of [Calls.GetClusterThrottle].
@@ -8347,10 +8600,13 @@ type CreateScheduleOptions struct {
 
 	Reason string `query:"reason"`
 
+	CreatePaused bool `query:"create_paused"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule. Its name is generated if omitted.
+// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule. An omitted name is derived from its
+// group and key, or else generated.
 func (c Calls) CreateSchedule(ctx context.Context, tenantID string, body Schedule, options *CreateScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "POST", at("/v1/tenants/%s/schedules", tenantID), body, options)
 }
@@ -8420,6 +8676,8 @@ type PutScheduleOptions struct {
 	Pending string `query:"pending"`
 
 	Force bool `query:"force"`
+
+	CreatePaused bool `query:"create_paused"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 

@@ -261,18 +261,26 @@ export interface Backlog {
 export interface BackupStatus {
   /** The age of that backup in milliseconds. */
   age_ms: number | null;
+  /** The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known. */
+  directory?: string | null;
   /** Why the latest attempt failed; `null` if it succeeded. */
   error: string | null;
   /** Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem. */
   expected?: boolean;
   /** The name of that backup. */
   name: string | null;
+  /** When the next backup is due under the responding node's schedule. While a backup runs, this is in the past. */
+  next_at?: Instant | null;
   /** The node that took that backup. */
   node: number | null;
+  /** When an admin asked for a backup that has no result yet. */
+  requested_at?: Instant | null;
   /** Whether the responding node's configuration has a backup schedule. */
   scheduled: boolean;
   /** When the last good scheduled backup was taken; `null` if there is none. */
   succeeded_at: Instant | null;
+  /** Whether `backup.command` uploaded the last good backup; `null` if that is not known. */
+  uploaded?: boolean | null;
 }
 
 /** A group of executions that is tracked as a whole. A schedule with `each` creates one batch for each run. */
@@ -863,6 +871,23 @@ export type ConcernObject =
   | "resources"
   | "provider"
   | "plans";
+
+/** Request body of `POST /v1/cluster/restore:continue`. */
+export interface ContinueRestore {
+  /** `run` or `skip`: what happens to the work from the backup. Required. */
+  action?: string;
+  /** Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`. */
+  except_queues?: string[];
+  /**
+   * Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
+   * 1,000. Default: `[]`.
+   */
+  except_schedules?: string[];
+  /** Never skip a delayed job that was not yet due at the restore. */
+  keep_future_jobs?: boolean | null;
+  /** A reason for the audit log, at most 1 KiB. */
+  reason?: string | null;
+}
 
 /** Summary metrics of the resources that manifests manage. */
 export interface ControlSummary {
@@ -2119,6 +2144,8 @@ export interface Member {
   replicated_index: number | null;
   /** `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one. */
   status?: string | null;
+  /** Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. */
+  unfit?: string | null;
   /** Whether the node votes in elections and counts towards the majority. */
   voter: boolean;
 }
@@ -2138,6 +2165,28 @@ export interface MisfirePolicy {
   policy?: Misfire | null;
   /** From 3s to 365d. */
   threshold?: Span | null;
+}
+
+/** The scheduled times that a schedule has missed. */
+export interface MissedRuns {
+  /** Whether counting stopped early. */
+  at_least: boolean;
+  /** How many of them were due before the restore, and so may already have run. Only these can be skipped. */
+  before_restore: number;
+  /** The first missed time. */
+  first_at: Instant | null;
+  /** The last missed time. */
+  last_at: Instant | null;
+  /** The number of times that are due. */
+  missed: number;
+  /** The schedule's queue. */
+  queue: string;
+  /** The schedule's id. */
+  schedule: string;
+  /** The schedule's tenant. */
+  tenant: string;
+  /** How many of them the schedule's policy for missed runs would start. */
+  would_start: number;
 }
 
 /** The first occurrence of a schedule that would differ. */
@@ -2536,7 +2585,10 @@ export interface OperationFilter {
   kind?: string | null;
   /** Only objects with this label: `name=value`, or `name` for any value. */
   label?: string | null;
-  /** Only executions that this operation made. */
+  /**
+   * Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
+   * nobody has paused individually since.
+   */
   operation?: string | null;
   /** Only executions or schedules in this queue. */
   queue?: string | null;
@@ -2726,6 +2778,11 @@ export interface Plan {
   policy_version: number;
   /** Who rejected the plan. */
   rejected: Attribution | null;
+  /**
+   * Warnings about what the changes do to schedules, such as `past_time`. They are in addition to `warnings`. Present
+   * when a plan is created or applied, and when a pending plan is read, if there are any.
+   */
+  schedule_warnings?: Warning[];
   /** Where the manifests came from. */
   source_ref: string | null;
   /** The plan's status at its latest evaluation. */
@@ -3614,6 +3671,55 @@ export interface ResourceSpec {
   version: number;
 }
 
+/** Response body of `GET /v1/cluster/restore`. */
+export interface RestoreStatus {
+  /** Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`. */
+  acknowledged: boolean;
+  /** Whether an admin has continued. The hold ends once the choice is applied to all work. */
+  continuing: boolean;
+  /** Whether the cluster is held, so that no job starts. */
+  held: boolean;
+  /** The number of jobs that were running in the backup. Their leases end, and their retry policies apply. */
+  interrupted_jobs: number;
+  /** When the cluster was last restored; `null` if no restore is recorded. */
+  restored_at: Instant | null;
+  /** The number of jobs that continuing has cancelled. */
+  skipped_jobs: number;
+  /** The time of the restored state. Writes between this time and `restored_at` are lost. */
+  state_at: Instant | null;
+  /** The work that would start; `null` unless the cluster is held and waits for an admin. */
+  work: RestoredWork | null;
+}
+
+/** The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items. */
+export interface RestoredWork {
+  /** Whether counting stopped early, so that more schedules may have missed runs. */
+  at_least: boolean;
+  /** The number of batches that have not ended. */
+  batch_count: number;
+  /** The number of unfinished jobs in all queues. */
+  job_count: number;
+  /** The number of such operations. */
+  operation_count: number;
+  /** The bulk operations that were running. */
+  operations: UnfinishedChange[];
+  /** The number of such plans. */
+  plan_count: number;
+  /** The plans that were approved or partly applied. */
+  plans: UnfinishedChange[];
+  /** The number of such pairs of a tenant and a queue. */
+  queue_count: number;
+  /**
+   * The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
+   * are never skipped.
+   */
+  queues: UnfinishedJobs[];
+  /** The number of such schedules. */
+  schedule_count: number;
+  /** The schedules with missed runs, infrequent ones first. */
+  schedules: MissedRuns[];
+}
+
 /** Response body of `:resume`: what happened to the occurrences during the pause. */
 export interface ResumeResult {
   /**
@@ -3839,7 +3945,10 @@ export interface Schedule {
   include_upstream?: boolean | null;
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
-  /** Name of the handler that a worker must have; default: the schedule's id. */
+  /**
+   * Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+   * the schedule by its group and key.
+   */
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
@@ -3899,13 +4008,14 @@ export interface Schedule {
    */
   schedule_group?: string | null;
   /**
-   * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-   * omitted.
+   * The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives it
+   * from `schedule_group` and `schedule_key`, or else generates one.
    */
   schedule_id?: string | null;
   /**
-   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then be
-   * the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+   * from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that
+   * id.
    */
   schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
@@ -3930,13 +4040,23 @@ export interface ScheduleActivity {
 
 /**
  * Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a
- * `schedule_id`.
+ * `schedule_id`, or a `schedule_group` and a `schedule_key`.
  */
 export interface ScheduleBatch {
-  /** Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`. */
+  /**
+   * Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to stop;
+   * `now` ends their leases.
+   */
+  cancel_open?: CancelMode | null;
+  /** New schedules start paused, and existing ones keep their state. Needs feature level 8. */
+  create_paused?: boolean | null;
+  /**
+   * Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results
+   * follow those of `items`.
+   */
   delete?: string[] | null;
   /** The schedules, at most 1,000. */
-  items: Schedule[];
+  items?: Schedule[];
   /** From 0s to 3650d. */
   skip_past?: Span | null;
 }
@@ -4030,7 +4150,10 @@ export interface SchedulePatch {
   include_upstream?: boolean | null;
   /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
-  /** Name of the handler that a worker must have; default: the schedule's id. */
+  /**
+   * Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+   * the schedule by its group and key.
+   */
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
@@ -4090,13 +4213,14 @@ export interface SchedulePatch {
    */
   schedule_group?: string | null;
   /**
-   * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-   * omitted.
+   * The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives it
+   * from `schedule_group` and `schedule_key`, or else generates one.
    */
   schedule_id?: string | null;
   /**
-   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then be
-   * the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+   * The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+   * from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for that
+   * id.
    */
   schedule_key?: string | null;
   /** Current status, set by the server and ignored in requests. */
@@ -4654,6 +4778,36 @@ export interface Tzdata {
   zones: number;
 }
 
+/** A bulk operation or a plan that has not ended. */
+export interface UnfinishedChange {
+  /** The operation's action and filter, or the plan's status. */
+  description: string;
+  /** The number of items that are done. */
+  done: number;
+  /** The operation's id, or the plan's hash. */
+  id: string;
+  /** The operation's tenant; `null` for a plan. */
+  tenant: string | null;
+  /** The number of all items. */
+  total: number;
+}
+
+/** A tenant's unfinished jobs in one queue. */
+export interface UnfinishedJobs {
+  /** Jobs that wait for their time, or for other jobs. */
+  delayed: number;
+  /** The queue. */
+  queue: string;
+  /** Jobs that wait only for a worker. */
+  ready: number;
+  /** Jobs that wait for another attempt. */
+  retrying: number;
+  /** Jobs whose old lease has not ended yet. */
+  running: number;
+  /** The tenant. */
+  tenant: string;
+}
+
 /** A key that only one open execution of the tenant may hold. */
 export interface Unique {
   /** Any text of 1 to 256 bytes. */
@@ -4833,7 +4987,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster", { query: options });
   }
 
-  /** Shows the last good scheduled backup, and why the latest attempt failed. */
+  /** Shows the last good scheduled backup, the next one, and why the latest attempt failed. */
   getBackupStatus(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -4846,6 +5000,16 @@ export abstract class Calls {
   /** Confirms that scheduled backups were switched off on purpose. The next scheduled backup makes them expected again. */
   confirmBackupsOff(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
     return this.call("POST", "/v1/cluster/backup:confirm-off", { query: options });
+  }
+
+  /** Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again. */
+  confirmUploadsOff(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
+    return this.call("POST", "/v1/cluster/backup:confirm-uploads-off", { query: options });
+  }
+
+  /** Makes the leader take a backup now and upload it, like a scheduled one. The response does not wait for the backup. */
+  requestBackup(options: { dry_run?: boolean | null } = {}): Promise<BackupStatus> {
+    return this.call("POST", "/v1/cluster/backup:request", { query: options });
   }
 
   /** Shows the nodes' URLs and the certificate authority of a cluster that `punctual init` created. */
@@ -4866,6 +5030,56 @@ export abstract class Calls {
   /** Removes a node, dead or alive; its id is never used again. */
   removeMember(node: string, options: { dry_run?: boolean | null } = {}): Promise<null> {
     return this.call("POST", `/v1/cluster/members/${part(node)}:remove`, { query: options });
+  }
+
+  /** Shows the latest restore. While the cluster is held, also lists the work that would start. */
+  getRestore(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      limit?: number | null;
+    } = {},
+  ): Promise<RestoreStatus> {
+    return this.call("GET", "/v1/cluster/restore", { query: options });
+  }
+
+  /**
+   * Confirms that you have reviewed the people and tokens that the latest restore brought back, which removes its
+   * warning. It does not end a hold.
+   */
+  acknowledgeRestore(
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<RestoreStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      "/v1/cluster/restore:acknowledge",
+      { query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /**
+   * Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
+   * handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+   */
+  continueRestore(
+    body: ContinueRestore,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<RestoreStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      "/v1/cluster/restore:continue",
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
   }
 
   /** Reads the throttle. If none is set, it has no limits. */
@@ -6876,13 +7090,14 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules`, { query: options });
   }
 
-  /** Creates a schedule. Its name is generated if omitted. */
+  /** Creates a schedule. An omitted name is derived from its group and key, or else generated. */
   createSchedule(
     tenant: string,
     body: Schedule,
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      create_paused?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<Schedule> {
@@ -6960,6 +7175,7 @@ export abstract class Calls {
       reason?: string | null;
       pending?: "keep" | "drop" | null;
       force?: boolean | null;
+      create_paused?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
       if_none_match?: string;

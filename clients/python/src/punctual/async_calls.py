@@ -36,6 +36,7 @@ from .calls import (
     Cluster,
     ClusterConnection,
     CompleteLeases,
+    ContinueRestore,
     ControlSummary,
     CreateBatch,
     CreateInvitation,
@@ -112,6 +113,7 @@ from .calls import (
     ResourceHealthPage,
     ResourceSpec,
     ResourceSpecPage,
+    RestoreStatus,
     ResumeResult,
     ResumeSchedule,
     RetryNow,
@@ -262,7 +264,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> BackupStatus:
-        """Shows the last good scheduled backup, and why the latest attempt failed."""
+        """Shows the last good scheduled backup, the next one, and why the latest attempt failed."""
         return await self.call(
             "GET",
             "/v1/cluster/backup/status",
@@ -274,6 +276,16 @@ class AsyncCalls:
         again.
         """
         return await self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
+
+    async def confirm_uploads_off(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again."""
+        return await self.call("POST", "/v1/cluster/backup:confirm-uploads-off", query={"dry_run": dry_run})
+
+    async def request_backup(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Makes the leader take a backup now and upload it, like a scheduled one. The response does not wait for the
+        backup.
+        """
+        return await self.call("POST", "/v1/cluster/backup:request", query={"dry_run": dry_run})
 
     async def get_connection(
         self,
@@ -295,6 +307,56 @@ class AsyncCalls:
     async def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
         """Removes a node, dead or alive; its id is never used again."""
         return await self.call("POST", f"/v1/cluster/members/{_part(node)}:remove", query={"dry_run": dry_run})
+
+    async def get_restore(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        limit: int | None = None,
+    ) -> RestoreStatus:
+        """Shows the latest restore. While the cluster is held, also lists the work that would start."""
+        return await self.call(
+            "GET",
+            "/v1/cluster/restore",
+            query={"consistency": consistency, "min_index": min_index, "limit": limit},
+        )
+
+    async def acknowledge_restore(
+        self,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RestoreStatus:
+        """Confirms that you have reviewed the people and tokens that the latest restore brought back, which removes its
+        warning. It does not end a hold.
+        """
+        return await self.call(
+            "POST",
+            "/v1/cluster/restore:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def continue_restore(
+        self,
+        body: ContinueRestore,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RestoreStatus:
+        """Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
+        handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+        """
+        return await self.call(
+            "POST",
+            "/v1/cluster/restore:continue",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     async def get_cluster_throttle(
         self,
@@ -2623,14 +2685,15 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        create_paused: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule. Its name is generated if omitted."""
+        """Creates a schedule. An omitted name is derived from its group and key, or else generated."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "create_paused": create_paused},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -2702,6 +2765,7 @@ class AsyncCalls:
         reason: str | None = None,
         pending: Literal["keep", "drop"] | None = None,
         force: bool | None = None,
+        create_paused: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -2711,7 +2775,13 @@ class AsyncCalls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
             body,
-            query={"dry_run": dry_run, "reason": reason, "pending": pending, "force": force},
+            query={
+                "dry_run": dry_run,
+                "reason": reason,
+                "pending": pending,
+                "force": force,
+                "create_paused": create_paused,
+            },
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 

@@ -249,18 +249,26 @@ class BackupStatus(TypedDict):
 
     age_ms: int | None
     """The age of that backup in milliseconds."""
+    directory: NotRequired[str | None]
+    """The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known."""
     error: str | None
     """Why the latest attempt failed; `null` if it succeeded."""
     expected: NotRequired[bool]
     """Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem."""
     name: str | None
     """The name of that backup."""
+    next_at: NotRequired[Instant | None]
+    """When the next backup is due under the responding node's schedule. While a backup runs, this is in the past."""
     node: int | None
     """The node that took that backup."""
+    requested_at: NotRequired[Instant | None]
+    """When an admin asked for a backup that has no result yet."""
     scheduled: bool
     """Whether the responding node's configuration has a backup schedule."""
     succeeded_at: Instant | None
     """When the last good scheduled backup was taken; `null` if there is none."""
+    uploaded: NotRequired[bool | None]
+    """Whether `backup.command` uploaded the last good backup; `null` if that is not known."""
 
 
 class Batch(TypedDict):
@@ -828,6 +836,23 @@ class Concern(TypedDict):
 
 # The subject of a `Concern`, most severe first.
 ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation", "resources", "provider", "plans"]
+
+
+class ContinueRestore(TypedDict):
+    """Request body of `POST /v1/cluster/restore:continue`."""
+
+    action: NotRequired[str]
+    """`run` or `skip`: what happens to the work from the backup. Required."""
+    except_queues: NotRequired[list[str]]
+    """Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`."""
+    except_schedules: NotRequired[list[str]]
+    """Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
+    1,000. Default: `[]`.
+    """
+    keep_future_jobs: NotRequired[bool | None]
+    """Never skip a delayed job that was not yet due at the restore."""
+    reason: NotRequired[str | None]
+    """A reason for the audit log, at most 1 KiB."""
 
 
 class ControlSummary(TypedDict):
@@ -2085,6 +2110,8 @@ class Member(TypedDict):
     """Last log index known to be replicated to this node. Only the leader reports it."""
     status: NotRequired[str | None]
     """`up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one."""
+    unfit: NotRequired[str | None]
+    """Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`."""
     voter: bool
     """Whether the node votes in elections and counts towards the majority."""
 
@@ -2106,6 +2133,29 @@ class MisfirePolicy(TypedDict):
     """Which of the missed occurrences run."""
     threshold: NotRequired[Span | None]
     """From 3s to 365d."""
+
+
+class MissedRuns(TypedDict):
+    """The scheduled times that a schedule has missed."""
+
+    at_least: bool
+    """Whether counting stopped early."""
+    before_restore: int
+    """How many of them were due before the restore, and so may already have run. Only these can be skipped."""
+    first_at: Instant | None
+    """The first missed time."""
+    last_at: Instant | None
+    """The last missed time."""
+    missed: int
+    """The number of times that are due."""
+    queue: str
+    """The schedule's queue."""
+    schedule: str
+    """The schedule's id."""
+    tenant: str
+    """The schedule's tenant."""
+    would_start: int
+    """How many of them the schedule's policy for missed runs would start."""
 
 
 class Move(TypedDict):
@@ -2479,7 +2529,9 @@ class OperationFilter(TypedDict):
     label: NotRequired[str | None]
     """Only objects with this label: `name=value`, or `name` for any value."""
     operation: NotRequired[str | None]
-    """Only executions that this operation made."""
+    """Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
+    nobody has paused individually since.
+    """
     queue: NotRequired[str | None]
     """Only executions or schedules in this queue."""
     schedule: NotRequired[str | None]
@@ -2672,6 +2724,10 @@ class Plan(TypedDict):
     """Version of the cluster's policies against which the plan was checked."""
     rejected: Attribution | None
     """Who rejected the plan."""
+    schedule_warnings: NotRequired[list[Warning]]
+    """Warnings about what the changes do to schedules, such as `past_time`. They are in addition to `warnings`. Present
+    when a plan is created or applied, and when a pending plan is read, if there are any.
+    """
     source_ref: str | None
     """Where the manifests came from."""
     status: PlanStatus
@@ -3598,6 +3654,56 @@ class ResourceSpec(TypedDict):
     """The version, from 1. It increases when a plan changes the resource."""
 
 
+class RestoreStatus(TypedDict):
+    """Response body of `GET /v1/cluster/restore`."""
+
+    acknowledged: bool
+    """Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`."""
+    continuing: bool
+    """Whether an admin has continued. The hold ends once the choice is applied to all work."""
+    held: bool
+    """Whether the cluster is held, so that no job starts."""
+    interrupted_jobs: int
+    """The number of jobs that were running in the backup. Their leases end, and their retry policies apply."""
+    restored_at: Instant | None
+    """When the cluster was last restored; `null` if no restore is recorded."""
+    skipped_jobs: int
+    """The number of jobs that continuing has cancelled."""
+    state_at: Instant | None
+    """The time of the restored state. Writes between this time and `restored_at` are lost."""
+    work: RestoredWork | None
+    """The work that would start; `null` unless the cluster is held and waits for an admin."""
+
+
+class RestoredWork(TypedDict):
+    """The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items."""
+
+    at_least: bool
+    """Whether counting stopped early, so that more schedules may have missed runs."""
+    batch_count: int
+    """The number of batches that have not ended."""
+    job_count: int
+    """The number of unfinished jobs in all queues."""
+    operation_count: int
+    """The number of such operations."""
+    operations: list[UnfinishedChange]
+    """The bulk operations that were running."""
+    plan_count: int
+    """The number of such plans."""
+    plans: list[UnfinishedChange]
+    """The plans that were approved or partly applied."""
+    queue_count: int
+    """The number of such pairs of a tenant and a queue."""
+    queues: list[UnfinishedJobs]
+    """The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
+    are never skipped.
+    """
+    schedule_count: int
+    """The number of such schedules."""
+    schedules: list[MissedRuns]
+    """The schedules with missed runs, infrequent ones first."""
+
+
 class ResumeResult(TypedDict):
     """Response body of `:resume`: what happened to the occurrences during the pause."""
 
@@ -3834,7 +3940,9 @@ class Schedule(TypedDict):
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
-    """Name of the handler that a worker must have; default: the schedule's id."""
+    """Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+    the schedule by its group and key.
+    """
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
     long_history: NotRequired[bool | None]
@@ -3889,12 +3997,13 @@ class Schedule(TypedDict):
     listed and changed together.
     """
     schedule_id: NotRequired[str | None]
-    """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-    omitted.
+    """The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
+    it from `schedule_group` and `schedule_key`, or else generates one.
     """
     schedule_key: NotRequired[str | None]
-    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
-    be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+    from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
+    that id.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -3919,12 +4028,20 @@ class ScheduleActivity(TypedDict):
 
 class ScheduleBatch(TypedDict):
     """Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a
-    `schedule_id`.
+    `schedule_id`, or a `schedule_group` and a `schedule_key`.
     """
 
+    cancel_open: NotRequired[CancelMode | None]
+    """Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to
+    stop; `now` ends their leases.
+    """
+    create_paused: NotRequired[bool | None]
+    """New schedules start paused, and existing ones keep their state. Needs feature level 8."""
     delete: NotRequired[list[str] | None]
-    """Names of schedules to delete. They count towards the limit of 1,000, and their results follow those of `items`."""
-    items: list[Schedule]
+    """Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results
+    follow those of `items`.
+    """
+    items: NotRequired[list[Schedule]]
     """The schedules, at most 1,000."""
     skip_past: NotRequired[Span | None]
     """From 0s to 3650d."""
@@ -4022,7 +4139,9 @@ class SchedulePatch(TypedDict):
     key_slots: NotRequired[int | None]
     """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
-    """Name of the handler that a worker must have; default: the schedule's id."""
+    """Name of the handler that a worker must have. Default: the schedule's id, or `schedule_group` if the request names
+    the schedule by its group and key.
+    """
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
     long_history: NotRequired[bool | None]
@@ -4077,12 +4196,13 @@ class SchedulePatch(TypedDict):
     listed and changed together.
     """
     schedule_id: NotRequired[str | None]
-    """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
-    omitted.
+    """The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
+    it from `schedule_group` and `schedule_key`, or else generates one.
     """
     schedule_key: NotRequired[str | None]
-    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's name must then
-    be the one that is derived from the group and the key, and the schedule keeps both until it is deleted.
+    """The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
+    from the group and the key, and the schedule keeps both until it is deleted. In a path, `GROUP=KEY` stands for
+    that id.
     """
     status: NotRequired[ScheduleStatus | None]
     """Current status, set by the server and ignored in requests."""
@@ -4666,6 +4786,38 @@ class Tzdata(TypedDict):
     """Number of time zones in the release, including aliases."""
 
 
+class UnfinishedChange(TypedDict):
+    """A bulk operation or a plan that has not ended."""
+
+    description: str
+    """The operation's action and filter, or the plan's status."""
+    done: int
+    """The number of items that are done."""
+    id: str
+    """The operation's id, or the plan's hash."""
+    tenant: str | None
+    """The operation's tenant; `null` for a plan."""
+    total: int
+    """The number of all items."""
+
+
+class UnfinishedJobs(TypedDict):
+    """A tenant's unfinished jobs in one queue."""
+
+    delayed: int
+    """Jobs that wait for their time, or for other jobs."""
+    queue: str
+    """The queue."""
+    ready: int
+    """Jobs that wait only for a worker."""
+    retrying: int
+    """Jobs that wait for another attempt."""
+    running: int
+    """Jobs whose old lease has not ended yet."""
+    tenant: str
+    """The tenant."""
+
+
 class Unique(TypedDict):
     """A key that only one open execution of the tenant may hold."""
 
@@ -5104,7 +5256,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> BackupStatus:
-        """Shows the last good scheduled backup, and why the latest attempt failed."""
+        """Shows the last good scheduled backup, the next one, and why the latest attempt failed."""
         return self.call("GET", "/v1/cluster/backup/status", query={"consistency": consistency, "min_index": min_index})
 
     def confirm_backups_off(self, *, dry_run: bool | None = None) -> BackupStatus:
@@ -5112,6 +5264,16 @@ class Calls:
         again.
         """
         return self.call("POST", "/v1/cluster/backup:confirm-off", query={"dry_run": dry_run})
+
+    def confirm_uploads_off(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Confirms that uploads of backups were switched off on purpose. The next upload makes them expected again."""
+        return self.call("POST", "/v1/cluster/backup:confirm-uploads-off", query={"dry_run": dry_run})
+
+    def request_backup(self, *, dry_run: bool | None = None) -> BackupStatus:
+        """Makes the leader take a backup now and upload it, like a scheduled one. The response does not wait for the
+        backup.
+        """
+        return self.call("POST", "/v1/cluster/backup:request", query={"dry_run": dry_run})
 
     def get_connection(
         self,
@@ -5129,6 +5291,56 @@ class Calls:
     def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
         """Removes a node, dead or alive; its id is never used again."""
         return self.call("POST", f"/v1/cluster/members/{_part(node)}:remove", query={"dry_run": dry_run})
+
+    def get_restore(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        limit: int | None = None,
+    ) -> RestoreStatus:
+        """Shows the latest restore. While the cluster is held, also lists the work that would start."""
+        return self.call(
+            "GET",
+            "/v1/cluster/restore",
+            query={"consistency": consistency, "min_index": min_index, "limit": limit},
+        )
+
+    def acknowledge_restore(
+        self,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RestoreStatus:
+        """Confirms that you have reviewed the people and tokens that the latest restore brought back, which removes its
+        warning. It does not end a hold.
+        """
+        return self.call(
+            "POST",
+            "/v1/cluster/restore:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def continue_restore(
+        self,
+        body: ContinueRestore,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> RestoreStatus:
+        """Ends the hold after a restore, and runs or skips the work from the backup. The hold lasts until all work is
+        handled; `GET /v1/cluster/restore` shows when. Nothing changes if the cluster is not held.
+        """
+        return self.call(
+            "POST",
+            "/v1/cluster/restore:continue",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     def get_cluster_throttle(
         self,
@@ -7418,14 +7630,15 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        create_paused: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule. Its name is generated if omitted."""
+        """Creates a schedule. An omitted name is derived from its group and key, or else generated."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "create_paused": create_paused},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -7497,6 +7710,7 @@ class Calls:
         reason: str | None = None,
         pending: Literal["keep", "drop"] | None = None,
         force: bool | None = None,
+        create_paused: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -7506,7 +7720,13 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
             body,
-            query={"dry_run": dry_run, "reason": reason, "pending": pending, "force": force},
+            query={
+                "dry_run": dry_run,
+                "reason": reason,
+                "pending": pending,
+                "force": force,
+                "create_paused": create_paused,
+            },
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
