@@ -37,6 +37,6 @@ pub use old_addresses::old_address_warning;
 pub use receive::Incoming;
 pub use restore::{
     RestoreError, RestoreOptions, Restored, check_holdable, check_restorable, restore,
-    restore_unfinished, restore_with,
+    restore_unfinished,
 };
 pub use scheduled::on_schedule;

@@ -133,26 +133,13 @@ pub fn restore(
     wall: Timestamp,
     draw: u64,
 ) -> Result<Restored, RestoreError> {
-    restore_with(path, config, wall, draw, RestoreOptions::default())
-}
-
-/// Like [`restore`], with options.
-///
-/// # Errors
-/// As [`restore`].
-pub fn restore_with(
-    path: &Path,
-    config: &ServeConfig,
-    wall: Timestamp,
-    draw: u64,
-    options: RestoreOptions<'_>,
-) -> Result<Restored, RestoreError> {
+    let options = RestoreOptions::default();
     let (restored, data) = restore_unfinished(path, config, wall, draw, options)?;
     data.restored()?;
     Ok(restored)
 }
 
-/// Like [`restore_with`], but the restore counts as interrupted, and can be repeated, until the caller calls
+/// Like [`restore`], with options. The restore counts as interrupted, and can be repeated, until the caller calls
 /// [`DataDir::restored`].
 ///
 /// # Errors

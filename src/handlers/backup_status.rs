@@ -120,6 +120,8 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
     let mut status = BackupStatus::default();
     status.scheduled = api.backup_schedule.get().is_some();
     status.expected = is_expected;
+    let requested_at = api.replica.memory().cluster.backup_requested_at;
+    status.requested_at = requested_at.map(Into::into);
     // The old results of backups that were switched off must raise no alerts.
     if !status.scheduled && !status.expected {
         return status;
@@ -145,7 +147,6 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
         }
     });
     status.next_at = due.map(Instant);
-    status.requested_at = cluster.backup_requested_at.map(Into::into);
     let failed = state.cluster.failed_backup.as_ref();
     status.error =
         failed.and_then(|it| Some(format!("on node {}: {}", it.node, it.error.as_ref()?)));

@@ -53,13 +53,17 @@ fn settings_of(machine: &Machine) -> ServeConfig {
 fn a_restore_brings_back_every_key_of_the_cluster_with_its_files_and_none_of_the_machine() {
     let [old, new, safe] = [(); 3].map(|()| Machine::new());
     let key_option = old.save_key(&format!("{INIT} --backups {}", old.ports), &safe, "key");
+    // With `insecure_no_auth`, a new cluster would not store its admin token.
+    let first_start = old.start(INIT);
+    old.run("queue list");
+    drop(first_start);
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", server.local_addr().expect("an address"));
     let [old_home, new_home] = [&old, &new].map(|it| it.home.path().display().to_string());
 
     let written = old.read("punctual.toml");
     let (top, _) = written.split_once("[http_calls]").expect("a section");
-    let mut text = top.to_owned();
+    let mut text = top.replace("auto_repair = true\n", "");
     let is_set = |key: &&Key| {
         key.owner != Owner::Setup
             && !EXCLUDED.contains(&key.path.split('.').next().expect("a name"))

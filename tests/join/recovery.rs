@@ -222,8 +222,8 @@ fn an_interrupted_restore_is_repeated_directly() {
 
     let config = new.path("punctual.toml");
     for repeat in [
-        restore,
         format!("backup restore {backup} --config {config}"),
+        restore,
     ] {
         // A restore leaves this file if it is killed just before its end.
         new.write("data/restoring", "");

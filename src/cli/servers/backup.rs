@@ -14,7 +14,7 @@ use crate::servers::serve::secrets_of_environment;
 use crate::servers::{scheduled_backups, store};
 use punctual_backup::recovery::{self, RecoveryKey};
 use punctual_backup::{
-    Found, Incoming, RestoreOptions, Restored, Source, check_with_cache, list, restore_with,
+    Found, Incoming, RestoreOptions, Restored, Source, check_with_cache, list, restore_unfinished,
 };
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
@@ -319,9 +319,14 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
         admin: None,
         is_held: args.hold,
     };
-    let made =
-        tokio::task::block_in_place(|| restore_with(&source.path, &config, wall, draw, options));
-    show_restored(&made.map_err(failed)?, &config, output);
+    let made = tokio::task::block_in_place(|| {
+        restore_unfinished(&source.path, &config, wall, draw, options)
+    });
+    let (made, data) = made.map_err(failed)?;
+    // Deleting a large copy takes time, and an interruption then must still allow a repeat.
+    drop(source);
+    data.restored().map_err(failed)?;
+    show_restored(&made, &config, output);
     Ok(Code::Ok)
 }
 

@@ -274,7 +274,9 @@ impl ActionContext<'_> {
             Some(key) if self.target.is_keyed => headers.push(("idempotency-key", key.to_owned())),
             _ => {}
         }
-        let body = match body.is_empty() && self.target.method != "PATCH" {
+        // With an empty object, the API's error names the field that is missing.
+        let needs_body = self.target.method == "PATCH" || self.action.call == "continueRestore";
+        let body = match body.is_empty() && !needs_body {
             true => Vec::new(),
             false => serde_json::to_vec(&body).unwrap_or_default(),
         };

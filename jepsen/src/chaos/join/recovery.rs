@@ -199,11 +199,13 @@ async fn expect_state(node: &Machine<'_>, id: &str, state: &str) -> ChaosResult 
     .await
 }
 
-/// Takes a backup in which the jobs of [`FINISHED`] are unfinished, and returns its path.
+/// Takes a backup in which the jobs of [`FINISHED`] are unfinished, and returns its path. The delayed job starts at
+/// `due`.
 async fn back_up_open_work(
     node: &Machine<'_>,
     host: &Machine<'_>,
     outside: &Outside,
+    due: &str,
 ) -> ChaosResult<String> {
     let [running, invoices, delayed] = FINISHED;
     let when = ["schedule", "put", invoices, "--cron", "0 4 * * *"];
@@ -219,7 +221,7 @@ async fn back_up_open_work(
         host,
         delayed,
         &outside.record(delayed),
-        &["--delay", "2h"],
+        &["--due-at", due],
     )
     .await?;
     let signal = outside.directory.join("backed-up");
@@ -349,7 +351,9 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
     expect_healthy_backups(third).await?;
 
     say("three jobs finish after the next backup");
-    let backup = back_up_open_work(third, db1, &outside).await?;
+    // A delay would keep its real length when the clocks move.
+    let due = jiff::Timestamp::from_second(midnight + 6 * HOUR)?.to_string();
+    let backup = back_up_open_work(third, db1, &outside, &due).await?;
     for (hour, count) in [(4, 2), (6, 3)] {
         set_clocks(&clocks, midnight + hour * HOUR - 5)?;
         outside.expect_ledger(&FINISHED[..count]).await?;
