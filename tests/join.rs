@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod auto_repair;
 mod copies;
 mod every_key;
 mod pasting;

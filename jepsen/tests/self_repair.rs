@@ -71,9 +71,10 @@ async fn refusal(cluster: &mut Cluster, node: usize) -> String {
     said.lines().last().unwrap_or_default().to_owned()
 }
 
+/// Waits until the second node shows the member `node` as wanted.
 async fn until_member(api: &Api, node: u64, is_wanted: impl Fn(&Value) -> bool) {
     let found = || async {
-        let status = api.get("/v1/cluster").await.ok()?.body;
+        let status = api.at(1, Method::GET, "/v1/cluster", None).await.ok()?.body;
         let mut members = status["members"].as_array()?.iter();
         members
             .any(|it| it["node"] == node && is_wanted(it))
@@ -122,7 +123,8 @@ async fn damaged_nodes_repair_themselves_once_and_are_problems_until_acknowledge
     assert_eq!(open.len(), 3, "{open:?}");
     let id = open[0]["id"].as_str().expect("an id");
     let path = format!("/v1/problems/{id}:acknowledge");
-    let acknowledged = api.post(&path, &json!({})).await.expect("a response");
+    let acknowledged = api.retry(Method::POST, &path, None, TIMEOUT).await;
+    let acknowledged = acknowledged.expect("a response");
     assert!(acknowledged.ok(), "{acknowledged:?}");
     assert_eq!(repairs().await.len(), 2);
 

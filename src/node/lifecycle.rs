@@ -53,7 +53,7 @@ use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::LogStore;
 use punctual_store::log::high_water_mark::{LogDataLoss, REJOIN_INSTRUCTIONS};
 use punctual_store::log::peer_positions::PeerLogPositions;
-use punctual_store::log::recovery_files::RecoveryFiles;
+use punctual_store::log::recovery_files::{MEMBERS_FILE, RecoveryFiles};
 use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
 
 /// How long a graceful shutdown waits for another node to become leader.
@@ -376,7 +376,8 @@ pub(super) fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<Rocks
     // Opening would create an empty log, which the next start would take for a damaged one.
     let mut files = data.path().join("log").read_dir().into_iter().flatten();
     let is_empty = files.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"));
-    if is_empty && data.path().join("witness").exists() {
+    let had_log = ["witness", MEMBERS_FILE].map(|name| data.path().join(name).exists());
+    if is_empty && had_log.contains(&true) {
         return Err(Fault::Lost(format!(
             "the directory `log` is missing, empty or unreadable, so check its mount and permissions. If they are right, {}",
             LogDataLoss::new("its files are gone")

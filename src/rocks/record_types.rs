@@ -39,3 +39,24 @@ fn has_recycled_type(mut block: &[u8]) -> bool {
     }
     false
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::RocksLog;
+
+    #[test]
+    fn a_flipped_record_type_is_an_error_and_no_endless_loop() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(RocksLog::open(dir.path()).unwrap());
+        let log = dir.path().join("log");
+        let name = fs::read_to_string(log.join("CURRENT")).unwrap();
+        let path = log.join(name.trim_end());
+        let mut bytes = fs::read(&path).unwrap();
+        let second = HEADER_BYTES + usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+        bytes[second + HEADER_BYTES - 1] ^= 4;
+        fs::write(path, bytes).unwrap();
+        let fault = RocksLog::open(dir.path()).err().unwrap();
+        assert!(fault.to_string().contains("a damaged record"), "{fault}");
+    }
+}
