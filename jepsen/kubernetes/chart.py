@@ -149,6 +149,8 @@ def restore(it: Installation) -> None:
         listed = it.shell(start)
         assert "tick" in listed and ("after-the-backup" in listed) == (source == "/data/node"), listed
         it.wait_for_voters(3)
+        assert "waits for the end of the hold" in it.shell("kubectl exec punctual-2 -- punctual restore show")
+        it.shell("kubectl exec punctual-2 -- punctual restore continue --run")
         it.keeps_running_jobs()
     it.shell(clean_up)
 
