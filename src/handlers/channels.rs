@@ -286,6 +286,10 @@ async fn wait_for_test(
     if lacks_channel_senders(api) {
         return Ok(Some(NOT_STARTED.to_owned()));
     }
+    if api.replica.memory().cluster.is_held() {
+        let why = "the cluster is held after a restore, so the message waits until the hold ends";
+        return Ok(Some(why.to_owned()));
+    }
     api.leader
         .wait_final(row.tenant, id.clone(), TEST_WAIT)
         .await?;
