@@ -9,22 +9,25 @@ use crate::processes::{PATIENT, Process, free_address};
 
 const OTHER_COPY: &str = "both start every job";
 
-/// Starts a cluster that appends each upload's name to its file `uploads`. Returns the node, and the option for its key.
-async fn production(old: &Machine) -> (Process, String) {
+/// Starts a cluster that appends each upload's name to the file `uploads` of `storage`. Returns the node, and the option for its key.
+async fn production(old: &Machine, storage: &Machine) -> (Process, String) {
     let key = old.save_key(&format!("{INIT} --backups {}", old.ports), old, "key");
-    let upload = format!("cat > /dev/null; echo {{name}} >> {}", old.path("uploads"));
+    let upload = format!(
+        "cat > /dev/null; echo {{name}} >> {}",
+        storage.path("uploads")
+    );
     let settings =
         old.read("backup-defaults.toml") + &format!("command = ['sh', '-c', '{upload}']\n");
     old.write("backup-defaults.toml", &settings);
     let node = old.start(INIT);
-    until(|| old.has("uploads")).await;
+    until(|| storage.has("uploads")).await;
     (node, key)
 }
 
 #[tokio::test]
 async fn the_drill_of_the_guide_leaves_production_alone() {
-    let [old, drill] = [(); 2].map(|()| Machine::new());
-    let (_node, key) = production(&old).await;
+    let [old, drill, storage] = [(); 3].map(|()| Machine::new());
+    let (_node, key) = production(&old, &storage).await;
     old.run("schedule put invoices --every 1d");
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/backup.md");
     let guide = fs::read_to_string(guide).expect("the guide");
@@ -59,18 +62,18 @@ async fn the_drill_of_the_guide_leaves_production_alone() {
         assert!(printed.contains(text), "{text}: {printed}");
     }
     assert!(!old.run("status").contains(OTHER_COPY));
-    assert_eq!(old.read("uploads").lines().count(), 1);
+    assert_eq!(storage.read("uploads").lines().count(), 1);
 }
 
 #[tokio::test]
 async fn two_live_copies_are_a_problem_in_both_and_only_the_original_uploads() {
-    let [old, new] = [(); 2].map(|()| Machine::new());
-    let (node, key) = production(&old).await;
+    let [old, new, storage] = [(); 3].map(|()| Machine::new());
+    let (node, key) = production(&old, &storage).await;
     let _copy = new.start(&format!("{INIT} --restore {} {key}", old.back_up(&new)));
     for machine in [&new, &old] {
         until(|| machine.run("status").contains(OTHER_COPY)).await;
     }
-    let uploads = || old.read("uploads").lines().count();
+    let uploads = || storage.read("uploads").lines().count();
     new.fails("backup now", "was not uploaded");
     assert_eq!(uploads(), 1);
     old.run("backup now");

@@ -51,6 +51,7 @@ async fn a_restore_is_a_warning_and_no_problem_until_it_is_acknowledged() {
     let again = restored(&node, false).await;
     let shown = send(&again, "GET", "/v1/overview", "").await;
     assert_eq!(shown["warnings"][0]["code"], "cluster_restored");
+    send(&again, "POST", ACKNOWLEDGE, "").await;
     let audit = send(&again, "GET", "/v1/audit", "").await;
     let actions = each(audit["items"].as_array().unwrap(), "action");
     assert_eq!(
@@ -87,8 +88,7 @@ async fn a_message_from_the_backup_waits_for_the_end_of_the_hold() {
         send(node, "POST", "/v1/leases:claim", &body.to_string()).await["leases"][0].take()
     };
     let lease = claim(&old, "mail").await;
-    let item =
-        json!({"execution_id": lease["execution_id"], "fencing_token": lease["fencing_token"]});
+    let item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
     let report = json!({"worker_id": "w", "leases": [item]});
     send(&old, "POST", "/v1/leases:fail", &report.to_string()).await;
 
