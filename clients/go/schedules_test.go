@@ -210,9 +210,7 @@ func TestUnscheduleCanCancelOpenRuns(t *testing.T) {
 	fake := NewFake()
 	for _, client := range []*Client{connect(nil), fake.Client} {
 		task := newTask[int, struct{}]()
-		for state, unschedule := range map[string]func(context.Context, *Client, string) (bool, error){
-			"ready": task.Unschedule, "cancelled": task.UnscheduleAndCancel,
-		} {
+		for _, state := range []string{"ready", "cancelled"} {
 			id, run := must(task.Schedule(ctx, client, "k", weekly, 1)).ScheduleID, ""
 			if client == fake.Client {
 				equal(t, task.Trigger(fake, "k"), nil)
@@ -220,7 +218,11 @@ func TestUnscheduleCanCancelOpenRuns(t *testing.T) {
 			} else {
 				run = *must(client.TriggerSchedule(ctx, "default", id, nil, nil)).ExecutionID
 			}
-			equal(t, must(unschedule(ctx, client, "k")), true)
+			if state == "cancelled" {
+				equal(t, must(task.UnscheduleAndCancel(ctx, client, "k")), true)
+			} else {
+				equal(t, must(task.Unschedule(ctx, client, "k")), true)
+			}
 			equal(t, must(client.GetExecution(ctx, "default", run, nil)).State, state)
 		}
 	}

@@ -192,9 +192,10 @@ export class Task<Args = void, Result = unknown> {
     );
   }
 
-  /** Deletes the schedule for this key, and returns whether there was one. Its jobs still run, unless `cancelOpen` is set. */
-  unschedule(key: string, options: UnscheduleOptions): Promise<boolean>;
+  /** Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run. */
   unschedule(key: string): Promise<boolean>;
+  /** With `cancelOpen`, also cancels those jobs. */
+  unschedule(key: string, options?: UnscheduleOptions): Promise<boolean>;
   unschedule(key: string, options?: UnscheduleOptions): Promise<boolean> {
     // `keys.map(task.unschedule, task)` passes an index.
     const given = isObject(options) ? options : {};
