@@ -117,6 +117,8 @@ pub(super) fn ended(model: &Model) -> Vec<&Execution> {
         HistoryRow::Final(done) => Some(&done.execution),
         _ => None,
     })
+    // The deletion of a tenant leaves its expired rows to the cleanup.
+    .filter(|row| model.tenants.contains_key(&row.tenant.0))
     .collect()
 }
 
