@@ -5100,8 +5100,8 @@ type ScheduleBatch struct {
 	// follow those of `items`.
 	Delete []string `json:"delete,omitempty"`
 
-	// The schedules, at most 1,000.
-	Items []Schedule `json:"items,omitempty"`
+	// The schedules, at most 1,000. The server also accepts a request that omits this list and only deletes.
+	Items []Schedule `json:"items"`
 
 	// From 0s to 3650d.
 	SkipPast *Span `json:"skip_past,omitempty"`

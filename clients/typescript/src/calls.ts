@@ -4055,8 +4055,8 @@ export interface ScheduleBatch {
    * follow those of `items`.
    */
   delete?: string[] | null;
-  /** The schedules, at most 1,000. */
-  items?: Schedule[];
+  /** The schedules, at most 1,000. The server also accepts a request that omits this list and only deletes. */
+  items: Schedule[];
   /** From 0s to 3650d. */
   skip_past?: Span | null;
 }

@@ -4041,8 +4041,8 @@ class ScheduleBatch(TypedDict):
     """Schedules to delete, each as its id or as `GROUP=KEY`. They count towards the limit of 1,000, and their results
     follow those of `items`.
     """
-    items: NotRequired[list[Schedule]]
-    """The schedules, at most 1,000."""
+    items: list[Schedule]
+    """The schedules, at most 1,000. The server also accepts a request that omits this list and only deletes."""
     skip_past: NotRequired[Span | None]
     """From 0s to 3650d."""
 
