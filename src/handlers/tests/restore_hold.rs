@@ -67,7 +67,15 @@ impl Site {
 
     /// Claims every ready job, and returns their kinds in order.
     async fn started(&self) -> Vec<String> {
-        let leases = self.leases("*", "w").await;
+        let mut leases = Vec::new();
+        // A claim that finds work does not wait for the queues that the leader is still reading.
+        loop {
+            let more = self.leases("*", "w").await;
+            if more.is_empty() {
+                break;
+            }
+            leases.extend(more);
+        }
         let mut kinds = Vec::from_iter(each(&leases, "kind").into_iter().map(str::to_owned));
         kinds.sort();
         kinds
@@ -269,7 +277,7 @@ async fn skipping_spares_new_work_and_pauses_and_can_be_backfilled() {
     site.job("behind-pause", json!({"queue": "stopped"})).await;
     site.send(
         "POST ~/executions",
-        json!({"kind": "merged", "unique": {"key": "k"}}),
+        json!({"kind": "merged", "unique": {"key": "k", "on_conflict": "return_existing"}}),
     )
     .await;
     site.0.wait(Millis::hours(1));
