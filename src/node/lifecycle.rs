@@ -223,6 +223,7 @@ fn start_maintenance(
         raft.is_authenticated,
         Arc::clone(rt),
     );
+    set_aside::note_mounts(&directory);
     let deleting = set_aside::delete_copies(directory, node(), Arc::clone(rt));
     [
         rt.spawn("damage", Box::pin(repairing)),

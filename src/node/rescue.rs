@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -37,6 +38,8 @@ use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, Sa
 pub(super) const DAMAGE_ENV_VAR: &str = "_PUNCTUAL_DAMAGE";
 /// Precedes the damage if the node was already running, which decides the exit status.
 const WAS_RUNNING: &str = "running ";
+/// How long a node without its state waits for a working leader.
+const RETRY_STATE_SECONDS: u32 = 30;
 
 /// The data directory, or `None` if the node must not restart itself.
 static DIRECTORY: Mutex<Option<PathBuf>> = Mutex::new(None);
@@ -304,6 +307,22 @@ impl Rescue<'_> {
             memory_limit: config.memory_budget,
         };
         let _listener = listen_for_peers(address, parts)?;
-        Ok(Some(node.await_remedy(obstacle).await))
+        tokio::select! {
+            remedy = node.await_remedy(obstacle) => Ok(Some(remedy)),
+            why = retry_state_if_needed(&node) => Ok(Some(Remedy::Stop(why))),
+        }
     }
+}
+
+/// Restarts the process as usual once the cluster has had no working leader for a while, since the fault may have passed.
+/// Returns only if that fails.
+async fn retry_state_if_needed(node: &TokioNode) -> String {
+    let mut seconds = 0;
+    while seconds < RETRY_STATE_SECONDS {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        seconds = if node.follows_leader_with_state() { 0 } else { seconds + 1 };
+    }
+    tracing::warn!("no node with a state leads the cluster, so this node tries its state again");
+    let error = own_command().exec();
+    format!("it is damaged, and failed to restart itself ({error}). Start it again")
 }

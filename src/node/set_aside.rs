@@ -27,6 +27,9 @@ const UNFINISHED: &str = "repairing-";
 const COPY: &str = "damaged-";
 /// A file in the copy, with the Unix time in milliseconds at which the node became a voter again.
 const REJOINED: &str = "rejoined";
+/// A file that says that a database was on another mount at the last good start. If that mount fails, the old files
+/// beneath it look damaged.
+const HAD_MOUNTS: &str = "mounts";
 const OWN_FILES: [&str; 14] = [
     "identity",
     "births",
@@ -45,16 +48,40 @@ const OWN_FILES: [&str; 14] = [
 ];
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
+/// Returns a database of the data directory that is a link or a mount point.
+fn database_elsewhere(directory: &Path) -> Option<&'static str> {
+    let device = fs::metadata(directory).ok()?.dev();
+    ["state", "log"].into_iter().find(|name| {
+        let path = directory.join(name);
+        // A bind mount can have the same device. A rename compares the mounts before it finds that the file is missing.
+        let renamed = fs::rename(path.join(".absent"), directory.join(".absent"));
+        fs::symlink_metadata(path).is_ok_and(|it| it.is_symlink() || it.dev() != device)
+            || renamed.is_err_and(|it| it.kind() == io::ErrorKind::CrossesDevices)
+    })
+}
+
+/// Remembers whether the databases, which have just been opened, are on other mounts.
+pub(super) fn note_mounts(directory: &Path) {
+    let marker = directory.join(HAD_MOUNTS);
+    let noted = match (database_elsewhere(directory).is_some(), marker.exists()) {
+        (true, false) => fs::write(marker, ""),
+        (false, true) => fs::remove_file(marker),
+        _ => Ok(()),
+    };
+    if let Err(error) = noted {
+        tracing::warn!(%error, "cannot record the mounts of the data directory");
+    }
+}
+
 /// Why the data in this node's directory cannot be set aside and copied again.
 pub(super) fn obstacle(config: &ServeConfig) -> Option<String> {
     let directory = &config.data_dir;
-    let device = fs::metadata(directory).ok()?.dev();
-    let is_elsewhere = |name: &&str| {
-        let found = fs::symlink_metadata(directory.join(name));
-        found.is_ok_and(|it| it.is_symlink() || it.dev() != device)
-    };
-    if let Some(name) = ["state", "log"].into_iter().find(is_elsewhere) {
+    if let Some(name) = database_elsewhere(directory) {
         return Some(format!("its directory `{name}` is a link or a mount point"));
+    }
+    if directory.join(HAD_MOUNTS).exists() {
+        let why = "`state` or `log` was a link or a mount point at its last start, and is not now";
+        return Some(why.to_owned());
     }
     // Checkpoints share their files with the database, so the largest directory has the size of the state.
     let databases = entries(&directory.join("state"));
@@ -240,5 +267,11 @@ mod tests {
         assert!(with_reserve(1 << 60).unwrap().contains("MiB free"));
         std::os::unix::fs::symlink("state", dir.path().join("log")).unwrap();
         assert!(with_reserve(0).unwrap().contains("`log` is a link"));
+
+        note_mounts(dir.path());
+        fs::remove_file(dir.path().join("log")).unwrap();
+        assert!(with_reserve(0).unwrap().contains("and is not now"));
+        note_mounts(dir.path());
+        assert_eq!(with_reserve(0), None);
     }
 }

@@ -205,6 +205,14 @@ impl Fitness {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
+    /// Whether another node is the leader, and has a state.
+    #[must_use]
+    pub fn follows_leader_with_state(&self) -> bool {
+        let shared = &self.shared;
+        let has_state = |id| shared.gate.fitness.of_peer(id) != Some(Unfit::NoState);
+        (shared.status().leader).is_some_and(|id| id != shared.id && has_state(id))
+    }
+
     /// Reports the free bytes on this node's disk, and its setting `disk_reserve`.
     pub fn set_free_space(&self, free: u64, reserve: u64) {
         let fitness = &self.shared.gate.fitness;

@@ -373,14 +373,7 @@ fn check_families(path: &Path) -> Result<(), Fault> {
     let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     let mut known: BTreeSet<&str> = Family::ALL.map(Family::name).into();
     known.insert(MARKER_FAMILY);
-    let missing: Vec<&str> = known.difference(&found).copied().collect();
-    if !missing.is_empty() {
-        let what = format!(
-            "the database {} lacks the column families {missing:?}",
-            path.display()
-        );
-        return Err(Fault::corrupt(what));
-    }
+    // First, because a newer format may also have renamed a family, and that is no damage.
     let unknown: Vec<&str> = found.difference(&known).copied().collect();
     if !unknown.is_empty() {
         let what = format!(
@@ -388,6 +381,14 @@ fn check_families(path: &Path) -> Result<(), Fault> {
             path.display()
         );
         return Err(Fault::UnknownFormat(what));
+    }
+    let missing: Vec<&str> = known.difference(&found).copied().collect();
+    if !missing.is_empty() {
+        let what = format!(
+            "the database {} lacks the column families {missing:?}",
+            path.display()
+        );
+        return Err(Fault::corrupt(what));
     }
     Ok(())
 }

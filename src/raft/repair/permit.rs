@@ -78,9 +78,12 @@ fn obstacle<R: NodeRuntime>(
     // Any other learner would not be added again.
     let is_replacement = members.learners.contains_key(&node)
         && with_same_node_id(&members.voters, node).next().is_some();
+    // A voter that is still catching up cannot commit the permit, and writes would stall while the node waits for it.
+    let replicated = shared.status().replicated;
     let works = |id: u64| {
-        let report = reports.get(&id);
-        id == shared.id || (id != node && report.is_some_and(|it| *it != Some(Unfit::DiskStalled)))
+        let can_write = |it: &Option<Unfit>| !matches!(it, Some(Unfit::DiskStalled | Unfit::NoSpace));
+        let keeps_up = replicated.get(&id).copied().flatten() >= status.committed;
+        id == shared.id || (id != node && keeps_up && reports.get(&id).is_some_and(can_write))
     };
     if !shared.settings.auto_replace {
         refused("auto_replace is off on the leader")
