@@ -320,7 +320,11 @@ async fn retry_state_if_needed(node: &TokioNode) -> String {
     let mut seconds = 0;
     while seconds < RETRY_STATE_SECONDS {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        seconds = if node.follows_leader_with_state() { 0 } else { seconds + 1 };
+        seconds = if node.follows_leader_with_state() {
+            0
+        } else {
+            seconds + 1
+        };
     }
     tracing::warn!("no node with a state leads the cluster, so this node tries its state again");
     let error = own_command().exec();

@@ -81,7 +81,8 @@ fn obstacle<R: NodeRuntime>(
     // A voter that is still catching up cannot commit the permit, and writes would stall while the node waits for it.
     let replicated = shared.status().replicated;
     let works = |id: u64| {
-        let can_write = |it: &Option<Unfit>| !matches!(it, Some(Unfit::DiskStalled | Unfit::NoSpace));
+        let can_write =
+            |it: &Option<Unfit>| !matches!(it, Some(Unfit::DiskStalled | Unfit::NoSpace));
         let keeps_up = replicated.get(&id).copied().flatten() >= status.committed;
         id == shared.id || (id != node && keeps_up && reports.get(&id).is_some_and(can_write))
     };
