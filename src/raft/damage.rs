@@ -33,7 +33,7 @@ fn is_proven(text: &str) -> bool {
             .any(|it| text.contains(it));
     let is_corrupt = text.contains("corrupt data: ")
         || text.starts_with(LOG_LOST)
-        || (is_missing && text.contains("/MANIFEST"));
+        || (is_missing && (text.contains("/MANIFEST") || text.contains("/CURRENT")));
     is_corrupt && !has_other_cause
 }
 
@@ -158,11 +158,13 @@ mod tests {
         let denied = "Corruption: IO error: While open a file: 7.sst: Permission denied";
         let newer = "Corruption: Corrupt or unsupported format_version: 9";
         let io = || Fault::storage("read", std::io::Error::other("Input/output error"));
+        let gone = std::io::Error::other("IO error: state/1/CURRENT: No such file or directory");
         let loss = LogDataLoss::new("it ends at entry 5");
         for (fault, expected) in [
             (of_state(checksum()), Some(State)),
             (fault_of(&io_error(&of_state(checksum()))), Some(State)),
             (Fault::Diverged("it differs".into()), Some(State)),
+            (of_state(Fault::storage("open", gone)), Some(State)),
             (checksum(), Some(Log)),
             (loss.clone().into(), Some(Log)),
             (Fault::Lost(format!("an old copy: {loss}")), Some(Unproven)),
