@@ -27,6 +27,8 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// A ping waits behind the append that was sent before it. The append's deadline allows for the link's speed, so the
 /// connection is doubted only this long before that deadline.
 const BEFORE_DEADLINE: Duration = Duration::from_millis(1_250);
+/// No link is assumed to need longer for a byte, which makes it about 70 kbit/s.
+const SLOWEST_BYTE_MICROS: u64 = 115;
 /// Handshake timeout of the second connection.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 
@@ -95,8 +97,12 @@ async fn ping(connection: Arc<Connection>, expected: Instant) {
 fn trusted_until(connection: &Connection, kind: ConnectionKind) -> Instant {
     let pending = connection.pending.lock();
     let appends = pending.values().filter(|_| kind == ConnectionKind::Log);
-    let times = appends.filter_map(|(.., deadline)| deadline.checked_sub(BEFORE_DEADLINE));
-    times.fold(Instant::now(), Instant::max)
+    let now = Instant::now();
+    let times = appends.filter_map(|(_, bytes, deadline)| {
+        let longest = Duration::from_micros(width::to_u64(*bytes) * SLOWEST_BYTE_MICROS);
+        Some(deadline.checked_sub(BEFORE_DEADLINE)?.min(now + longest))
+    });
+    times.fold(now, Instant::max)
 }
 
 /// How long the messages ahead of a ping take at a megabyte per second.
@@ -194,14 +200,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_log_connection_is_kept_until_shortly_before_its_deadline() {
         let rt = TokioRuntime::new(tokio::runtime::Handle::current(), Arc::new(SystemClock));
-        for (deadline_ms, expected_ms) in [(1_500, 500), (60_000, 58_750)] {
-            let (near, _far) = tokio::io::duplex(1_024);
+        for (bytes, deadline_ms, expected_ms) in [
+            (500_000, 1_500, 1_000),
+            (500_000, 50_000, 48_750),
+            (100, 50_000, 500),
+        ] {
+            let (near, _far) = tokio::io::duplex(1 << 20);
             let (kind, start) = (ConnectionKind::Log, Instant::now());
             let connection = Connection::start(stream_of(near), kind, &rt);
             let weak = Arc::downgrade(&connection);
             let until = start + Duration::from_millis(deadline_ms);
             let (answer, ()) = tokio::join!(
-                Arc::clone(&connection).call("entries".into(), until),
+                Arc::clone(&connection).call(vec![0; bytes].into(), until),
                 watch(weak, Weak::new(), 2, kind, String::new())
             );
             assert!(answer.is_err());
