@@ -20,7 +20,7 @@ const HEAD: usize = 17;
 /// Offset of the connecting node's id in the handshake.
 const CALLER: usize = 9;
 /// A node that has replaced a lost disk keeps its configured id modulo this number.
-const NODE_IDS: u64 = 10_000_000;
+pub(crate) const NODE_IDS: u64 = 10_000_000;
 
 /// A fault on the traffic from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

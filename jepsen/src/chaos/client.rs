@@ -23,7 +23,7 @@ const KEPT: &str = "action after applied_index at at_least attempt attempts caus
     created_at detail due_at ended_at event_id events execution_id fencing_token finished_at generation id in_office items joint kind \
     leader lease_expires_at lease_ms leased_at leases log_index log_time max_attempts max_pending members more next next_cursor node \
     nominal_at open_executions outcome payload plan_hash reason replay_of replayed results retry revision schedule_id state status \
-    blocked last_error operation provider purpose step sync tenant term to transferred voter worker_id";
+    blocked feature_level unfit last_error operation provider purpose step sync tenant term to transferred voter worker_id";
 
 /// Removes null fields and those not in [`KEPT`], and converts timestamps to Unix milliseconds.
 fn slim(value: &mut Value) {

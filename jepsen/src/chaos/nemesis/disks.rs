@@ -92,7 +92,11 @@ impl ActiveFault<'_> {
     }
 
     /// Damages one of the stopped target's files whose path begins with `prefix`, and describes the damage.
-    pub(super) fn damage_a_file(&mut self, prefix: &str) -> ChaosResult<String> {
+    pub(super) fn damage_a_file(
+        &mut self,
+        prefix: &str,
+        never_deleted: &[&str],
+    ) -> ChaosResult<String> {
         let node = self.victim()?;
         let mut files = files_below(&node.data)?;
         let name = |path: &Path| {
@@ -115,7 +119,9 @@ impl ActiveFault<'_> {
         let mut bytes = fs::read(path)?;
         let at = self.rng.below(bytes.len());
         let damage = match self.rng.below(4) {
-            0 => fs::remove_file(path).map(|()| "deleted".to_owned()),
+            0 if !never_deleted.contains(&name(path).as_str()) => {
+                fs::remove_file(path).map(|()| "deleted".to_owned())
+            }
             1 => fs::write(path, &bytes[..at]).map(|()| format!("truncated to {at} bytes")),
             _ => {
                 bytes[at] ^= 1 << self.rng.below(8);
@@ -128,7 +134,7 @@ impl ActiveFault<'_> {
     pub(super) async fn corrupt(&mut self) -> ChaosResult<FaultOutcome> {
         let node = self.victim()?;
         node.stop(SIGKILL).await?;
-        let damage = self.damage_a_file("")?;
+        let damage = self.damage_a_file("", &[])?;
         self.nodes()?.start(self.order[0])?;
         node.may_exit.set(true);
         sleep_ms(self.ms).await;

@@ -6,10 +6,13 @@ use serde_json::{Value, json};
 use super::{ActiveFault, FaultOutcome};
 use crate::chaos::client::Request;
 use crate::chaos::{ChaosResult, JsonFields, require, sleep_ms, wait_for};
+use crate::peer_proxies::NODE_IDS;
 
 /// Whether the member has the configured `node_id` `id`. Its Raft id differs if it has rejoined with an empty directory.
 fn is_named(member: &Value, id: u64) -> bool {
-    member["node"] == id || member["name"] == id
+    member["node"]
+        .as_u64()
+        .is_some_and(|node| node % NODE_IDS == id)
 }
 
 impl ActiveFault<'_> {

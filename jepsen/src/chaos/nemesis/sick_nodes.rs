@@ -16,6 +16,8 @@ const SETTING: &str = "auto_repair = true\n";
 const FOUND_DAMAGE: &str = "is damaged, and";
 const REPAIRING: &str = "is repairing itself";
 const RUNBOOK: &str = "docs/guides/disaster-recovery.md";
+/// Without these files, the data may be another node's, so their absence does not prove damage.
+const IDS: [&str; 2] = ["births", "identity"];
 
 /// What happens to the other nodes while one is damaged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +121,7 @@ impl ActiveFault<'_> {
         node.stop(SIGKILL).await?;
         // Two lost logs out of three would need a person.
         let needs_log = others == Others::OneIsReplaced && size < 5;
-        let what = self.damage_a_file(if needs_log { "state/" } else { "" })?;
+        let what = self.damage_a_file(if needs_log { "state/" } else { "" }, &IDS)?;
         let (config, logged) = (&node.process.config, node.process.log().len());
         let has_logged = |words| {
             node.process
