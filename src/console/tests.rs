@@ -162,7 +162,9 @@ fn every_action_matches_an_openapi_endpoint_and_its_fields() {
                 }
                 schema = resolve(&next);
             }
-            if let ("/each" | "/type", FieldKind::Choice(words)) = (field.place, field.kind) {
+            if let ("/each" | "/type" | "/action", FieldKind::Choice(words)) =
+                (field.place, field.kind)
+            {
                 // OpenAPI declares these fields as plain strings, so that values can be added.
                 let text = schema["description"].to_string();
                 assert!(

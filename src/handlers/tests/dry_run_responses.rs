@@ -418,8 +418,8 @@ const UNCOMPARED: &[(&str, &str, &str)] = &[
     ("acceptClock", "", "confirmed"),
     ("takeSnapshot", "", ""),
     ("confirmBackupsOff", "", r#""expected":false"#),
-    ("confirmUploadsOff", "", r#""expected":false"#),
-    ("requestBackup", "", "no backup schedule"),
+    ("confirmUploadsOff", "", r#""scheduled":true"#),
+    ("requestBackup", "", r#""scheduled":true"#),
     ("advanceClock", r#"{"by":"1d"}"#, "2026-03-02"),
     ("revokeToken", "", ""),
 ];
@@ -429,6 +429,7 @@ const NEW_TOKEN: &str = r#"{"token":"new","roles":["viewer"]}"#;
 #[tokio::test]
 async fn dry_runs_of_workers_tokens_and_members_change_nothing() {
     let (node, root) = guarded().await;
+    super::expected_backups::add_schedule(&node);
     for (target, body) in [
         (
             "/v1/tenants/default/executions",
@@ -457,6 +458,10 @@ async fn dry_runs_of_workers_tokens_and_members_change_nothing() {
         let tokens: Vec<_> = state.tokens.values().map(|row| row.revision).collect();
         (
             state.leases.clone(),
+            (
+                state.cluster.backup_requested_at,
+                state.cluster.uploads_expected,
+            ),
             tokens,
             draining,
             node.clock.wall(),

@@ -19,13 +19,17 @@ const REMOVED: u64 = 9;
 
 fn with_schedule() -> TestNode {
     let node = TestNode::leading();
+    add_schedule(&node);
+    node
+}
+
+pub(super) fn add_schedule(node: &TestNode) {
     let spec = RuleSpec::new(When::Cron("0 3 * * *".to_owned()));
     node.api.backup_schedule.get_or_init(|| BackupSchedule {
         rule: CompiledRule::new(&spec, &ZoneData::bundled(), "backup").unwrap(),
         timeout: Duration::from_secs(3_600),
         uploads: false,
     });
-    node
 }
 
 async fn submit(node: &TestNode, command: Command) {
@@ -165,10 +169,8 @@ async fn a_requested_backup_is_due_until_a_later_one_has_a_result() {
             .body
     };
     record(&node, node.api.config.node, false).await;
-    let (running, nightly) = (
-        node.api.replica.memory().cluster.last_backup.clone(),
-        status().await,
-    );
+    let running = node.api.replica.memory().cluster.last_backup.clone();
+    let nightly = status().await;
     node.wait(Millis::secs(1));
     let asked = node.ask("POST", request, "").await.must(200).body;
     assert!(

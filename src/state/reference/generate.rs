@@ -19,7 +19,7 @@ use punctual_model::tenant::TenantSpec;
 pub(super) mod batches_and_chains;
 pub(super) mod channels;
 mod clocks;
-mod cluster_events;
+pub(super) mod cluster_events;
 pub(super) mod control;
 pub(super) mod dead_letters;
 mod jobs;

@@ -446,6 +446,9 @@ fn the_generators_produce_every_command() {
                 seen.insert(number(&envelope.command));
             }
         }
+        // Many kinds share the small part of a batch that is cluster events, so these few seeds would miss some.
+        let event = |_| generate::cluster_events::command(&model, &mut dice);
+        seen.extend((0..100).map(event).map(|it| number(&it)));
     }
     assert_eq!(seen, codec::KINDS.iter().copied().collect());
 }

@@ -11,7 +11,7 @@ use punctual_model::command::admin::{
 };
 use punctual_model::restore::{AcknowledgeRestore, ContinueRestore, RestoreChoice, StepRestore};
 
-pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
+pub(in crate::reference) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if model.cluster.has(feature::INVITED_HOSTS) && dice.once_in(4) {
         let command = RestrictQueue {
             queue: super::queue(dice),
