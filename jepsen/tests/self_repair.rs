@@ -175,6 +175,31 @@ async fn a_node_without_its_state_votes_until_the_others_are_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_their_states_try_them_again_while_no_working_node_leads() {
+    let (mut cluster, api) = start("").await;
+    cluster.kill(2);
+    let mut tables = Vec::new();
+    for node in [0, 1] {
+        stop(&mut cluster, node).await;
+        let table = largest_table(&cluster.data_dir(node));
+        tables.push((fs::read(&table).expect("the table"), table.clone()));
+        truncate(&table);
+    }
+    for node in [0, 1] {
+        cluster.spawn(node).expect("a process");
+        wait_for_log(&cluster, node, RUNBOOK).await;
+    }
+    for (bytes, table) in tables {
+        fs::write(table, bytes).expect("written");
+    }
+    for node in [0, 1] {
+        wait_for_log(&cluster, node, "tries its state again").await;
+    }
+    write(&api, "later", 5).await;
+    assert_kept(&api, 0, "e", 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_damaged_log_neither_votes_nor_repairs_itself_without_a_majority() {
     let (mut cluster, api) = start(REPAIR).await;
     cluster.kill(2);
