@@ -25,6 +25,8 @@ async fn send(node: &TestNode, method: &str, path: &str, body: &str) -> Value {
 #[tokio::test]
 async fn a_restore_is_a_warning_and_no_problem_until_it_is_acknowledged() {
     let old = TestNode::leading();
+    // A cluster's time begins with its first write.
+    send(&old, "PUT", "/v1/queues/mail", "{}").await;
     assert_eq!(
         send(&old, "POST", ACKNOWLEDGE, "").await["acknowledged"],
         false
@@ -51,7 +53,6 @@ async fn a_restore_is_a_warning_and_no_problem_until_it_is_acknowledged() {
     let again = restored(&node, false).await;
     let shown = send(&again, "GET", "/v1/overview", "").await;
     assert_eq!(shown["warnings"][0]["code"], "cluster_restored");
-    send(&again, "POST", ACKNOWLEDGE, "").await;
     let audit = send(&again, "GET", "/v1/audit", "").await;
     let actions = each(audit["items"].as_array().unwrap(), "action");
     assert_eq!(
@@ -85,7 +86,7 @@ async fn a_message_from_the_backup_waits_for_the_end_of_the_hold() {
     .await;
     let claim = async |node: &TestNode, kind: &str| {
         let body = json!({"worker_id": "w", "queues": ["*"], "kinds": [kind], "wait_ms": 0});
-        send(node, "POST", "/v1/leases:claim", &body.to_string()).await["leases"][0].take()
+        send(node, "POST", "/v1/leases:claim", &body.to_string()).await["leases"][0].clone()
     };
     let lease = claim(&old, "mail").await;
     let item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
