@@ -336,8 +336,9 @@ fn resumption(
             status.basis = put.basis;
         }
         let rule = reads::compiled(api, &api.state(call), &tenant, (&row, &status))?;
-        let decision =
-            planner::plan_resume(&status, &rule, api.leader.now().shown(), CatchUp::None);
+        let now = api.leader.now().shown();
+        let until = api.state(call).cluster.skipped_until(&status, now);
+        let decision = planner::plan_resume(&status, &rule, until, CatchUp::None);
         let (seen, plan, steps) = (planner::seen(&row, &status), decision.plan, decision.steps);
         resume = Some(ObjectWrite::Resume(ResumeSchedule {
             tenant,

@@ -160,7 +160,19 @@ fn choice_of(api: &Api, call: &Call, body: &ContinueRestore) -> Result<RestoreCh
             .map(|(tenant, id)| reader.schedule(tenant, &id))
             .transpose()?;
         match found.flatten() {
-            Some((row, _)) => choice.except_schedules.extend([(row.tenant, row.id)]),
+            // A chained schedule has no missed times of its own, so an exception could only affect its open runs.
+            Some((row, status)) => match row.spec.rule.parents() {
+                Some((parents, _)) if status.open.is_empty() => {
+                    let parents = Vec::from_iter(parents.iter().map(ScheduleId::as_str)).join(", ");
+                    let detail = format!(
+                        "the schedule {id:?} runs or is skipped with its parents; make the exception for {parents} instead"
+                    );
+                    issues.add(&schedules.index(index), "invalid", detail);
+                }
+                _ => choice
+                    .except_schedules
+                    .extend([(row.tenant, row.id.clone())]),
+            },
             None => issues.add(
                 &schedules.index(index),
                 "invalid",

@@ -259,7 +259,8 @@ impl<'a> BulkStepBuilder<'a> {
     fn resume(&self, row: &Schedule, status: &ScheduleStatus) -> Option<OperationItem> {
         let rule = self.rule(row, status)?;
         let now = self.now.shifted(-status.offset);
-        let decision = planner::plan_resume(status, &rule, now, CatchUp::None);
+        let until = self.replica.memory().cluster.skipped_until(status, now);
+        let decision = planner::plan_resume(status, &rule, until, CatchUp::None);
         Some(OperationItem::Resume(ResumeSchedule {
             tenant: self.tenant.clone(),
             id: row.id.clone(),

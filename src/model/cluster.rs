@@ -9,6 +9,7 @@ use crate::policy::PauseInfo;
 use crate::repair::NodeRepair;
 use crate::restore::{Restore, RestoreHold};
 use crate::retention::RetentionClass;
+use crate::schedule::{ScheduleState, ScheduleStatus};
 use punctual_base::fault::Fault;
 use punctual_base::feature::{self, Feature};
 use punctual_base::ids::{Kind, Revision, ScheduleId, TenantNo};
@@ -159,6 +160,19 @@ impl ClusterState {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold().is_some()
+    }
+
+    /// The calendar time up to which resuming a schedule at `now` skips its times. A pause that begins and ends during a
+    /// hold skips nothing, because the admin has yet to decide on those times.
+    #[must_use]
+    pub fn skipped_until(&self, status: &ScheduleStatus, now: Timestamp) -> Timestamp {
+        let held = self.restore.as_ref().filter(|it| it.hold.is_some());
+        match (&status.state, held) {
+            (ScheduleState::Paused(pause), Some(restore)) if pause.since > restore.state_at => {
+                status.cursor.min(now)
+            }
+            _ => now,
+        }
     }
 
     /// The hold or the pause that keeps the whole cluster from starting jobs.

@@ -16,8 +16,11 @@ use punctual_base::time::corrections::Corrections;
 pub struct Restore {
     /// When the restore ran, on the cluster's replicated clock.
     pub restored_at: Timestamp,
-    /// The time of the backup's state, on the same clock. Writes between this time and `restored_at` are lost.
+    /// The time of the backup's state, on the same clock.
     pub state_at: Timestamp,
+    /// Writes between this time and `restored_at` are lost. It is before `state_at` if the backup has a restore that
+    /// nobody had acknowledged.
+    pub lost_since: Timestamp,
     /// Everything in the backup has a lower log index, and everything since the restore has a higher one.
     pub log_index: u64,
     /// Number of jobs that were running in the backup.
@@ -40,8 +43,14 @@ impl Restore {
     /// Says which writes the restore has lost.
     #[must_use]
     pub fn lost_period(&self, corrections: &Corrections) -> String {
-        let [from, to] = [self.state_at, self.restored_at].map(|at| corrections.shown(at));
-        format!("writes between {from} and {to} are lost")
+        let [from, to] = [self.lost_since, self.restored_at].map(|at| corrections.shown(at));
+        let lost = format!("writes between {from} and {to} are lost");
+        match self.lost_since < self.state_at {
+            true => {
+                format!("{lost}, except those that the backup has from after an earlier restore")
+            }
+            false => lost,
+        }
     }
 
     /// Whether an object with this revision is from the backup of the restore at `log_index`, and no user has changed it

@@ -217,6 +217,12 @@ pub(crate) fn note_end(
         }
         _ => MissCause::Cancelled,
     };
+    // The run may have finished before the restore, so nothing may advise a rerun.
+    let is_skipped = cause == MissCause::Cancelled && context.state.cluster.is_held();
+    if is_skipped && miss_of_outcome(status).is_some() {
+        // Excusing the run would hide the earlier failure.
+        return Ok(());
+    }
     let mut miss = Miss {
         execution: Some(run.id.clone()),
         error_group: done.error_group,
@@ -234,7 +240,7 @@ pub(crate) fn note_end(
     let is_excused = context.has(PROBLEM_ALERTS)
         && match miss.cause {
             // No scheduled time is lost with a triggered run, and an edit advises to cancel the older runs.
-            MissCause::Cancelled => of.nominal_at.is_none() || is_edited()?,
+            MissCause::Cancelled => is_skipped || of.nominal_at.is_none() || is_edited()?,
             // A later definition of the job has succeeded meanwhile.
             MissCause::Failed if !is_repair && status.succeeded_at > Some(run.created_at) => {
                 is_edited()?

@@ -4,6 +4,7 @@
 //! 1. The hold lasts until the last step, so no skipped job can start. The position is stored, so a new leader continues.
 //! 2. Work that was submitted after the restore is never skipped.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::admin::{request_admission_review, written};
@@ -24,6 +25,7 @@ use punctual_model::command::executions::CancelMode;
 use punctual_model::command::operations::{Steer, SteerOperation};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::control::{ChangePlan, PlanStatus};
+use punctual_model::dependency::DependencyStatus;
 use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::operation::{Operation, OperationState};
@@ -32,6 +34,8 @@ use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 /// Maximum number of rows in one step.
 pub const STEP_ROWS: u32 = 200;
+/// Maximum number of direct and indirect dependencies that are read for one job. A step ends once it has read as many.
+const DEPENDENCIES_MAX: usize = 1_000;
 /// The reason that skipped jobs and operations show.
 const SKIPPED: &str = "skipped after a restore";
 /// The rows to visit, in order. Batches and chained runs are skipped only if none of their jobs is left.
@@ -118,6 +122,7 @@ impl Apply for StepRestore {
         let mut pass = Pass {
             restore: &mut restore,
             choice,
+            dependencies_read: 0,
         };
         let next = match hold.cursor.is_empty() {
             true if pass.stop_changes(context, rows)? => Some(Vec::new()),
@@ -140,6 +145,7 @@ impl Apply for StepRestore {
 struct Pass<'a> {
     restore: &'a mut Restore,
     choice: &'a RestoreChoice,
+    dependencies_read: usize,
 }
 
 impl Pass<'_> {
@@ -195,7 +201,8 @@ impl Pass<'_> {
             })?;
         // Each row is read only now, because ending a job changes the jobs that wait for it.
         for (done, key) in page.into_iter().enumerate() {
-            if done == max || (done > 0 && context.is_entry_full()) {
+            let is_full = context.is_entry_full() || self.dependencies_read >= DEPENDENCIES_MAX;
+            if done == max || (done > 0 && is_full) {
                 return Ok(Some(key));
             }
             match tag {
@@ -220,13 +227,49 @@ impl Pass<'_> {
         is_old_run || Restore::precedes(job.revision, self.restore.log_index)
     }
 
+    fn is_future(&self, job: &Execution) -> bool {
+        job.state == ExecutionState::Waiting && job.due_at > self.restore.restored_at
+    }
+
+    /// Whether `job` waits, directly or not, for a kept job that was not yet due. It then cannot have run before the
+    /// restore, unlike a job that waits for an overdue one.
+    fn waits_for_kept_job(
+        &mut self,
+        context: &Context<'_>,
+        job: &Execution,
+    ) -> Result<bool, Fault> {
+        // With `run`, only exceptions are skipped, and the admin has named those.
+        if !self.choice.is_skip && !self.choice.keeps_future_jobs {
+            return Ok(false);
+        }
+        let awaited_by = |job: &Execution| -> Vec<ExecutionId> {
+            let awaited = job.awaited.iter();
+            let pending = awaited.filter(|it| it.status() == DependencyStatus::Pending);
+            pending.flat_map(|it| it.open.iter().cloned()).collect()
+        };
+        let (mut left, mut seen) = (awaited_by(job), BTreeSet::new());
+        while let Some(id) = left.pop().filter(|_| seen.len() < DEPENDENCIES_MAX) {
+            let key = keys::execution(job.tenant, &id);
+            if !seen.insert(id) {
+                continue;
+            }
+            self.dependencies_read = self.dependencies_read.saturating_add(1);
+            let Some(first) = context.get::<Execution>(Family::Live, &key)? else {
+                continue;
+            };
+            if self.is_future(&first) && !self.skips(context, &first)? {
+                return Ok(true);
+            }
+            left.extend(awaited_by(&first));
+        }
+        Ok(false)
+    }
+
     fn skips(&self, context: &Context<'_>, job: &Execution) -> Result<bool, Fault> {
-        let is_future =
-            job.state == ExecutionState::Waiting && job.due_at > self.restore.restored_at;
         // A provider's step belongs to a change that is already committed, and checks the external job itself.
         if !self.is_restored(job)
             || job.template.kind.as_str() == system::STEP
-            || (is_future && self.choice.keeps_future_jobs)
+            || (self.is_future(job) && self.choice.keeps_future_jobs)
         {
             return Ok(false);
         }
@@ -251,7 +294,7 @@ impl Pass<'_> {
         if job.is_host_run() && batches::find(&context.txn, job.tenant, &job.id)?.is_some() {
             return Ok(());
         }
-        if self.skips(context, &job)? {
+        if self.skips(context, &job)? && !self.waits_for_kept_job(context, &job)? {
             return self.skip_job(context, job);
         }
         let is_lost = job.ready_deadline() <= Some(self.restore.restored_at);

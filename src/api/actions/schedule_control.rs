@@ -168,7 +168,9 @@ pub async fn resume_schedule(
         let compiled = reads::compile(api, call, &tenant, (&row, &status))?;
         let decision = match status.state {
             ScheduleState::Paused(_) => {
-                planner::plan_resume(&status, &compiled, api.leader.now().shown(), catch_up)
+                let now = api.leader.now().shown();
+                let until = api.state(call).cluster.skipped_until(&status, now);
+                planner::plan_resume(&status, &compiled, until, catch_up)
             }
             _ => FiringDecision {
                 steps: Vec::new(),

@@ -26,7 +26,8 @@ pub(crate) enum RestoreCommand {
         #[arg(long, default_value_t = 100)]
         limit: u32,
     },
-    /// End the hold, and run or skip the work from the backup. Work that arrived since is never skipped.
+    /// End the hold, and run or skip the work from the backup. Work that arrived since is never skipped, but by default a
+    /// new job is cancelled if its `--after` names a skipped job.
     Continue(ContinueArgs),
     /// Confirm that you have reviewed the people and tokens that the restore brought back. This does not end a hold.
     Acknowledge,
@@ -48,7 +49,7 @@ pub(crate) struct ContinueArgs {
     /// Do the opposite for the jobs and schedules of this queue. Repeatable.
     #[arg(long, value_name = "QUEUE")]
     except_queue: Vec<String>,
-    /// Never skip a delayed job that was not yet due at the restore.
+    /// Never skip a delayed job that was not yet due at the restore, or a job that waits for it.
     #[arg(long)]
     keep_future_jobs: bool,
     /// Reason for the audit log.

@@ -1,5 +1,7 @@
 //! Tests a restored cluster that is held: what it lists, and what happens when it continues.
 
+mod skipping;
+
 use serde_json::{Value, json};
 
 use crate::testing::{TestNode, TestResponse, each};
@@ -333,20 +335,6 @@ async fn exceptions_get_the_other_action() {
 }
 
 #[tokio::test]
-async fn future_jobs_are_kept_only_on_request() {
-    for (keeps, expected) in [(true, "waiting"), (false, "cancelled")] {
-        let old = Site::new();
-        old.job("soon", json!({"delay": "1h"})).await;
-        old.job("next-week", json!({"delay": "7d"})).await;
-        let site = old.held().await;
-        site.proceed(json!({"action": "skip", "keep_future_jobs": keeps}))
-            .await;
-        assert_eq!(site.state("soon").await, "cancelled");
-        assert_eq!(site.state("next-week").await, expected);
-    }
-}
-
-#[tokio::test]
 async fn skipped_work_starts_no_chained_run_follow_up_or_host() {
     let old = Site::new();
     for host in ["a", "b"] {
@@ -533,7 +521,7 @@ async fn the_hold_is_the_only_problem_of_late_work_and_has_a_metric() {
         problems[0]["next_step"]
             .as_str()
             .unwrap()
-            .contains("punctual restore show")
+            .contains("an admin must run `punctual restore show`")
     );
     let acknowledge = format!(
         "POST /v1/problems/{}:acknowledge",

@@ -65,6 +65,24 @@ async fn a_restore_is_a_warning_and_no_problem_until_it_is_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_second_restore_keeps_a_lost_period_that_nobody_has_reviewed() {
+    for (is_acknowledged, from) in [(false, "T08:00"), (true, "T20:00")] {
+        let old = TestNode::leading();
+        send(&old, "PUT", "/v1/queues/mail", "{}").await;
+        let first = restored(&old, false).await;
+        send(&first, "PUT", "/v1/queues/reports", "{}").await;
+        if is_acknowledged {
+            send(&first, "POST", ACKNOWLEDGE, "").await;
+        }
+        let second = restored(&first, false).await;
+        let shown = send(&second, "GET", "/v1/overview", "").await;
+        let detail = shown["warnings"][0]["detail"].as_str().unwrap();
+        let start = format!("writes between 2026-03-01{from}");
+        assert!(detail.contains(&start), "{detail}");
+    }
+}
+
+#[tokio::test]
 async fn a_message_from_the_backup_waits_for_the_end_of_the_hold() {
     let old = TestNode::leading();
     let channel = json!({"type": "webhook", "url": "https://hooks.example/ops"});

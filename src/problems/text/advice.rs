@@ -352,7 +352,7 @@ impl Advice<'_> {
             N::FixLargest => self.say("fix the problems with the largest counts first"),
             N::ShowRestore => self
                 .say("to see what would start, and to continue, ")
-                .command("run ", "restore show")
+                .command("an admin must run ", "restore show")
                 .edit(|part| part.shows_details = true),
             N::ListProblems => self.command("run ", "problem list"),
             N::CorrectCrontab => self

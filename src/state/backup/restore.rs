@@ -138,9 +138,13 @@ fn record_restore(state: &mut MemoryState, new: &NewClusterParams, log_index: u6
         return;
     }
     let restored_at = state.cluster.corrections.logged(new.wall);
+    let earlier = state.cluster.restore.as_ref();
+    let unreviewed = earlier.filter(|it| !it.is_acknowledged);
+    let lost_since = unreviewed.map_or(state.applied.now, |it| it.lost_since);
     state.cluster.restore = Some(Box::new(Restore {
         restored_at,
         state_at: state.applied.now,
+        lost_since,
         log_index,
         interrupted_jobs: punctual_base::width::to_u64(state.leases.len()),
         skipped_jobs: 0,

@@ -29,10 +29,12 @@ pub(crate) fn note_skip(
     skip: &SkipRecord,
 ) -> Result<(), Fault> {
     let tenant = context.state.tenants.get(&schedule.tenant);
-    let is_held =
+    let is_paused =
         context.state.cluster.paused.is_some() || tenant.is_some_and(|row| row.paused.is_some());
     let cause = match skip.reason {
-        SkipReason::Paused if is_held => MissCause::Paused,
+        // An admin skips these times because they may have run before the restore, so nothing may advise a rerun.
+        SkipReason::Paused if context.state.cluster.is_held() => return Ok(()),
+        SkipReason::Paused if is_paused => MissCause::Paused,
         // A user paused or edited this very schedule.
         SkipReason::Paused | SkipReason::Superseded => return Ok(()),
         SkipReason::Overlap => MissCause::Overlap,
