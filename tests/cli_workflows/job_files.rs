@@ -31,6 +31,27 @@ fn a_misspelt_field_in_a_late_request_adds_nothing() {
 }
 
 #[test]
+fn with_json_output_a_failure_prints_only_the_error_object() {
+    let node = Node::start();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let no_response = format!(
+        "--server http://{} --timeout 1s",
+        silent.local_addr().unwrap()
+    );
+    for (flags, warning) in [
+        ("--max-attempts 3", "flag_ignored"),
+        (no_response.as_str(), "--idempotency-key"),
+    ] {
+        let out = node.shell(&format!(
+            r#"echo '{{"kind": "k", "retry": {{"max_attempts": 1}}, "typo": 1}}' > jobs
+            punctual execution submit --lines jobs {flags} -o json || true"#
+        ));
+        let error: serde_json::Value = serde_json::from_str(&out).expect(&out);
+        assert!(error.to_string().contains(warning), "{out}");
+    }
+}
+
+#[test]
 fn the_printed_key_adds_only_the_missing_lines_in_their_order() {
     let out = Node::start().shell(&format!(
         r#"{COUNT}

@@ -28,8 +28,8 @@ use crate::output::Output;
 use crate::suggestion;
 use punctual_client::{Answer, Call, Client, Error, random_id};
 use punctual_validate::body::canonical;
-use punctual_wire::Json;
 use punctual_wire::v1::{SubmitBatchResult, SubmitResult};
+use punctual_wire::{Json, Warning};
 
 const REQUEST_ITEMS: usize = 1_000;
 /// Size at which a request is full. It is far below the server's limit for a request body.
@@ -113,8 +113,9 @@ impl LinesArgs {
                 key: format!("{}.{copy}", URL_SAFE_NO_PAD.encode(hash)),
             });
         }
-        for warning in ignored.warnings(has_file) {
-            output.note(&warning);
+        for detail in ignored.warnings(has_file) {
+            let code = "flag_ignored".to_owned();
+            output.warning(&Warning { code, detail });
         }
         Ok(jobs)
     }
@@ -181,7 +182,7 @@ impl Jobs {
             suggestion::option("--idempotency-key", &self.key)
         );
         // The key is printed in advance, because a killed process can print nothing.
-        let mut notice = (can_continue && !self.is_key_given)
+        let mut notice = (can_continue && !self.is_key_given && !output.is_json())
             .then(|| format!("if this is interrupted, {again} to continue without duplicates"));
         if requests.len() > 1 && target.dry_run {
             output.note(&format!(
@@ -216,10 +217,13 @@ impl Jobs {
                         if sent > 0 {
                             tally.show(target, output);
                         }
-                        output.note(&format!(
-                            "stopped; the jobs from line {line} on may not have been added. To continue without \
+                        advise(
+                            output,
+                            format!(
+                                "stopped; the jobs from line {line} on may not have been added. To continue without \
                              duplicates, {again}"
-                        ));
+                            ),
+                        );
                     }
                     return Err(with_lines(error, &request).into());
                 }
@@ -252,9 +256,10 @@ impl Jobs {
             return Ok(Code::Ok);
         }
         if can_continue && tally.rejected.len() < sent {
-            output.note(&format!(
-                "to add only the rejected lines, fix the cause and {again}"
-            ));
+            advise(
+                output,
+                format!("to add only the rejected lines, fix the cause and {again}"),
+            );
         }
         Ok(Code::Failed)
     }
@@ -325,12 +330,24 @@ async fn check_form(
             }
             Err(error) => {
                 drop(progress);
-                output.note("nothing was added, so you can run the same command again");
+                advise(
+                    output,
+                    "nothing was added, so you can run the same command again".to_owned(),
+                );
                 return Err(with_lines(error, &jobs).into());
             }
         }
     }
     Ok(())
+}
+
+/// Says how to continue. With JSON output, it becomes part of the error object, because scripts parse standard error.
+fn advise(output: &Output, detail: String) {
+    let code = "jobs_missing".to_owned();
+    match output.is_json() {
+        true => output.warning(&Warning { code, detail }),
+        false => output.note(&detail),
+    }
 }
 
 /// Awaits `request`, and prints the notice if that takes long.

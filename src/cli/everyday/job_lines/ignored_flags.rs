@@ -70,7 +70,7 @@ impl IgnoredFlags {
         };
         self.found.iter().map(move |(flag, (line, field))| {
             format!(
-                "warning: {flag}{or_file} is ignored for line {line}, and for any other line that has its own {field:?}"
+                "{flag}{or_file} is ignored for line {line}, and for any other line that has its own {field:?}"
             )
         })
     }
