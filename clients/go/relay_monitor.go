@@ -69,6 +69,8 @@ func (m *outboxMonitor) createSchedule(ctx context.Context) error {
 		"description": "Checks the outbox " + client.outboxTable + ". If this job has no worker, start the relay.",
 		"rule":        map[string]any{"every": "5m"},
 		"timeouts":    map[string]any{"start": "5m"},
+		// Marks the schedule as declared by a program, so that exports can leave it out.
+		"labels": map[string]any{"punctual.app": m.id},
 		// A row also has an error for a moment after an outage.
 		"retry": map[string]any{"max_attempts": 3, "initial_backoff": "20s"},
 	}, nil)
@@ -97,7 +99,7 @@ func (m *outboxMonitor) claimAndCheck(ctx context.Context) error {
 	}
 	report := map[string]any{"execution_id": lease.ExecutionID, "attempt": lease.Attempt, "fencing_token": lease.FencingToken, "action": "complete"}
 	if count > 0 {
-		report["action"], report["error"] = "fail", map[string]any{"message": fmt.Sprintf("the table %s has stuck rows (%d): %s", table, count, cause)}
+		report["action"], report["error"] = "fail", map[string]any{"message": fmt.Sprintf("correct or delete the stuck rows of %s (%d): %s", table, count, cause)}
 	}
 	return m.post(ctx, "/v1/leases:report", map[string]any{"worker_id": m.workerID, "leases": []any{report}}, nil)
 }

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import unittest
 from contextlib import ExitStack
+from pathlib import Path
 
 import psycopg
 from postgres import Postgres
@@ -248,7 +249,7 @@ class Relay(unittest.TestCase):
 
         self.insert({"kind": "k", "priority": 99})
         self.until_problems(["failed"])
-        self.assertRegex(json.dumps(self.problems_after(0)), r"punctual_outbox has stuck rows \(1\).*priority")
+        self.assertRegex(json.dumps(self.problems_after(0)), r"stuck rows of punctual_outbox \(1\).*priority")
         self.sql.execute(
             """update punctual_outbox set body = '{"kind": "k", "queue": "idle", "delay": "9h"}', send_at = now()"""
         )
@@ -257,6 +258,10 @@ class Relay(unittest.TestCase):
         relay.kill()
         until(lambda: not self.sessions())
         self.until_problems(["no_worker"])
+        self.assertIn("start the outbox's relay", json.dumps(self.problems_after(0)))
+        export = [BIN, "--server", f"http://{self.address}", "export", f"{self.folder}/jobs", "--skip-declared"]
+        subprocess.run(export, env=environment(), capture_output=True, check=True)
+        self.assertEqual(list(Path(self.folder).glob("jobs/**/outbox-relay-shop.yaml")), [])
         self.start("--monitor", "shop")
         until(self.sessions)
         self.until_problems([])

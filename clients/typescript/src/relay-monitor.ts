@@ -61,6 +61,8 @@ export class Monitor {
       rule: { every: "5m" },
       queue: this.#id,
       kind: KIND,
+      // Marks the schedule as declared by a program, so that exports can leave it out.
+      labels: { "punctual.app": this.#id },
       // A row also has an error for a moment after an outage.
       retry: { max_attempts: 3, initial_backoff: "20s" },
       timeouts: { start: "5m" },
@@ -80,7 +82,7 @@ export class Monitor {
     );
     const { count, cause } = stuck as { count: string; cause: string };
     if (count === "0") return { action: "complete" };
-    return { action: "fail", error: { message: `the table ${this.#table} has stuck rows (${count}): ${cause}` } };
+    return { action: "fail", error: { message: `correct or delete the stuck rows of ${this.#table} (${count}): ${cause}` } };
   }
 
   #post<T>(path: string, body: object): Promise<T> {

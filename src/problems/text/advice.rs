@@ -15,6 +15,8 @@ use punctual_wire::{Concern, Warning};
 
 /// How many of a job's required labels the advice names.
 const LABELS_NAMED: usize = 5;
+/// The start of the queue names of the libraries' outbox monitors, whose jobs only a relay runs.
+const OUTBOX_MONITOR: &str = "outbox-relay-";
 /// How many outdated runs a warning names.
 const RUNS_NAMED: usize = 3;
 
@@ -438,6 +440,9 @@ impl Advice<'_> {
             Awaited::Resume(scope) => return self.resume(scope),
             Awaited::Worker(_, Lack::Label(name, value)) if is_plain(name) && is_plain(value) => {
                 label_advice(name, value)
+            }
+            Awaited::Worker(workers, _) if workers.queue.starts_with(OUTBOX_MONITOR) => {
+                "start the outbox's relay, or read in its log why it cannot work".to_owned()
             }
             Awaited::Worker(workers, Lack::Kind(_) | Lack::Label(..)) => format!(
                 "start a worker for these jobs of {workers}, or correct their kind and required labels"

@@ -59,6 +59,8 @@ class Monitor:
             "rule": {"every": "5m"},
             "queue": self._id,
             "kind": _KIND,
+            # Marks the schedule as declared by a program, so that exports can leave it out.
+            "labels": {"punctual.app": self._id},
             # A row also has an error for a moment after an outage.
             "retry": {"max_attempts": 3, "initial_backoff": "20s"},
             "timeouts": {"start": "5m"},
@@ -81,7 +83,10 @@ class Monitor:
         if not count:
             return {"action": "complete"}
         cause = error or "they have waited for more than five minutes"
-        return {"action": "fail", "error": {"message": f"the table {self._table} has stuck rows ({count}): {cause}"}}
+        return {
+            "action": "fail",
+            "error": {"message": f"correct or delete the stuck rows of {self._table} ({count}): {cause}"},
+        }
 
     def _post(self, path: str, body: dict[str, Any]) -> Any:
         return self._client.call("POST", path, body, once_within=_TRY_SECONDS)
