@@ -34,7 +34,7 @@ impl DiskSpace {
                 "is running low: {free} MiB are free, and a leader rejects new work below disk_reserve ({reserve} MiB)"
             ),
             Self::Reserved => format!(
-                "has {free} MiB free, less than disk_reserve ({reserve} MiB), so a leader rejects new work with 507"
+                "has {free} MiB free, less than disk_reserve ({reserve} MiB), so it rejects new work with 507 if no other node can lead"
             ),
         };
         Some(format!(

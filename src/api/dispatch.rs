@@ -427,12 +427,28 @@ impl Api {
         let Some(free) = (self.free_bytes)().filter(|free| *free < reserve) else {
             return Ok(());
         };
+        if self.has_fit_majority() {
+            let detail = "the leader's disk is nearly full, so it is handing over to another node; nothing was done";
+            return Err(Error::new(Code::NoLeader, detail));
+        }
         let detail = format!(
             "the leader's disk has {} MiB left, and disk_reserve is {} MiB; free disk space there, or finish and delete executions",
             free >> 20,
             reserve >> 20
         );
         Err(Error::new(Code::DiskReserve, detail).after(DISK_RETRY_AFTER))
+    }
+
+    /// Whether the other voters that respond and are fit to lead are a majority.
+    fn has_fit_majority(&self) -> bool {
+        let (consensus, status) = (&self.consensus, self.consensus.status());
+        let voters = &status.members.voters;
+        let fit = voters.keys().filter(|id| {
+            **id != status.id
+                && consensus.member_fault(**id).is_none()
+                && consensus.unfit(**id).is_none()
+        });
+        fit.count() * 2 > voters.len()
     }
 
     async fn forward_to_leader(
