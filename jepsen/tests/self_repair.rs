@@ -274,6 +274,21 @@ async fn a_running_node_that_meets_a_damaged_block_repairs_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_that_a_backup_finds_makes_the_node_unfit() {
+    let (mut cluster, api) = start("").await;
+    write(&api, "more", 300).await;
+    damage(&mut cluster, 0).await;
+    cluster.spawn(0).expect("a process");
+    let back_up = || async {
+        let _fails = api.at(0, Method::GET, "/v1/cluster/backup", None).await;
+        cluster.log_has(0, "a backup was aborted").then_some(())
+    };
+    wait::until("a backup", TIMEOUT, back_up).await.expect("it");
+    until_member(&api, 1, |it| it["unfit"] == "damaged").await;
+    cluster.ready(TIMEOUT).await.expect("it still serves");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_below_its_disk_reserve_gives_leadership_back() {
     let (mut cluster, api) = start("").await;
     stop(&mut cluster, 0).await;
@@ -289,6 +304,9 @@ async fn a_node_below_its_disk_reserve_gives_leadership_back() {
     let transfer = || async {
         let to = json!({"to": 1});
         let _may_fail = api.post("/v1/cluster:transfer-leadership", &to).await;
+        let job = json!({"kind": "k", "queue": "q"});
+        let submitted = api.post("/v1/tenants/default/executions", &job).await;
+        assert!(submitted.ok().is_none_or(|it| it.status != 507));
         cluster.log_has(0, "unfit to lead").then_some(())
     };
     wait::until("a handover", TIMEOUT, transfer)

@@ -135,8 +135,12 @@ fn pack(api: &Api) -> Result<ArchiveWriter, Error> {
 /// Reads and sends the archive in chunks, until it ends or the client disconnects.
 async fn send(api: &Api, mut packing: ArchiveWriter, sender: Sender<io::Result<Bytes>>) {
     loop {
+        let consensus = Arc::clone(&api.consensus);
         let read = blocking(api.runtime.as_ref(), move || {
             let piece = packing.next_chunk();
+            if let Err(fault) = &piece {
+                consensus.note_failed_check(fault);
+            }
             (packing, piece)
         });
         let Some((rest, piece)) = read.await else {

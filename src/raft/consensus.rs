@@ -385,6 +385,13 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.shared.health.fault_of(node)
     }
 
+    fn note_failed_check(&self, fault: &Fault) {
+        let voters = self.shared.status().members.voters;
+        if voters.keys().any(|id| *id != self.shared.id) {
+            self.shared.gate.note_damage(fault);
+        }
+    }
+
     fn unfit(&self, node: u64) -> Option<crate::Unfit> {
         let fitness = &self.shared.gate.fitness;
         match self.member_fault(node) {

@@ -122,6 +122,16 @@ impl DamageRecord {
 impl SendGate {
     /// Remembers a failed read of the state if it proves damage, and returns whether it does. Blocks.
     pub(super) fn note_failed_read(&self, fault: &Fault) -> bool {
+        let is_damage = self.note_damage(fault);
+        if is_damage {
+            self.damage.met.get_or_init(|| ());
+            self.damage.found.notify_one();
+        }
+        is_damage
+    }
+
+    /// Like [`Self::note_failed_read`], for a check of rows that no request has needed yet.
+    pub(super) fn note_damage(&self, fault: &Fault) -> bool {
         let found = diagnose(&unreadable(fault));
         let Some(damage) = found.filter(|it| it.part == DamagedPart::State) else {
             return false;
@@ -130,7 +140,6 @@ impl SendGate {
         if let Err(fault) = self.damage.files.note_damage(&damage) {
             tracing::error!(%fault, "cannot record that this node's state is damaged");
         }
-        self.damage.met.get_or_init(|| ());
         self.damage.found.notify_one();
         true
     }

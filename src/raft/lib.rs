@@ -301,6 +301,9 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
+    /// Reports that the state failed a check, such as a backup's. If that proves damage, the node lets others lead. Blocks.
+    fn note_failed_check(&self, _fault: &Fault) {}
+
     /// Sets the callback that commits the permission for another node's repair. Without it, none is granted.
     fn set_permit_writer(&self, _writer: repair::PermitWriter) {}
 

@@ -193,7 +193,10 @@ impl Applicant<'_> {
             return Ok(Remedy::Stop(advice(damage, self.is_dispensable().await)));
         }
         let (why, is_final) = match self.ask(settings, obstacle).await {
-            Permission::Granted => return Ok(Remedy::Repair),
+            Permission::Granted => {
+                tracing::error!("this node has found damage: {}", damage.render());
+                return Ok(Remedy::Repair);
+            }
             _ if planted("repair_without_permission") && settings.auto_repair => {
                 return Ok(Remedy::Repair);
             }
