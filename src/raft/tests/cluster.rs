@@ -203,6 +203,8 @@ async fn dead_node_is_replaced_by_an_empty_one_through_a_snapshot() -> Result<()
     cluster.members.insert(4, fresh.clone());
     cluster.start(4, socket).await?;
     let leading = cluster.node(cluster.leader().await?)?;
+    // On a busy machine, a leader that was just elected has not yet committed its first entry.
+    assert!(leading.read_barrier().await.is_ok());
     assert_eq!(leading.add_learner(4, fresh).await, Ok(()));
     let mut promoted = leading.promote(4).await;
     for _ in 0..300 {
