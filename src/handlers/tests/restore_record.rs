@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{TestNode, each};
+use crate::testing::{TestNode, TestResponse, each, request};
 use punctual_api::access::AuthMode;
+use punctual_api::dispatch::RequestOrigin;
 use punctual_base::time::{Clock as _, Millis};
 
 const ACKNOWLEDGE: &str = "/v1/cluster/restore:acknowledge";
@@ -103,8 +104,13 @@ async fn a_message_from_the_backup_waits_for_the_end_of_the_hold() {
     )
     .await;
     let claim = async |node: &TestNode, kind: &str| {
-        let body = json!({"worker_id": "w", "queues": ["*"], "kinds": [kind], "wait_ms": 0});
-        send(node, "POST", "/v1/leases:claim", &body.to_string()).await["leases"][0].clone()
+        // Only a node's built-in worker gets a message.
+        let (label, value) = punctual_wire::http_call::LABEL;
+        let labels = json!({label: value});
+        let body = json!({"worker_id": "w", "queues": ["*"], "kinds": [kind], "labels": labels, "wait_ms": 20});
+        let claim = request("POST", "/v1/leases:claim", body.to_string().as_bytes(), &[]);
+        let claimed = TestResponse::of(node.api.respond(claim, RequestOrigin::Node).await);
+        claimed.must(200).body["leases"][0].clone()
     };
     let lease = claim(&old, "mail").await;
     let item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
