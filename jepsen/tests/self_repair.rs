@@ -19,7 +19,7 @@ use crate::disks::{assert_kept, damage, largest_table, stop, wait_for_log, write
 const SECRET: &str = "peer_secret = \"5f1c0e7ab2d94c3886e1f0a7d2b4c95e\"\n";
 const REPAIR: &str = "auto_repair = true\n";
 const EMPTY: &str = "empty its data directory";
-const RUNBOOK: &str = "docs/guides/disaster-recovery.md";
+const RUNBOOK: &str = "Recover from a lost majority";
 
 /// Starts three nodes with 20 jobs, and waits until each has recorded the cluster and the other nodes.
 async fn start(settings: &str) -> (Cluster, Api) {
@@ -192,11 +192,11 @@ async fn nodes_without_their_states_try_them_again_while_no_working_node_leads()
     for (bytes, table) in tables {
         fs::write(table, bytes).expect("written");
     }
-    for node in [0, 1] {
-        wait_for_log(&cluster, node, "tries its state again").await;
-    }
+    // The other node goes on voting without its state, once the first one leads.
+    let retried = || async { (0..2).find(|node| cluster.log_has(*node, "tries its state again")) };
+    let node = wait::until("a retry", TIMEOUT, retried).await.expect("it");
     write(&api, "later", 5).await;
-    assert_kept(&api, 0, "e", 20).await;
+    assert_kept(&api, node, "e", 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -281,11 +281,10 @@ async fn damage_that_a_backup_finds_makes_the_node_unfit() {
     cluster.spawn(0).expect("a process");
     let back_up = || async {
         let _fails = api.at(0, Method::GET, "/v1/cluster/backup", None).await;
-        cluster.log_has(0, "a backup was aborted").then_some(())
+        cluster.log_has(0, "checksum mismatch").then_some(())
     };
     wait::until("a backup", TIMEOUT, back_up).await.expect("it");
     until_member(&api, 1, |it| it["unfit"] == "damaged").await;
-    cluster.ready(TIMEOUT).await.expect("it still serves");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -108,7 +108,8 @@ async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 fn pack(api: &Api) -> Result<ArchiveWriter, Error> {
-    let mut checkpoint = api.replica.store().checkpoint()?;
+    let checkpoint = api.replica.store().checkpoint();
+    let mut checkpoint = checkpoint.inspect_err(|it| api.consensus.note_failed_check(it))?;
     let state = MemoryState::load_cluster(checkpoint.view()?.as_ref())?;
     let about = Manifest {
         cluster: api.config.cluster.clone(),

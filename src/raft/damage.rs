@@ -20,8 +20,8 @@ const IF_IT_REPEATS: &str = "If this repeats after a restart";
 const LOG_LOST: &str = "the log has lost data that was durable";
 /// Replaces the advice to empty the data directory if the cluster may depend on it.
 const KEEP_INSTRUCTIONS: &str = "keep its data directory, because no majority of the voters is known to work without it. \
-    Start any other nodes that are down. If there are none, or they are lost too, restore a backup as described in \
-    docs/guides/disaster-recovery.md";
+    Start any other nodes that are down. If there are none, or they are lost too, restore a backup with --hold, as in the \
+    manual's runbook \"Recover from a lost majority\"";
 
 /// Whether the error `text` proves that stored bytes are wrong.
 fn is_proven(text: &str) -> bool {
@@ -195,7 +195,7 @@ mod tests {
             let damage = diagnose(&fault).unwrap();
             assert!(advice(&damage, true).contains("empty its data directory"));
             let text = advice(&damage, false);
-            assert!(!text.contains("empty") && text.contains("disaster-recovery.md"));
+            assert!(!text.contains("empty") && text.contains("Recover from a lost majority"));
         }
     }
 }

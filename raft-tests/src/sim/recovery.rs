@@ -298,7 +298,7 @@ impl World {
             Remedy::Stop(why) if why.contains("empty its data directory") => {
                 (!is_majority(running.count())).then(|| format!("gives dangerous advice: {why}"))
             }
-            Remedy::Stop(why) => (!why.contains("docs/guides/disaster-recovery.md"))
+            Remedy::Stop(why) => (!why.contains("Recover from a lost majority"))
                 .then(|| format!("names no runbook: {why}")),
         }
     }

@@ -15,7 +15,7 @@ const LEVEL: i64 = 8;
 const SETTING: &str = "auto_repair = true\n";
 const FOUND_DAMAGE: &str = "is damaged, and";
 const REPAIRING: &str = "is repairing itself";
-const RUNBOOK: &str = "docs/guides/disaster-recovery.md";
+const RUNBOOK: &str = "Recover from a lost majority";
 /// Without these files, the data may be another node's, so their absence does not prove damage.
 const IDS: [&str; 2] = ["births", "identity"];
 
