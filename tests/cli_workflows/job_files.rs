@@ -35,7 +35,7 @@ fn with_json_output_a_failure_prints_only_the_error_object() {
     let node = Node::start();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let no_response = format!(
-        "--server http://{} --timeout 1s",
+        "--server http://{} --timeout 1s --tenant default",
         silent.local_addr().unwrap()
     );
     for (flags, warning) in [
