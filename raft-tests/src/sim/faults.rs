@@ -136,7 +136,9 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
     let lease = options.raft.election_max_ms;
     let short = options.raft.election_min_ms;
     let for_ms = rng.random_range(lease / 2..lease * 4);
-    match rng.random_range(0..116) {
+    // Narrow links, low space and damage need other nodes.
+    let has_peers = options.nodes > 1;
+    match rng.random_range(0..if has_peers { 116 } else { 100 }) {
         0..=17 => FaultEvent::Crash {
             target: target(rng),
             down_ms: rng.random_range(1..lease * 4),
@@ -190,7 +192,7 @@ fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
         95..=96 => FaultEvent::Replace {
             target: target(rng),
         },
-        97..=101 => FaultEvent::NarrowLink {
+        97..=101 if has_peers => FaultEvent::NarrowLink {
             target: target(rng),
             bytes_per_second: 1 << rng.random_range(9..15),
             for_ms: 2 * for_ms,
