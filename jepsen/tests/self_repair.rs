@@ -194,7 +194,7 @@ async fn nodes_without_their_states_try_them_again_while_no_working_node_leads()
     }
     // The other node goes on voting without its state, once the first one leads.
     let retried = || async { (0..2).find(|node| cluster.log_has(*node, "tries its state again")) };
-    let node = wait::until("a retry", TIMEOUT, retried).await.expect("it");
+    let (node, _) = wait::until("a retry", TIMEOUT, retried).await.expect("it");
     write(&api, "later", 5).await;
     assert_kept(&api, node, "e", 20).await;
 }
