@@ -25,7 +25,7 @@ use punctual_store::StateStore;
 use punctual_store::log::identity::NodeIdentity;
 use punctual_store::log::{LogStore, divergence_marker};
 
-/// Begins the name of a temporary copy.
+/// The name prefix of the temporary directories that hold a copy of a backup.
 const TEMPORARY: &str = "punctual-backup-copy-";
 
 /// A backup directory. A temporary one is deleted when this value is dropped.
@@ -101,7 +101,7 @@ pub(crate) fn is_data_directory(path: &Path) -> bool {
 /// Opening a data directory writes to its files, often as root, so a link could overwrite any file. A link at the top may
 /// lead to a directory, because the state or the log can be on another disk.
 fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
-    // An unreadable directory, such as `lost+found`, cannot be opened later either.
+    // Skip an unreadable directory, such as `lost+found`: the node cannot open files in it either.
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_symlink() && !(is_top && path.is_dir()) {
@@ -141,7 +141,8 @@ fn temporary_directory() -> Result<Temporary, Fault> {
         .tempdir();
     let directory = created.map_err(failed)?;
     let lock = File::open(directory.path()).map_err(failed)?;
-    // On a file system without locks, no directory counts as abandoned.
+    // If the file system has no locks, `remove_abandoned` cannot lock a directory either, and
+    // deletes none.
     let _may_be_unsupported = lock.lock();
     Ok(Temporary {
         directory,
@@ -154,7 +155,8 @@ fn remove_abandoned(parent: &Path) {
     let user = nix::unistd::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let path = entry.path();
-        // An empty directory may be so new that it is not locked yet.
+        // Keep empty directories, because another command may have just created one and not locked
+        // it yet.
         let is_abandoned = entry.file_name().to_string_lossy().starts_with(TEMPORARY)
             && entry
                 .metadata()

@@ -41,7 +41,8 @@ use signature::{SignedCheckpoint, is_signed_by};
 const BUNDLE: &str = "recovery.age";
 /// The authority's signature of the other files.
 const SIGNATURE: &str = "recovery.sig";
-/// Leaves space for the tar headers of the largest number of files.
+/// The size limit of the encrypted bundle. It includes space for the tar headers of the maximum
+/// number of files.
 const BUNDLE_BYTES_MAX: u64 = 128 << 20;
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -65,7 +66,8 @@ pub fn complete_backups(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'stati
     Box::pin(std::future::ready(()))
 }
 
-/// Reports a path that this node's backups would lack. Otherwise, that would show only in a restore.
+/// Checks regularly that the paths in `backup.files` can be backed up, and reports the first that
+/// cannot. Otherwise, the user would find out only during a restore.
 async fn watch_files(api: Arc<Api>, paths: Arc<[PathBuf]>) {
     loop {
         let paths = Arc::clone(&paths);
@@ -122,7 +124,7 @@ pub fn is_complete(manifest: &Manifest) -> bool {
     manifest.files.iter().any(|it| it.name == BUNDLE)
 }
 
-/// Whether the backup in `path` is a complete one of the cluster that has this `authority`.
+/// Whether the backup in `path` is a complete backup that `authority` has signed.
 #[must_use]
 pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
     manifest(path).is_ok_and(|it| is_signed_by(path, &it, authority).unwrap_or(false))

@@ -53,7 +53,7 @@ pub enum RestoreError {
         /// The cluster's time when the backup was taken.
         log_time: Timestamp,
     },
-    /// The node's settings forbid the feature level that a hold needs.
+    /// The restore was asked to hold the cluster, but `feature_level_max` is too low for that.
     #[error(
         "--hold needs feature level {needed}, but feature_level_max is {0}; remove that setting, or restore without --hold",
         needed = RESTORE_RECORDS.level()
@@ -100,7 +100,8 @@ pub fn check_holdable(config: &ServeConfig) -> Result<(), RestoreError> {
     }
 }
 
-/// Reads the manifest of a backup that is not later than `wall`.
+/// Reads a backup's manifest. Fails if the backup's log time is later than `wall`, this machine's
+/// current time.
 fn manifest_before(path: &Path, wall: Timestamp) -> Result<Manifest, RestoreError> {
     let manifest = manifest(path)?;
     if wall < manifest.log_time {

@@ -94,9 +94,11 @@ struct BackupScheduler {
     directory: PathBuf,
     /// A verified backup whose upload failed. The next one replaces it, so that retries do not fill the directory.
     not_uploaded: Option<PathBuf>,
-    /// When this leader found that the newest backup had left with a removed node.
+    /// When this leader noticed that the newest backup is on a node that was removed from the
+    /// cluster.
     lost_since: Option<Timestamp>,
-    /// When this node got its recovery key, which may not open any earlier backup. `None` after the node's first attempt.
+    /// When this node got its recovery key. The key may not open earlier backups, so a new backup
+    /// is due. `None` after the node's first attempt at a backup.
     key_written_at: Option<Timestamp>,
 }
 
@@ -149,8 +151,8 @@ impl BackupScheduler {
         self.api.leader.submit(envelopes).await.is_ok()
     }
 
-    /// Returns whether to take a backup now. First records that backups are expected, so that even the first backup
-    /// says so to a cluster that is restored from it.
+    /// Returns whether to take a backup now. It first records in the cluster that backups are
+    /// expected, so that a cluster restored from even the first backup expects them too.
     async fn prepare(&mut self, now: Timestamp) -> bool {
         let (is_wanted, is_news) = {
             let cluster = &self.api.replica.memory().cluster;
@@ -169,22 +171,23 @@ impl BackupScheduler {
             (is_wanted, is_news && cluster.has(feature::EXPECTED_BACKUPS))
         };
         if is_news {
-            // A backup matters more than this record, which the next round repeats.
+            // If this write fails, take the backup anyway. The next round repeats the write.
             self.record(ExpectBackups { is_expected: true }.into())
                 .await;
         }
         is_wanted || self.must_replace_lost(now).await
     }
 
-    /// A backup that left with a removed node is repeated like a failed one. The pause spares a new node that is still
-    /// copying the state.
+    /// Whether to take a new backup because the newest one is on a removed node. It waits as long
+    /// as after a failed backup, to spare a new node that is still copying the state.
     async fn must_replace_lost(&mut self, now: Timestamp) -> bool {
         let Some(MissingBackup::OnRemovedNode { name, .. }) = missing(&self.api) else {
             self.lost_since = None;
             return false;
         };
         let last = self.api.replica.memory().cluster.last_backup.clone();
-        // The nodes may share the directory, or an admin may have copied the backup here.
+        // Look for the backup on this node too: the nodes may share the directory, or an admin may
+        // have copied it here.
         let copy = self.directory.join(name);
         let is_here = self.on_disk(move || Ok(copy.is_dir())).await == Ok(true);
         if let Some(mut attempt) = last.filter(|_| is_here) {

@@ -176,7 +176,8 @@ pub const HIDDEN_RESPONSES: Feature = Feature(6);
 /// Paused schedules, missing channels and restarted hung jobs are indexed. Alerts have a first line, and tenants can choose
 /// the recommended rules for them.
 pub const RECOMMENDED_ALERTS: Feature = Feature(6);
-/// The leader deletes the count of failed provider steps once later operations have made them good.
+/// The leader deletes the count of failed provider steps once later operations have succeeded in
+/// their place.
 pub const STEPS_MADE_GOOD: Feature = Feature(7);
 /// Manifests can hold concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels.
 pub const MANAGED_SETTINGS: Feature = Feature(7);
@@ -184,8 +185,8 @@ pub const MANAGED_SETTINGS: Feature = Feature(7);
 pub const AUDITED_EDITS: Feature = Feature(7);
 /// The cluster remembers that it expects scheduled backups, and whether each backup was uploaded.
 pub const EXPECTED_BACKUPS: Feature = Feature(7);
-/// The cluster stores what each channel has heard of, so that it can send the rest as news. The count of failed jobs
-/// remembers their kinds, and when the latest one ended.
+/// The cluster stores what each channel was already notified of, so that it can send only what is
+/// new. The count of failed jobs remembers their kinds, and when the latest one ended.
 pub const ALERT_NEWS: Feature = Feature(7);
 /// A token records who created it, and a token that expired while in use is kept for a while.
 pub const TOKEN_RECORDS: Feature = Feature(7);

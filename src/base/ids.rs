@@ -368,7 +368,8 @@ impl Revision {
     fn between(self, quote: &str) -> String {
         let index = self.0 >> Self::PLACE_BITS;
         let place = self.0 & u64::from(Self::PLACES - 1);
-        // A string without spare capacity becomes a header's value without another allocation.
+        // Allocate the exact length: a string without spare capacity converts to an HTTP header
+        // value without another allocation.
         let length = digits::count(index) + 1 + digits::count(place) + 2 * quote.len();
         let mut text = String::with_capacity(length);
         text.push_str(quote);

@@ -138,7 +138,8 @@ impl CompiledRule {
             }
         };
         let (kind, zone) = kind;
-        // A `DTSTART` without a zone ends with `Z`, which names UTC.
+        // An rrule with a `DTSTART` always names its time zone: either explicitly, or as UTC with a
+        // final `Z`.
         let has_start = |text: &str| text.to_ascii_uppercase().contains("DTSTART");
         let zone_is_named =
             zone.is_some() || matches!(&spec.when, When::Rrule(text) if has_start(text));

@@ -171,7 +171,8 @@ impl NotificationSender {
                 return email::send(delivery, &channel, &message, &id, reached).await;
             }
             ChannelType::PagerDuty => {
-                // PagerDuty pages nobody for an event that joins an open incident, so each piece of news has its own.
+                // PagerDuty pages nobody for an event that joins an open incident, so each message
+                // about new problems opens its own incident.
                 let source = match notification.problem_id() {
                     Some(punctual_model::alert::NEWS) => {
                         format!("{}/{}", notification.source, lease.execution_id)

@@ -20,7 +20,7 @@ fn find_in(parent: &Path, user: u32) -> io::Result<PathBuf> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    // Another user may have taken the name first.
+    // Check the owner and permissions, because another user may have created this path first.
     let found = fs::symlink_metadata(&path)?;
     if !found.is_dir() || found.uid() != user || found.mode() & 0o077 != 0 {
         let why = format!("{} is not a private directory of this user", path.display());

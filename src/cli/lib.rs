@@ -273,7 +273,8 @@ async fn run_with_client(
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
         CliCommand::Restore(verb) => restore::run(verb, &client, output).await,
-        // Sharing the write epoch costs file operations, which would distort the measurement.
+        // Do not share the write epoch with other processes here. That costs file operations, which
+        // would distort the measurement.
         CliCommand::Bench(bench) => {
             bench::run(&bench, &client.with_epoch_directory(None), output).await
         }

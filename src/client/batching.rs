@@ -56,7 +56,8 @@ enum Progress {
     Abandoned,
 }
 
-/// Held by a caller while it waits for a queued submission. Another task sends that, so it continues without the caller.
+/// A guard that a caller holds while it waits for its queued submission. Another task sends the
+/// submission, and must learn when the caller gives up.
 struct Waiter(Arc<Mutex<Progress>>);
 
 impl Drop for Waiter {
@@ -71,7 +72,8 @@ impl Drop for Waiter {
 }
 
 impl QueuedSubmission {
-    /// Adds the item to the request of `attempt`. Returns `false` if its caller has given up.
+    /// Records that this submission is sent in the request of `attempt`. Returns `false` if its
+    /// caller has given up.
     fn joins(&self, attempt: &Arc<Attempt>) -> bool {
         let mut progress = self.progress.lock();
         let is_wanted = !matches!(*progress, Progress::Abandoned);

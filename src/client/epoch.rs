@@ -48,7 +48,7 @@ impl Epoch {
         })
     }
 
-    /// Moves to the next epoch, unless `ended` is already over.
+    /// Moves to the next epoch if `ended` is still the current one.
     fn end(&mut self, ended: &Self) {
         if self == ended {
             match self.number.checked_add(1) {
@@ -58,7 +58,8 @@ impl Epoch {
         }
     }
 
-    /// If the server rejected the current epoch, a copy of this client, restored from the same snapshot, uses the id too.
+    /// Switches to a new client id if the server rejected the current epoch. That means that
+    /// another client uses the same id, such as a copy restored from the same snapshot.
     fn replace_if_rejected(&mut self, rejection: Option<&Rejection>) {
         if rejection.is_some_and(|it| it.epoch == *self) {
             *self = Self::of_new_client();
@@ -75,15 +76,15 @@ impl fmt::Display for Epoch {
 /// The response `stale_epoch` to an attempt.
 pub(super) struct Rejection {
     epoch: Epoch,
-    /// How long later epochs wait for the repeat.
+    /// How long writes of later epochs wait for the rejected write to be sent again.
     priority: Duration,
 }
 
-/// The repeats with priority that were sent in one epoch.
+/// The rejected writes that were sent again in one epoch. Writes of later epochs wait for them.
 struct Repeats {
     epoch: Epoch,
     until: Instant,
-    /// Each repeat holds a receiver.
+    /// Closes when all these writes have ended, because each holds a receiver.
     in_flight: watch::Sender<()>,
 }
 
@@ -136,7 +137,8 @@ impl WriteEpoch {
         }
     }
 
-    /// Fails with the repeats that the attempt would overtake, and the time until which it must wait for them.
+    /// Starts an attempt, unless it would overtake repeated writes of an earlier epoch. Then the
+    /// error has the channel that closes when they end, and the latest time to wait for.
     fn try_begin(
         self: &Arc<Self>,
         rejection: Option<&Rejection>,
@@ -211,7 +213,8 @@ impl Attempt {
         })
     }
 
-    /// Keeps the epoch, because the request got its response or was never sent.
+    /// Marks the request as unable to arrive late, because it got its response or was never sent.
+    /// The epoch then continues.
     pub(super) fn settle(&self) {
         if let Some(marker) = &self.marker {
             marker.remove();

@@ -165,7 +165,8 @@ pub struct Client {
     has_long_retries: bool,
     /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
-    /// Keeps submissions to a sequence in order. It is `None` in the clone that submits for a call whose turn has come.
+    /// Keeps submissions to a sequence in order. It is `None` in the internal clone that sends a
+    /// submission which has already waited for its turn.
     sequences: Option<Arc<sequences::Sequences>>,
     /// See [`Client::with_strict_sequences`].
     has_strict_sequences: bool,

@@ -59,7 +59,8 @@ pub(super) fn is_stale(response: &Response) -> bool {
     response.status == 409 && mentions(response, "\"stale_epoch\"")
 }
 
-/// Whether a write, or an item of it, was rejected although a copy of it could still succeed. The server stores no error.
+/// Whether the server rejected a write, or one of its items, although a delayed copy of the request
+/// could still succeed. That can happen because the server does not store errors.
 pub(super) fn is_rejection(response: &Response) -> bool {
     !is_stale(response) && (response.status >= 300 || mentions(response, "\"problem\":{"))
 }

@@ -49,7 +49,9 @@ impl Place {
     pub(super) async fn leave(mut self, has_succeeded: bool) {
         self.leaves_gap &= !has_succeeded;
         if self.leaves_gap {
-            // A call with invalid arguments fails at its first poll, before the calls that were joined with it have started.
+            // Let calls that started together with this one, as in `join_all`, queue behind it, so
+            // that they fail too. A call with invalid arguments fails at its first poll, before
+            // they have run.
             tokio::task::yield_now().await;
         }
     }
@@ -88,13 +90,14 @@ impl Drop for Place {
                 continue;
             };
             if calls.remove(&self.number).is_some() && self.leaves_gap {
-                // Dropping their senders tells the later calls.
+                // Fail the later calls of the sequence, by dropping the senders that they wait on.
                 drop(calls.split_off(&self.number));
             }
             if calls.is_empty() {
                 state.calls.remove(key);
             } else if let Some(wake) = calls.values_mut().next().and_then(Option::take) {
-                // If that call is being dropped, its own place wakes the one after it.
+                // Wake the next call. If it is being dropped, dropping its `Place` wakes the call
+                // after it.
                 let _caller_gone = wake.send(());
             }
         }
@@ -197,7 +200,7 @@ fn keys_in(body: &[u8]) -> BTreeSet<String> {
         #[serde(default)]
         items: Vec<Submission>,
     }
-    // Searching is much cheaper than parsing, and most jobs have no sequence.
+    // Search the text before parsing it, which is much cheaper, because most jobs have no sequence.
     let text = std::str::from_utf8(body).ok();
     let text = text.filter(|text| text.contains("\"sequence\""));
     let Some(whole) = text.and_then(|text| serde_json::from_str::<Submission>(text).ok()) else {

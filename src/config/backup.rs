@@ -76,7 +76,8 @@ impl BackupConfig {
 
     pub(super) fn check(&self, found: &mut Vec<BadSetting>) {
         let mut add = |key, why: &str| found.push(BadSetting::of_key(key, why));
-        // `files` also applies to the backups that `punctual backup create` takes.
+        // `files` is allowed without a schedule, because it also applies to
+        // `punctual backup create`.
         let unscheduled = Self {
             files: self.files.clone(),
             ..Self::default()

@@ -452,8 +452,8 @@ const TOP: &[Key] = &[
     Key {
         default: "false",
         range: "true, false",
-        // A backup can date from the minutes in which this was set to replace a lost token, when only the old `listen`
-        // kept the node safe.
+        // Never restore this setting. It may have been on briefly during the backup, to replace a
+        // lost token, while only the old node's `listen` address protected it.
         owner: Owner::Machine,
         set: |c, v| boolean(v).map(|b| c.insecure_no_auth = b),
         get: |c| plain(c.insecure_no_auth),

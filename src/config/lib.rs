@@ -99,7 +99,7 @@ pub struct ServeConfig {
     pub feature_level_max: Option<u16>,
     /// How long ended plans and deleted resources are kept. `None` limits them only by number.
     pub purge_after: Option<Duration>,
-    /// Maximum number of queues that have metric series only because they have work.
+    /// Maximum number of additional queues that get their own metric series while they have work.
     pub metrics_busy_queues_max: u32,
     /// All nodes of the cluster, including this one. Empty for a single node.
     pub peers: Vec<PeerConfig>,

@@ -14,7 +14,8 @@ use super::{PeerConfig, ServeConfig};
 
 /// The key of the list of nodes.
 pub(super) const PEERS: &str = "peers";
-/// The section whose position is recorded, because even an empty one replaces the inherited settings.
+/// The name of the `[backup]` section. The reader records whether it is present, because even an
+/// empty one replaces the inherited backup settings.
 pub(super) const BACKUP: &str = "backup";
 
 /// One configuration error, with its position and how to fix it.

@@ -114,7 +114,7 @@ enum Outcome {
     Unchanged,
     Tried(Box<DryRunPreview>),
     Rejected(Box<Problem>),
-    /// A channel was saved, but has this fault.
+    /// The channel was saved, but checking or testing it gave this error.
     ChannelFault(String),
 }
 
@@ -148,11 +148,13 @@ struct FormPage<'a> {
     preview: Option<RulePreview>,
     /// The channels that the tenant's own settings notify about this schedule.
     tenant_channels: Vec<String>,
-    /// Whether choosing one of those channels sends it a second message.
+    /// Whether a channel in `tenant_channels` would get each alert twice if it were also chosen for
+    /// this schedule.
     repeats_alerts: bool,
     may_add_host: bool,
     is_channel: bool,
-    /// The name of the channel that this form has saved, and what is wrong with it.
+    /// The name of the channel that this form has already saved. `channel_fault` says what is wrong
+    /// with it.
     saved: &'a str,
     channel_fault: Option<String>,
 }
@@ -184,7 +186,8 @@ impl FormPage<'_> {
         self.tried.as_ref().is_some_and(|tried| tried.needs_host)
     }
 
-    /// The number in the id of the host's input.
+    /// The position of the host input among the form's inputs, counted from 1. It is part of the
+    /// input's HTML id.
     fn host_number(&self) -> usize {
         let mut inputs = self.inputs.iter();
         let place = inputs.position(|it| it.field.kind == FieldKind::Host);
@@ -195,7 +198,8 @@ impl FormPage<'_> {
         Some(self.rule.as_ref()?.error()?.detail)
     }
 
-    /// After a conflict, the rule that somebody else may have saved. Its own input can be hidden.
+    /// After an edit conflict, the stored rule that saving again would overwrite. It is shown
+    /// separately, because the rule's own input can be hidden.
     fn overwritten_rule(&self) -> Option<String> {
         self.problem.as_ref().filter(|it| it.status == 412)?;
         let mut rules = self.inputs.iter().filter(|it| it.field.is_rule());
@@ -328,7 +332,7 @@ impl<'a> ActionContext<'a> {
     /// The values for the API request's body that are preset in the form's URL, each with its JSON pointer.
     fn given(&self) -> Vec<(&'a str, &'a str)> {
         let query: &'a [(String, String)] = &self.visitor.query;
-        // Setting a pointer recurses once for each of its levels.
+        // Limit a JSON pointer's depth, because setting its value recurses once for each level.
         let is_pointer =
             |name: &str| name.starts_with('/') && name.matches('/').count() <= JSON_DEPTH.longest();
         let given = query.iter().filter(|(name, _)| is_pointer(name));

@@ -104,7 +104,8 @@ pub(crate) fn split_commands(mut text: &str) -> Vec<&str> {
 pub(crate) struct Prose(String);
 
 impl Prose {
-    /// Use this only for a text that quotes no user.
+    /// Converts all timestamps in `text`. Do not use it for text that quotes user input, which must
+    /// stay as written.
     pub(crate) fn of(text: &str) -> Self {
         Self::of_words(text, |word| {
             in_utc(word)

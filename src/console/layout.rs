@@ -25,7 +25,8 @@ pub(crate) struct Layout {
     pub(crate) tenants: Tenants,
     /// The paths of the pages that the menu offers.
     pub(crate) pages: Vec<&'static str>,
-    /// The paths of the pages that the menu folds away, because they have no content.
+    /// The paths of the pages that have no content yet. The menu shows them in its collapsed
+    /// section.
     pub(crate) unused: Vec<&'static str>,
     /// The current URL's filters, as a query string for links to other tenants' lists.
     pub(crate) filters: String,

@@ -23,7 +23,8 @@ use crate::visitor::{PageError, RequestContext, problem, read};
 /// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
 
-/// Follows the token in the cookie if the visitor pasted it. Another program uses that token too, so signing out keeps it.
+/// The suffix of a token in the cookie that the visitor pasted. Signing out does not revoke such a
+/// token, because another program uses it too.
 const PASTED: &str = ".pasted";
 
 /// Returns the name of the session cookie. With the `__Host-` prefix, browsers send it only to this host, and only over

@@ -59,14 +59,15 @@ const FLAGS: &[(&str, &str)] = &[
     ("listPlans", "collection"),
     ("listDrift", "collection provider sync"),
 ];
-/// The route, the parameter and the flag.
+/// The query parameters whose CLI flag has another name, as (route id, parameter, flag).
 const RENAMED: [(&str, &str, &str); 4] = [
     ("listExecutions", "operation", "made-by"),
     ("listExecutions", "due_from", "since"),
     ("listExecutions", "due_to", "until"),
     ("listAudit", "tenant", "of-tenant"),
 ];
-/// The query parameters that only fit a response to the page, and are none of the user's filters.
+/// The query parameters that the console adds for its own layout. They are not filters, so a CLI
+/// command can omit them.
 const LAYOUT: [&str; 6] = [
     "page_size",
     "count",
@@ -90,7 +91,8 @@ fn flag(call: &str, name: &str, value: &str) -> Option<String> {
     let has_flag =
         |(id, names): &(&str, &str)| *id == call && names.split(' ').any(|it| it == name);
     if name != "cursor" && !FLAGS.iter().any(has_flag) {
-        // These two commands always cover all of the token's tenants.
+        // The CLI commands for these two routes always cover all of the token's tenants, so they
+        // need no tenant flag.
         let is_included = name == "tenant" && ["getOverview", "listProblems"].contains(&call);
         return (is_included || LAYOUT.contains(&name)).then(String::new);
     }

@@ -276,7 +276,8 @@ pub(super) async fn body(
     let mut fresh = 0;
     let mut until = Instant::now() + patience;
     loop {
-        // Most bodies arrive with their headers, and need no timer.
+        // Try to read without a timer first, because most bodies arrive together with their
+        // headers.
         let frame = match poll_immediate(next_frame(body)).await {
             Some(frame) => Ok(frame),
             None => Box::pin(tokio::time::timeout_at(until, next_frame(body))).await,
@@ -391,7 +392,8 @@ pub(super) fn page_request(request: Request, head: &Parts) -> PageRequest {
     let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
     // Over HTTP/2, browsers send each cookie in a header of its own.
     let cookies = head.headers.get_all("cookie").iter();
-    // Another site of the same domain may have set a cookie with any bytes. Over HTTP/1.1, it shares a header with ours.
+    // Decode the cookies lossily. Another site of the same domain may have set one with any bytes,
+    // and over HTTP/1.1 it shares a header with ours.
     let cookies = Vec::from_iter(cookies.map(|value| String::from_utf8_lossy(value.as_bytes())));
     PageRequest {
         cookies: cookies.join("; "),

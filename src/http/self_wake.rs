@@ -71,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// Has this many frames, and wakes the task for each, as hyper does.
+    /// A test body with this many frames. It wakes the task for each frame, as hyper does.
     struct Frames(usize);
 
     impl Body for Frames {

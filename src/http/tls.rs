@@ -159,7 +159,7 @@ fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
 /// The TLS configuration that new connections use.
 #[derive(Default)]
 struct LoadedCertificate {
-    /// `None` until the files have been usable once.
+    /// Accepts TLS connections. It is `None` until the certificate files have been loaded once.
     acceptor: Option<TlsAcceptor>,
     /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,

@@ -102,7 +102,8 @@ fn cron_job(
     let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
         .map_err(|why| expression.line_error(&why));
     entry.schedule["rule"] = draft.ok_or_record(rule).unwrap_or_default();
-    // The history limits of the live CronJob go on removing the Jobs that name it.
+    // With `--by-name`, do not convert the history limits. The live CronJob still applies them to
+    // the Jobs that it owns.
     let stays = |member: &&YamlNode| {
         context.names_cronjobs && HISTORY_LIMITS.contains(&member.name.as_str())
     };
@@ -133,7 +134,8 @@ fn metadata(
             name @ ("labels" | "annotations" | "ownerReferences" | "finalizers" | "uid"
             | "resourceVersion" | "generation" | "creationTimestamp" | "managedFields"
             | "selfLink" | "generateName") => {
-                // With names, the CronJob stays in use, and loses nothing.
+                // With `--by-name`, the CronJob stays in use, so these fields are not lost and need
+                // no note.
                 if !context.names_cronjobs {
                     draft.leave_out(
                         member.lines(),

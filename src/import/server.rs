@@ -96,7 +96,8 @@ pub fn is_managed(problem: &Problem) -> bool {
     problem.code == "managed_by_manifest"
 }
 
-/// The error that any change of the schedule would get, if a manifest manages it. Only a write shows that to every token.
+/// If a manifest manages the schedule, returns the error that any change would get. It uses a dry
+/// run of a deletion, because not every token can find that out by reading.
 async fn managed_error(schedule: &str, client: &Client) -> Result<Option<Problem>, Error> {
     let path = format!("/v1/tenants/{}/schedules/{schedule}", client.tenant());
     let call = Call::new(Method::Delete, path).query("dry_run", Some(true));
@@ -213,8 +214,9 @@ pub async fn changes<'a>(
     Ok(changes)
 }
 
-/// Whether a schedule of another origin, or of none, has the entry's id. A manifest need not keep the origin's label, so
-/// a managed schedule does not count. The server rejects only that entry.
+/// Whether the entry's id belongs to a schedule that was not imported from the same origin. A
+/// schedule that a manifest manages does not count: it may have lost the origin label, and the
+/// server rejects only that entry.
 async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
     let labels = match client.v1().get_schedule(entry.id()).await {
         Err(error) if error.status() == Some(404) => return Ok(false),

@@ -51,8 +51,8 @@ pub(crate) fn write_backup_defaults(
     Ok(())
 }
 
-/// Creates the backup directory, and returns the obstacles that remain. A backup would meet them only once this node
-/// leads.
+/// Creates the backup directory, and returns a warning for anything that would make backups fail.
+/// Such a failure would otherwise show only once this node becomes leader.
 fn prepare_for_backups(machine: &Machine, backup: &BackupConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(directory) = backup.directory.as_ref().filter(|it| it.is_absolute()) {

@@ -109,7 +109,8 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
         }
     };
     let started = node.start(&machine, has_changed, output).await;
-    // In JSON, a new key is part of the result, and a repeat of the command cannot show it.
+    // Print a new recovery key in JSON even if the node failed to start, because running the
+    // command again cannot show it.
     let new_key = machine.result_fields.get("recovery_key");
     if started.is_err() && output.is_json() && new_key.is_some_and(|it| it.is_string()) {
         output.json(&machine.result_fields);

@@ -55,7 +55,8 @@ pub(crate) async fn join(
         Ok(settings) => {
             let line = format!("{}\n", redemption.token);
             if machine.read(PERSON_TOKEN)?.as_ref() != Some(&line) {
-                // The old token must not stay valid without a file, nor be sent to another cluster.
+                // Revoke and delete the old token. Otherwise it would stay valid although it is
+                // stored nowhere, or be sent to another cluster.
                 if let Some((token, client)) = &current {
                     let _admins_can_revoke_it = client.revoke_token(&token.token).await;
                 }

@@ -60,7 +60,8 @@ pub(crate) fn check_hold(is_held: bool, config: &ServeConfig) -> Result<(), Fail
     }
 }
 
-/// The ports of the old node at `address`, and at the API port `port` if that is given.
+/// Finds the ports of the backup's node that had this `address`. If `port` is given, the node's API
+/// port must match too.
 pub(crate) fn old_ports(members: &[Member], address: &Address, port: Option<u16>) -> Option<Ports> {
     members.iter().find_map(|member| {
         let (name, api_port) = Address::of_url(&member.api)?;
@@ -95,7 +96,8 @@ impl Backup {
         key: Option<&RecoveryKey>,
         signer: Option<&Path>,
     ) -> Result<(Self, Option<Bundle>), Failure> {
-        // This fails at once, whereas checking a large backup takes minutes.
+        // Check the data directory first. That fails at once, whereas checking a large backup takes
+        // minutes.
         if has_data(data_dir)? {
             prepare_for_restore(machine, data_dir)?;
         }

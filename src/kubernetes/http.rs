@@ -100,7 +100,8 @@ impl Transport for HttpTransport {
                 false => "application/json",
             };
             let mut request = self.client.request(method, format!("{}{path}", self.url));
-            // Kubernetes replaces the token on disk, as often as every few minutes.
+            // Read the token again for each request, because Kubernetes replaces the file as often
+            // as every few minutes.
             if let Some(file) = &self.token_file {
                 request = request.bearer_auth(token(file)?);
             }

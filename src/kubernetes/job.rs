@@ -31,7 +31,8 @@ const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
 /// The default TTL of a Job without a CronJob, whose history limits would otherwise remove it.
 const TEMPLATE_TTL_SECONDS: u64 = 3_600;
 const NAME_MAX: usize = 63;
-/// With the suffix, this leaves room for the index in the host names of an indexed Job's pods.
+/// Maximum length of a Job's name before its suffix. It leaves space for the index in the host
+/// names of an indexed Job's pods.
 const PREFIX_MAX: usize = 40;
 
 /// The Job that belongs to an execution.
@@ -127,7 +128,8 @@ impl Job {
         annotations[TENANT] == self.tenant && annotations[EXECUTION] == self.execution
     }
 
-    /// The execution's progress and result.
+    /// The Job's namespace and name in JSON. The execution stores this as its progress and its
+    /// result.
     pub(crate) fn reference(&self) -> Value {
         json!({"namespace": self.namespace, "job": self.name})
     }
@@ -135,7 +137,8 @@ impl Job {
     /// Builds the Job as the CronJob controller would.
     pub(crate) fn manifest_from_cronjob(&self, cronjob: &Value, lease: &Lease) -> Value {
         let mut job = self.manifest(&cronjob["spec"]["jobTemplate"], None, lease);
-        // The controller ignores a Job that it does not control. It would warn about an unfinished one that it does.
+        // Make the CronJob the Job's owner, but not its controller. Kubernetes would warn about an
+        // unfinished Job that the CronJob controls but did not create.
         job["metadata"]["ownerReferences"] = json!([{
             "apiVersion": "batch/v1", "kind": "CronJob", "name": self.cronjob, "uid": cronjob["metadata"]["uid"],
         }]);
@@ -148,7 +151,8 @@ impl Job {
     /// Builds the Job from a payload that is a whole Job.
     pub(crate) fn manifest_from_template(&self, template: &Value, lease: &Lease) -> Value {
         let mut job = self.manifest(template, Some(TEMPLATE_TTL_SECONDS), lease);
-        // Without `--by-name`, the importer moves the CronJob's retries to the execution. They must move back.
+        // Without `--by-name`, the importer moves the CronJob's retries to the execution. Move them
+        // back to the Job, because an execution creates only one Job.
         if job["spec"]["backoffLimit"] == 0 {
             job["spec"]["backoffLimit"] = json!(lease.max_attempts.saturating_sub(1));
         }
@@ -160,7 +164,8 @@ impl Job {
         let mut labels = copy(&template["metadata"]["labels"]);
         let mut annotations = copy(&template["metadata"]["annotations"]);
         let mut spec = copy(&template["spec"]);
-        // The API server gives a Job without labels those of its pods. The label `OPEN` would prevent that.
+        // The API server copies the pod template's labels to a Job that has none. This Job always
+        // has the label `OPEN`, so copy them here.
         if labels == json!({}) {
             labels = copy(&spec["template"]["metadata"]["labels"]);
             if spec["manualSelector"] != true {
@@ -195,7 +200,8 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
         for container in containers.into_iter().flatten().filter(|it| it.is_object()) {
             let mut variables = array(&container["env"]).to_vec();
             if variables.iter().all(|it| it["name"] != name) {
-                // Kubernetes expands `$(NAME)` only in the variables that follow.
+                // Put the variable first, because Kubernetes expands `$(NAME)` only in the
+                // variables that follow it.
                 variables.insert(0, json!({"name": name, "value": value}));
                 container["env"] = json!(variables);
             }
@@ -231,7 +237,7 @@ pub(crate) fn saved_name(lease: &Lease) -> Option<String> {
     name.map(str::to_owned)
 }
 
-/// For how long `job` had been started when `lease` was granted.
+/// How long `job` had been running when `lease` was granted.
 pub(crate) fn age_at_claim(job: &Value, lease: &Lease) -> Option<Duration> {
     let started: Instant = serde_json::from_value(job["status"]["startTime"].clone()).ok()?;
     let age = lease.lease_expires_at?.0.since(started.0);

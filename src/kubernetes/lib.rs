@@ -90,7 +90,7 @@ impl Attempt for Claimed {
     }
 }
 
-/// How an attempt leaves its Job.
+/// The result of an attempt, and whether its Job must be deleted.
 enum Ending {
     /// The Job has finished, or does not exist.
     Finished(Outcome),
@@ -129,7 +129,8 @@ impl JobRunner {
     async fn run_attempt(&self, attempt: &dyn Attempt) -> Outcome {
         let mut job = match Job::of(attempt.lease(), &self.settings) {
             Ok(job) => job,
-            // A worker with other settings has started the Job, and may attach to it again.
+            // The Job exists, so a worker with other settings has started it. Allow a retry, so
+            // that such a worker can attach to it again.
             Err(why) if job::saved_name(attempt.lease()).is_some() => {
                 return Outcome::fail("Payload", why);
             }

@@ -100,10 +100,11 @@ struct Position {
 /// Removes the timestamps from one response, and drops the lines that were copied before.
 struct Lines<'a> {
     position: &'a mut Position,
-    /// The lines up to this one are dropped.
+    /// The last line that was copied earlier, as its timestamp and its number among the lines with
+    /// that timestamp. Lines up to it are dropped.
     resumes_after: Option<(Timestamp, u64)>,
     buffer: Vec<u8>,
-    /// Inside a long line, whether that line is kept.
+    /// While a long line arrives in parts: whether its remaining parts are copied or dropped.
     keeps_rest: Option<bool>,
 }
 
@@ -149,7 +150,8 @@ impl Lines<'_> {
                 *count -= 1;
                 return false;
             }
-            // Standard output and standard error are not in strict order, so nothing is dropped from here on.
+            // After the first new line, stop dropping lines. Standard output and standard error
+            // interleave, so a later line can have an earlier timestamp.
             other => *other = None,
         }
         match &mut self.position.newest {
@@ -172,7 +174,8 @@ pub(crate) struct PodLogs<'a> {
     api: &'a Api,
     namespace: &'a str,
     log: &'a Log<'a>,
-    /// By `pod/container`. A stream takes its position with it, and leaves `None`.
+    /// How far each container's log has been copied, by `pod/container`. The value is `None` while
+    /// an open stream owns the position.
     positions: BTreeMap<String, Option<Position>>,
     streams: FuturesUnordered<BoxFuture<'a, (String, Position)>>,
 }

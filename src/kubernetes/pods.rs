@@ -14,7 +14,7 @@ pub(crate) struct Pod {
     pub(crate) waits_for: Option<String>,
     /// Whether no node has been found for the pod yet.
     pub(crate) is_unscheduled: bool,
-    /// Whether the pod has got past its start. It may have ended since.
+    /// Whether the pod has started running. It may have ended since.
     pub(crate) has_run: bool,
     /// The containers that have started at least once, with init containers first.
     pub(crate) containers: Vec<Container>,
@@ -72,7 +72,9 @@ impl Pod {
             is_running: is_running(it),
         });
         let exit = all().filter(|it| !is_sidecar(it)).find_map(|it| {
-            // At the backoff limit, Kubernetes stops the container that it has just restarted. That exit is no cause.
+            // For a pod that is being deleted, report the container's previous exit. At the backoff
+            // limit, Kubernetes kills the container that it has just restarted, so the last exit is
+            // not the cause.
             let earlier = Some(&it["lastState"]["terminated"]);
             let earlier = earlier.filter(|end| end.is_object() && is_being_deleted(pod));
             let end = last_end(it).filter(|end| end["exitCode"] != 0)?;
@@ -118,7 +120,7 @@ pub(crate) fn reason(object: &Value) -> String {
     }
 }
 
-/// Whether a pod is at work. One that is stopping counts only while it has no replacement.
+/// Whether any pod is running. A stopping pod counts only while no replacement is pending.
 pub(crate) fn any_runs(pods: &[Pod]) -> bool {
     let has = |stage| pods.iter().any(|pod| pod.stage == stage);
     has(Stage::Running) || (has(Stage::Stopping) && !has(Stage::Pending))

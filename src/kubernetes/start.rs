@@ -99,7 +99,8 @@ impl JobRunner {
         if self.find(job).await?.is_some() {
             return Ok(true);
         }
-        // Another worker may use native names, even if this one does not.
+        // Also look under the name that Kubernetes would give the Job, because another worker may
+        // use `--native-job-names`.
         let Some(native) = job.native_name.clone() else {
             return Ok(false);
         };
@@ -133,7 +134,8 @@ impl JobRunner {
         };
         if policy != "Allow" {
             let mut unfinished = self.stop_predecessors(job).await?;
-            // A whole Job does not say its CronJob's policy, so it waits only for Jobs that are stopping.
+            // A payload that is a whole Job has no concurrency policy, so it waits only for earlier
+            // Jobs that are stopping.
             unfinished.retain(|it| job.template.is_none() || matches!(it, Obstacle::Stopping(_)));
             if let Some(obstacle) = unfinished.pop().filter(|_| policy == "Forbid") {
                 return Err(obstacle);
@@ -169,7 +171,8 @@ impl JobRunner {
         let (namespace, name, tenant) = (&job.namespace, &job.cronjob, &lease.tenant);
         let path = format!("/apis/batch/v1/namespaces/{namespace}/cronjobs/{name}");
         let found = self.api.get(&path).await?;
-        // Both cases get one message, so that a token cannot find out which CronJobs exist.
+        // A missing CronJob and one without the tenant's label get the same error, so that a token
+        // cannot find out which CronJobs exist.
         let Some(cronjob) = found.filter(|it| it["metadata"]["labels"][TENANT] == *tenant) else {
             return Err(Obstacle::Rejected(
                 "CronJobNotAllowed",
@@ -180,7 +183,8 @@ impl JobRunner {
         };
         let (spec, status) = (&cronjob["spec"], &cronjob["status"]);
         let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
-        // Runs that waited for a worker may be several scheduled times behind.
+        // Check whether Kubernetes has already run this scheduled time or a later one. A run that
+        // waited for a worker can be several times behind.
         let has_run = lease.nominal_at.is_some() && last_time >= lease.nominal_at;
         let is_scheduled = matches!(lease.cause, Cause::Due | Cause::CatchUp);
         let fix = if is_scheduled && spec["suspend"] != true {

@@ -12,14 +12,16 @@ use crate::watch::Unchanged;
 use crate::{Attempt, JobRunner};
 use punctual_wire::Json;
 
-/// The further time for a Job that has run a pod. Kubernetes waits up to this long before it replaces a failed one.
+/// The extra start timeout for a Job that has already run a pod. Kubernetes waits up to this long
+/// before it replaces a failed pod.
 const NEXT_POD_WAIT: Duration = Duration::from_secs(600);
 /// How long a start may take before the worker looks for a reason. Each attempt waits at least this long.
 const USUAL_START: Duration = Duration::from_secs(30);
 /// The field of the execution's progress that says that the Job has run a pod.
 const HAS_RUN: &str = "has_run_pod";
 
-/// What a Job without a running pod looks like. Any change shows that a pod has come or gone between two polls.
+/// The state of a Job that has no running pod. A change between two polls means that a pod has come
+/// or gone.
 #[derive(PartialEq)]
 struct Wait {
     pending: Option<(String, u64)>,
@@ -57,7 +59,7 @@ impl<'a> StartTimeout<'a> {
         }
     }
 
-    /// Starts the time again, because the Job is not waiting, or its state is unknown.
+    /// Resets the start timeout, because the Job is not waiting for a pod, or its state is unknown.
     pub(crate) fn interrupt(&mut self) {
         self.wait.update(None);
     }
@@ -107,7 +109,8 @@ impl<'a> StartTimeout<'a> {
             self.log
                 .note(&format!("{no_pod} has started yet: {reason}"));
         }
-        // Restarts of the worker must not hide a Job that has never run anything.
+        // If the Job has never run a container, also count the time before this attempt. Otherwise,
+        // each restart of the worker would reset the timeout.
         let is_age_wasted = !self.has_run
             && !waits_for_capacity
             && pods.iter().all(|pod| pod.containers.is_empty());
@@ -121,7 +124,8 @@ impl<'a> StartTimeout<'a> {
             return None;
         }
         let reason = self.reason(object, pending).await;
-        // The event about the quota may have expired, so only another reason ends the wait.
+        // Keep waiting for capacity unless Kubernetes gives a reason other than a quota. There may
+        // be no reason at all, because events expire.
         if waits_for_capacity
             && pending.is_none()
             && reason.as_deref().is_none_or(job::is_over_quota)
@@ -148,7 +152,9 @@ impl<'a> StartTimeout<'a> {
         ))
     }
 
-    /// Kubernetes keeps no trace of a deleted pod whose failure the Job ignores. Later attempts then need the progress.
+    /// Records that the Job has run a pod. If Kubernetes no longer shows that, as after it deletes
+    /// a pod whose failure the Job ignores, saves it in the execution's progress for later
+    /// attempts.
     fn remember_runs(&mut self, shows_run: bool) {
         if self.has_run && !shows_run {
             let mut progress = self.job.reference();
@@ -177,7 +183,8 @@ impl<'a> StartTimeout<'a> {
             .list(&path, ("fieldSelector", &selector), keep)
             .await;
         let event = events.unwrap_or_default().into_iter().max();
-        // An event often repeats the pod's message under another reason.
+        // Avoid showing the pod's message twice, because an event often repeats it under another
+        // reason.
         let message = waits_for.as_ref().and_then(|it| it.split_once(": "));
         let is_new = |event: &String| message.is_none_or(|(_, message)| !event.ends_with(message));
         let event = event.map(|(_, it)| it).filter(is_new);

@@ -52,7 +52,8 @@ impl JobRunner {
     ) -> Ending {
         let mut quiet = Unchanged::new();
         let mut start = StartTimeout::new(self, job, attempt, log);
-        // Kubernetes deletes a failed Job's pod if its restart policy is `OnFailure`.
+        // Remember why the last pod failed, because Kubernetes deletes a failed Job's pod if its
+        // restart policy is `OnFailure`.
         let mut last_failure = None;
         let mut is_first_read = true;
         loop {
@@ -96,7 +97,8 @@ impl JobRunner {
                 return Ending::Aborted(Outcome::fail_for_good("PodNotStarted", message));
             }
             let versions = Vec::from_iter(pods.into_iter().map(|pod| pod.version));
-            // A Job with thousands of pods changes all the time, and is expensive to read.
+            // Poll less often for a Job with many pods, which changes all the time and is expensive
+            // to read.
             let least = POLL_MIN * (1 + u32::try_from(versions.len() / 20).unwrap_or(0));
             let delay = (quiet.update(versions) / 10).min(POLL_MAX).max(least);
             logs.during(sleep(delay)).await;
@@ -134,7 +136,8 @@ impl JobRunner {
         Ok(self.api.get(&job.path()).await?.filter(|it| job.is(it)))
     }
 
-    /// Reads the Job and its pods. The Job's outcome counts even if they cannot be read.
+    /// Reads the Job and its pods. An error in reading the pods is returned separately, because the
+    /// Job's outcome is valid without them.
     async fn read(
         &self,
         job: &Job,

@@ -228,13 +228,15 @@ impl Leadership {
                 shared.heavy_leases.include_all();
                 return ended;
             }
-            // While the next entry waits for more commands, one turn can handle all of them. The timer ends that wait.
+            // While the next log entry waits for more commands, let requests collect in the inbox
+            // without waking this loop for each. The timer ends that wait.
             let commands = &self.term.commands;
             if let Some(missing) = commands.batch_delay.missing(commands.ready_len()) {
                 shared.inbox.collect(missing);
             }
             let wake = self.next_wake();
-            // Most turns end before the timer does, and setting it takes a lock that all threads share.
+            // Reset the timer only if needed, because that takes a lock that all threads share, and
+            // most iterations end before it fires.
             if timer.is_elapsed() || timer.deadline() != wake {
                 timer.as_mut().reset(wake);
             }
@@ -271,7 +273,8 @@ impl Leadership {
         self.term.now = self.term.shared.clock.lock().timestamp();
         self.leases.renew_leadership(&mut self.term);
         self.maintenance.raise_level(&mut self.term);
-        // Only a restore starts a hold, so a running cluster need not look.
+        // Check the hold only while the cluster is held. Only a restore starts a hold, so it cannot
+        // begin later.
         self.term.is_held =
             self.term.is_held && self.term.shared.replica.memory().cluster.is_held();
         if !self.term.is_held {

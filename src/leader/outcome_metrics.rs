@@ -138,8 +138,8 @@ pub struct BusyQueues {
     pub limit: usize,
 }
 
-/// The counts of the series that have ended. Prometheus would take a rise for new events and alert again, so each addition
-/// starts series with a new label.
+/// The total counts of the metric series that have ended. Prometheus would take a rise in them for
+/// new events and alert again, so each addition starts series with a new label.
 #[derive(Debug, Default)]
 struct EndedSeries {
     additions: u64,
@@ -164,7 +164,8 @@ pub struct OutcomeMetrics {
     /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
     busy_max: usize,
-    /// A queue that is also in `queues` has an entry only to keep its gauges.
+    /// The counts of queues that have series only while they have work. A queue that is also in
+    /// `queues` has an entry here only to keep its gauges.
     busy_queues: BusySeries<QueueNo, OutcomeCounts>,
     busy_pairs: BusySeries<(QueueNo, TenantNo), [u64; 4]>,
     ended: EndedSeries,
@@ -237,7 +238,8 @@ impl OutcomeMetrics {
         *value = value.saturating_add(count);
     }
 
-    /// Counts executions that left the history. That is no work, so it neither starts nor prolongs a series.
+    /// Counts executions that were removed from the history. A removal does not count as work, so
+    /// it neither starts nor prolongs the queue's metric series.
     pub fn add_removed(&mut self, queue: QueueNo, state: ExecutionState, count: u64) {
         let value = self
             .of(queue, None)

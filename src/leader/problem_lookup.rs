@@ -16,7 +16,8 @@ pub enum RerunItem {
     Resume(Box<(Schedule, ScheduleStatus)>),
 }
 
-/// Both methods block on the store, and fail only if it cannot be read.
+/// The leader's queries about problems. Both methods block on the store, and fail only if it cannot
+/// be read.
 pub trait ProblemLookup: Sync {
     /// Finds the next page of the lost work that `rerun` repeats.
     fn lost_work(

@@ -8,7 +8,8 @@ use punctual_model::command::Envelope;
 use punctual_model::repair::{PermitRepair, RepairObstacle};
 use punctual_raft::repair::{Permission, PermitWriter};
 
-/// Returns the callback with which Raft checks a permit and, unless it is a trial, commits it.
+/// Returns the callback that Raft calls when a damaged node asks to repair itself. It checks the
+/// permit and, unless the request is only a trial, commits it to the log.
 pub(crate) fn writer(leader: Weak<Leader>) -> PermitWriter {
     Arc::new(move |permit, is_trial| {
         let leader = leader.upgrade();
@@ -35,7 +36,7 @@ async fn write(leader: &Leader, permit: PermitRepair, is_trial: bool) -> Permiss
     if committed.is_err() || repairs.iter().all(|it| it.node != permit.node) {
         return Permission::Wait("the permission was not committed".to_owned());
     }
-    // Another node's permit may have reached the log first.
+    // Check again after the commit, because another node's permit may have reached the log first.
     check(leader, &permit)
 }
 

@@ -33,7 +33,8 @@ pub struct SettingValue {
     pub write: ObjectWrite,
 }
 
-/// The `spec` of a `JobKind`. It only serves to reject other fields, because [`split`] has removed the breaker.
+/// The `spec` of a `JobKind`. Parsing it only rejects unknown fields, because [`split`] has already
+/// removed its one field, the circuit breaker.
 #[derive(Deserialize)]
 struct JobKindSpec {
     #[serde(rename = "brake")]
@@ -141,7 +142,8 @@ pub(crate) fn join(spec: &mut Value, settings: Vec<SettingValue>) {
     }
 }
 
-/// Rejects what a node of an earlier release could not read or enforce.
+/// Rejects the manifest settings and kinds that need a higher feature level than `level`. A node of
+/// an earlier release could not read or enforce them.
 pub(crate) fn check_level(
     name: &ResourceName,
     settings: &[SettingValue],

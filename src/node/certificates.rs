@@ -22,7 +22,8 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    /// A bad certificate for the console is no error, because a failed renewal must not stop jobs.
+    /// Loads the node's TLS certificates. A bad certificate for the console is not an error,
+    /// because a failed renewal must not stop jobs.
     pub(super) fn open(config: &ServeConfig) -> Result<Self, BadSetting> {
         if let Some(path) = &config.authority_file {
             return Self::sign(config, path)

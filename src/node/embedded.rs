@@ -42,7 +42,8 @@ impl Embedding {
             claim.worker_id.clone_from(worker);
             claim.queues = Some(vec![EVERY_QUEUE.into()]);
             claim.reports = vec![report.clone()];
-            // The middle of the range means average jitter before a retry.
+            // Pass the middle of the range in place of a random number, which gives a retry the
+            // average jitter.
             let claim = leases::claim(&mut Default::default(), claim, None, &mut || u32::MAX / 2)?;
             Some(ReportLeases {
                 worker: claim.worker,

@@ -129,7 +129,8 @@ pub(super) fn join_cluster(
             } else if config.join && is_authenticated {
                 join_by_invitation(&config, &node, draw).await;
             } else if !config.join {
-                // A node that has repaired itself needs an invitation too.
+                // A node that has repaired itself has a generated Raft id, and must rejoin by
+                // invitation even without the setting `join`.
                 if has_generated_id(&config) && is_authenticated {
                     let joining = join_by_invitation(&config, &node, draw);
                     futures::future::join(joining, warn_once_in_a_cluster(&node)).await;

@@ -374,7 +374,8 @@ struct RunningRaft {
 }
 
 pub(super) fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
-    // Opening would create an empty log, which the next start would take for a damaged one.
+    // Fail if the log existed before and is now missing. Opening it would create an empty log,
+    // which the next start would take for a damaged one.
     let mut files = data.path().join("log").read_dir().into_iter().flatten();
     let is_empty = files.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"));
     let had_log = ["witness", MEMBERS_FILE].map(|name| data.path().join(name).exists());

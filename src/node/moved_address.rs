@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use punctual_raft::Consensus;
 
-/// Gives a node whose configuration has a new address the time to store it.
+/// The delay before the first check. It gives a node with a newly configured address time to store
+/// it in the cluster.
 const FIRST_CHECK: Duration = Duration::from_secs(3);
-/// A machine's address can also change while the node runs.
+/// The time between checks, because a machine's address can also change while the node runs.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Checks the peer address, because the API's URL may be that of a proxy. Never returns.
+/// Regularly checks that this node's stored peer address belongs to this machine, and warns if not.
+/// The API's URL is not checked, because it may be a proxy's. Never returns.
 pub(super) async fn watch(consensus: Arc<dyn Consensus>) {
     let mut logged = None;
     tokio::time::sleep(FIRST_CHECK).await;
@@ -33,13 +35,14 @@ pub(super) async fn watch(consensus: Arc<dyn Consensus>) {
     }
 }
 
-/// Other errors, such as too many open files, say nothing about the address.
+/// Whether `ip` is an address of this machine, which is tested by binding a socket. Only
+/// `AddrNotAvailable` means that it is not; an error such as too many open files proves nothing.
 fn is_local(ip: IpAddr) -> bool {
     !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
 fn warning(stored: &str, ips: &[IpAddr], is_local: impl Fn(IpAddr) -> bool) -> Option<String> {
-    // DNS may rotate its answers, which must not repeat the warning.
+    // Pick the lowest address, so that the warning is not repeated when DNS rotates its answers.
     let ip = ips.iter().min()?;
     (!ips.iter().copied().any(is_local)).then(|| {
         format!(

@@ -55,7 +55,8 @@ pub fn installed_command() -> io::Result<Command> {
     program_path().map(command)
 }
 
-/// If the dynamic loader started this program, `executable` is the loader.
+/// Builds the command that starts this program. If the dynamic loader started it, `executable` is
+/// the loader, and the command gets the loader's arguments.
 fn command(executable: PathBuf) -> Command {
     let mut command = Command::new(executable);
     command.args(loader::arguments());

@@ -36,7 +36,8 @@ use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, Sa
 
 /// Passes the damage to the re-executed process.
 pub(super) const DAMAGE_ENV_VAR: &str = "_PUNCTUAL_DAMAGE";
-/// Precedes the damage if the node was already running, which decides the exit status.
+/// The prefix in [`DAMAGE_ENV_VAR`] if the node was already running when it found the damage. That
+/// decides the exit status.
 const WAS_RUNNING: &str = "running ";
 /// How long a node without its state waits for a working leader.
 const RETRY_STATE_SECONDS: u32 = 30;
@@ -55,7 +56,7 @@ fn inherited() -> Option<(Damage, bool)> {
     Some((Damage::parse(rest.unwrap_or(&text)), rest.is_some()))
 }
 
-/// The damage that keeps this process from starting as usual.
+/// Returns the damage that an earlier process found, if it prevents a normal start.
 pub(super) fn known_damage(directory: &Path) -> Result<Option<Damage>, Fault> {
     let marked = RecoveryFiles::open(directory)?.damage();
     let marked = marked.filter(|it| it.part != DamagedPart::State);
@@ -87,7 +88,8 @@ pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<Stri
         && has_others(&files)
         && is_worse
     {
-        // A start checks only the end of the log, so it would miss what a running node has found.
+        // Save the damage in a file if it is in the state, or if a running node found it in the
+        // log. A start checks only the end of the log, so it would not find that damage again.
         let is_kept =
             damage.part == DamagedPart::State || (damage.part == DamagedPart::Log && is_running);
         if is_kept && let Err(fault) = files.note_damage(&damage) {
@@ -133,7 +135,8 @@ fn follow(remedy: Remedy, directory: &Path, id: u64, rt: &dyn Runtime) -> String
     )
 }
 
-/// The task with which a node that still has its state reacts to damage in it.
+/// Waits until a running node finds damage in its state and decides what to do, then restarts the
+/// process for a repair or stops it.
 pub(super) async fn watch(
     config: ServeConfig,
     node: Arc<TokioNode>,
@@ -205,7 +208,8 @@ impl Rescue<'_> {
     async fn await_remedy(&self) -> Result<Remedy, NodeError> {
         let local = self.local_peer()?;
         let is_authenticated = crate::identity::is_authenticated(&local);
-        // Every handshake compares this id, so another cluster's data gets no permit.
+        // A repair needs the stored cluster id. Every handshake compares it, so that a node with
+        // another cluster's data gets no permit.
         let is_cluster_known = local.directory_ids.cluster() != 0;
         let obstacle = || match is_cluster_known {
             true => obstacle(self.config, is_authenticated),

@@ -106,7 +106,8 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
 
 /// Returns a version of [`free_bytes`] that caches its result, because every request that adds work calls it.
 pub(super) fn recent_free_bytes(path: PathBuf, reserve: u64) -> impl Fn() -> Option<u64> {
-    /// No node writes this much while a result is cached for long.
+    /// With more free space than this, the result is cached for longer. No node can write this much
+    /// in that time.
     const AMPLE_BYTES: u64 = 4 << 30;
     let last = Mutex::new((Instant::now(), free_bytes(&path)));
     move || {

@@ -27,8 +27,8 @@ const UNFINISHED: &str = "repairing-";
 const COPY: &str = "damaged-";
 /// A file in the copy, with the Unix time in milliseconds at which the node became a voter again.
 const REJOINED: &str = "rejoined";
-/// A file that says that a database was on another mount at the last good start. If that mount fails, the old files
-/// beneath it look damaged.
+/// A marker file that says that a database was on a separate mount at the last successful start. If
+/// that mount is missing later, the old files under the mount point look damaged.
 const HAD_MOUNTS: &str = "mounts";
 const OWN_FILES: [&str; 14] = [
     "identity",
@@ -53,7 +53,8 @@ fn database_elsewhere(directory: &Path) -> Option<&'static str> {
     let device = fs::metadata(directory).ok()?.dev();
     ["state", "log"].into_iter().find(|name| {
         let path = directory.join(name);
-        // A bind mount can have the same device. A rename compares the mounts before it finds that the file is missing.
+        // Detect a bind mount, which can have the same device number, by renaming a file that does
+        // not exist. Across mounts, that fails with `CrossesDevices` instead of `NotFound`.
         let renamed = fs::rename(path.join(".absent"), directory.join(".absent"));
         fs::symlink_metadata(path).is_ok_and(|it| it.is_symlink() || it.dev() != device)
             || renamed.is_err_and(|it| it.kind() == io::ErrorKind::CrossesDevices)
@@ -83,7 +84,8 @@ pub(super) fn obstacle(config: &ServeConfig) -> Option<String> {
         let why = "`state` or `log` was a link or a mount point at its last start, and is not now";
         return Some(why.to_owned());
     }
-    // Checkpoints share their files with the database, so the largest directory has the size of the state.
+    // Estimate the state's size as that of the largest directory. A sum would be too high, because
+    // checkpoints share their files with the database.
     let databases = entries(&directory.join("state"));
     let bytes = |path: &PathBuf| fs::metadata(path).map_or(0, |it| it.len());
     let size = |database: &PathBuf| entries(database).iter().map(bytes).sum::<u64>();
@@ -130,7 +132,8 @@ pub(super) fn finish(directory: &Path, cluster: &str) -> Result<(), NodeError> {
     let failed = |error: io::Error| Fault::storage("set the damaged data aside", error);
     for name in OWN_FILES {
         let (from, to) = (directory.join(name), aside.join(name));
-        // If both exist, the first is the new identity.
+        // If both exist, the file was moved before an interruption, and `from` is the node's new
+        // identity.
         if from.exists() && !to.exists() {
             fs::rename(from, to).map_err(failed)?;
         }

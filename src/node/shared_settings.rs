@@ -8,8 +8,8 @@ use punctual_api::node_settings::{InheritedBackup, NodeSettings};
 use punctual_config::keys::{Key, Owner, Scope, keys};
 use punctual_config::{PACKAGED_BACKUPS, ServeConfig};
 
-/// The keys whose values may differ between nodes. A node that lacks one, or a restore from its backup, does not know the
-/// name that clients use.
+/// The keys that must be set on all nodes or on none, although their values may differ. A node that
+/// lacks one, or a cluster restored from its backup, does not know the name that clients use.
 const SET_ON_ALL_OR_NONE: [&str; 2] = ["api_hosts", "console_url"];
 
 /// Makes `config` the settings that this node reports and backs up. They must not have been fitted to this machine's
@@ -74,7 +74,8 @@ fn comparable(key: &Key, config: &ServeConfig) -> Option<String> {
 
 fn inherited_backup(config: &ServeConfig) -> Option<InheritedBackup> {
     let mut backup = config.backup.clone();
-    // A joining node has its own data directory, and fills in the one beside it.
+    // Omit the default backup directory, so that a joining node uses the one beside its own data
+    // directory.
     backup
         .directory
         .take_if(|it| *it == config.backups_beside_data());

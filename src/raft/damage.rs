@@ -18,7 +18,8 @@ use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, Sa
 const UNREADABLE: &str = "it cannot read its own state";
 const IF_IT_REPEATS: &str = "If this repeats after a restart";
 const LOG_LOST: &str = "the log has lost data that was durable";
-/// Replaces the advice to empty the data directory if the cluster may depend on it.
+/// The advice for a damaged node whose data the cluster may still need. It replaces the advice to
+/// empty the data directory.
 const KEEP_INSTRUCTIONS: &str = "keep its data directory, because no majority of the voters is known to work without it. \
     Start any other nodes that are down. If there are none, or they are lost too, restore a backup with --hold, as in the \
     manual's runbook \"Recover from a lost majority\"";
@@ -88,7 +89,7 @@ pub fn advice(damage: &Damage, may_empty: bool) -> String {
 pub(super) struct DamageRecord {
     id: u64,
     pub(super) files: Arc<RecoveryFiles>,
-    /// Set once a read of this process has met the damage.
+    /// Set once a read in this process has failed because of the damage.
     met: OnceLock<()>,
     pub(super) found: Notify,
 }
@@ -130,7 +131,8 @@ impl SendGate {
         is_damage
     }
 
-    /// Like [`Self::note_failed_read`], for a check of rows that no request has needed yet.
+    /// Like [`Self::note_failed_read`], but for damage that a check has found, such as a backup's,
+    /// before any request needed those rows.
     pub(super) fn note_damage(&self, fault: &Fault) -> bool {
         let found = diagnose(&unreadable(fault));
         let Some(damage) = found.filter(|it| it.part == DamagedPart::State) else {

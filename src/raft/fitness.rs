@@ -96,7 +96,8 @@ impl Symptoms {
         reasons.into_iter().flatten().max()
     }
 
-    /// Each shortage ends at a higher threshold than it began, so that leadership does not flap.
+    /// Updates whether this node is low on disk space or out of it. Each condition ends at a higher
+    /// threshold than it begins, so that leadership does not flap.
     fn note_space(&mut self, free: u64, reserve: u64) {
         let (none_below, low_below) = match self.space {
             None => (reserve / 4, reserve),
@@ -124,7 +125,8 @@ pub(super) fn successor(
         report.is_some_and(|it| !it.is_some_and(Unfit::is_space))
     };
     let worst_accepted = match own {
-        // Otherwise the new leader would accept work that fills a disk which the cluster needs.
+        // Keep leading unless a majority has disk space. Otherwise the new leader would accept work
+        // that fills a disk which the cluster needs.
         Unfit::LowSpace | Unfit::NoSpace if !is_majority(&has_space) => return None,
         Unfit::LowSpace | Unfit::NoSpace | Unfit::Damaged => None,
         Unfit::NoState => Some(Unfit::Damaged),
@@ -278,7 +280,8 @@ pub(super) async fn after_polls<R: NodeRuntime>(
     fitness
         .are_all_others_unfit
         .store(are_all_unfit, Ordering::Relaxed);
-    // The responses to polls already report a hung disk.
+    // Tell the members that responded why this node is unfit. A hung disk needs no message, because
+    // the responses to polls already report it.
     if let Some(own) = fitness.own().filter(|it| *it != Unfit::DiskStalled) {
         let mut listening = others.clone();
         listening.retain(|id, _| answered.contains(id));

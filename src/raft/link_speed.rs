@@ -39,7 +39,7 @@ struct Link {
 pub(super) struct LinkSpeeds {
     links: Mutex<BTreeMap<u64, Link>>,
     unmeasured: Link,
-    /// How long a full piece should take.
+    /// The target time for sending one request of the full size, in milliseconds.
     step_ms: u64,
 }
 
@@ -79,7 +79,8 @@ impl LinkSpeeds {
     /// Records how a request of this size ended.
     pub(super) fn note(&self, node: u64, bytes: u64, took: Duration, error: Option<&PeerError>) {
         let first = self.unmeasured.piece_bytes;
-        // The time of a smaller request shows the link's delay and the node's disk, rather than the link's speed.
+        // The smallest request that measures the link's speed. The time of a smaller one mostly
+        // shows network latency and the node's disk.
         let smallest = first.div_ceil(8);
         let took_ms = Millis::from(took).0.max(1);
         let speed = bytes.saturating_mul(1_000) / took_ms;
@@ -91,14 +92,16 @@ impl LinkSpeeds {
             Some(PeerError::Unreachable(_)) => known,
             Some(PeerError::Lost(_)) => known.min(speed / 2),
             None if took_ms > self.step_ms / GROWTH => speed,
-            // Traffic shapers let short bursts through at full speed, so only a large piece proves a faster link.
+            // Only a large request can raise the estimate, because traffic shapers let short bursts
+            // through at full speed.
             None if bytes >= link.piece_bytes / GROWTH => known.max(speed),
             None => known,
         };
         link.bytes_per_second = measured.max(1);
         let allowed = match error {
             None => link.piece_bytes.max(bytes.saturating_mul(GROWTH)),
-            // The node may return over another link.
+            // After an error, go back to small requests, because the node may reconnect over a
+            // slower link.
             Some(_) => link.piece_bytes.min(first),
         };
         let in_one_step = measured.saturating_mul(self.step_ms) / 1_000;

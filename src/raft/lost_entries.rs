@@ -79,7 +79,9 @@ pub(super) fn check_purged(
     let applied = machine.applied().position;
     match applied < log.status()?.purged {
         false => Ok(()),
-        // A truncated manifest takes the state back, and a stand-in skips snapshots. An empty state may be a missing mount.
+        // A state that is behind the purged log is damaged: RocksDB's manifest was truncated, or
+        // the node ran with a stand-in, which discards snapshots. An empty state may only be a
+        // missing mount.
         true if is_damaged || applied.is_some() => {
             Err(super::damage::of_state(Fault::corrupt(what)))
         }

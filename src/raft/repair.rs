@@ -64,12 +64,14 @@ pub enum Permission {
 pub type PermitWriter =
     Arc<dyn Fn(PermitRepair, bool) -> BoxFuture<'static, Permission> + Send + Sync>;
 
-/// Returns a reason that only the caller knows why this node cannot repair itself, such as a lack of space.
+/// A callback that says why this node cannot repair itself, for reasons that Raft does not know,
+/// such as a lack of disk space.
 pub type Obstacle<'a> = &'a (dyn Fn() -> Option<String> + Send + Sync);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RepairRequest {
-    /// The Raft id that the sender wants to give up. It sends under another if its identity is damaged.
+    /// The Raft id that the sender wants to give up. If its identity is damaged, it sends the
+    /// request under another id.
     node: u64,
     /// Whether the sender runs Raft, and so answers polls.
     is_running: bool,
@@ -90,7 +92,8 @@ struct Applicant<'a> {
     id: u64,
     transport: &'a dyn PeerTransport,
     members: MemberSet,
-    /// `None` if the node does not run Raft.
+    /// Lets the node stop taking part in Raft before its repair. `None` if the node does not run
+    /// Raft.
     gate: Option<&'a SendGate>,
 }
 
@@ -110,7 +113,8 @@ impl Applicant<'_> {
             let call = self
                 .transport
                 .call(*id, address, kind, request, POLL_DEADLINE);
-            // An empty node can respond under a voter's id until it learns that it must replace that voter.
+            // Count only voters that have a stored vote. A node with an empty disk can respond
+            // under a voter's id until it learns that it must replace that voter.
             let reply = Reply::decode(&call.await.ok()?);
             matches!(reply, Ok(Reply::Clock { own, .. }) if own.vote.is_some()).then_some(*id)
         });
@@ -181,8 +185,9 @@ impl Applicant<'_> {
         permission.unwrap_or(Permission::Elsewhere(None))
     }
 
-    /// Asks once. Returns the message for the log if the node goes on as it is. With `can_serve`, it has no reason to stop
-    /// other than a second repair.
+    /// Asks the leader once for permission to repair, and returns the remedy. If the node should
+    /// keep running, the error is the message to log. A node that `can_serve` stops only if it has
+    /// already repaired itself recently.
     async fn decide(
         &self,
         damage: &Damage,
@@ -214,7 +219,8 @@ impl Applicant<'_> {
             "{}. It cannot repair itself now, because {why}",
             advice(damage, is_dispensable)
         );
-        // Only a node that runs Raft is of any use to the others.
+        // Keep running if the others need this node's vote. A node that does not run Raft cannot
+        // vote, so it stops.
         match is_final && (is_dispensable || self.gate.is_none()) {
             true => Ok(Remedy::Stop(text)),
             false => Err(text),
@@ -239,7 +245,7 @@ impl<R: NodeRuntime> RaftNode<R> {
                 members: shared.metrics().membership_config.membership().clone(),
                 gate: Some(&shared.gate),
             };
-            // Raft publishes its members a moment after its start.
+            // Wait until the members are known, which is a moment after Raft starts.
             if applicant.other_voters().is_empty() {
                 tokio::time::sleep(PAUSE / 4).await;
                 continue;

@@ -84,7 +84,8 @@ impl ReplicatedStateMachine for StandIn {
         Ok(Box::new(NoFiles))
     }
 
-    /// The snapshot's position and membership were saved just before this call.
+    /// Discards a received snapshot, and adopts only its position and membership, which were saved
+    /// just before this call.
     fn install(&self, _: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
         *self.applied.lock() = saved(&self.files);
         Ok(self.applied())

@@ -193,7 +193,8 @@ impl LeaderCheck {
         }
         let keeps_up = |id| status.replicated.get(&id).copied().flatten() >= written;
         pause_full_members(shared, status, keeps_up);
-        // Clocks and hung disks have their own ways of giving up leadership.
+        // Hand over leadership only for a lack of space or for damage. A wrong clock and a hung
+        // disk are handled elsewhere.
         let unfit = gate
             .fitness
             .own()

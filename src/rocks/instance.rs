@@ -373,7 +373,8 @@ fn check_families(path: &Path) -> Result<(), Fault> {
     let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     let mut known: BTreeSet<&str> = Family::ALL.map(Family::name).into();
     known.insert(MARKER_FAMILY);
-    // First, because a newer format may also have renamed a family, and that is no damage.
+    // Check for unknown column families before missing ones. A newer format may have renamed a
+    // family, which must not be reported as damage.
     let unknown: Vec<&str> = found.difference(&known).copied().collect();
     if !unknown.is_empty() {
         let what = format!(

@@ -198,7 +198,7 @@ impl StateStore for RocksStore {
     fn flush(&self) -> Result<(), Fault> {
         let live = self.live();
         live.flush()?;
-        // The data is safe, and the next flush tries again.
+        // Only warn if this fails: the data is flushed, and the next flush tries again.
         if let Err(fault) = self.scale_levels(&live) {
             tracing::warn!(%fault, "cannot adjust the store's compaction to its size");
         }

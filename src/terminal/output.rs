@@ -50,7 +50,7 @@ pub enum ColorMode {
 
 type OutputSink = Mutex<Box<dyn Write + Send>>;
 
-/// A warning that waits for the outcome of a command with `--output json`.
+/// A warning that is held back with `--output json` until it is known whether the command fails.
 struct HeldWarning {
     warning: Warning,
     is_shown_after_success: bool,
@@ -319,7 +319,7 @@ impl Output {
     }
 
     fn write_line(&self, sink: &OutputSink, line: &str) {
-        // Only JSON can still contain direction controls here.
+        // Escape the direction controls in JSON output. Other text has already had them replaced.
         let line = escape_direction_controls(line);
         if writeln!(sink.lock(), "{line}").is_err() {
             self.is_closed.store(true, Ordering::Relaxed);
@@ -354,7 +354,7 @@ impl Output {
 /// Prints clap's message, and returns the exit code. Help and version go to standard output, and usage errors to
 /// standard error.
 pub fn usage(error: &clap::Error) -> ExitCode {
-    // The message can quote an argument.
+    // Escape direction controls, because clap's message can quote an argument.
     let text = error.to_string();
     // A closed pipe is not an error here.
     let _closed = match text.contains(is_direction_control) {

@@ -15,7 +15,8 @@ pub fn read(prompt: &str, output: &Output) -> io::Result<Vec<u8>> {
     output.note(prompt);
     let (mut input, mut pasted) = (io::stdin().lock(), Vec::new());
     input.read_until(b'\n', &mut pasted)?;
-    // In this mode, the terminal delivers an unfinished last line too, and ends the input after half a second of silence.
+    // Read the rest of the pasted text in non-canonical mode. The terminal then delivers an
+    // unfinished last line too, and ends the input after half a second of silence.
     if let Some(settings) = stty(&["-g"])
         && stty(&["-icanon", "min", "0", "time", "5"]).is_some()
     {

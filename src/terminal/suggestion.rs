@@ -27,7 +27,8 @@ pub fn connection_options() -> String {
 #[must_use]
 pub fn tenant_options(tenant: &str) -> String {
     let tenant = match tenant {
-        // Here the option matters only if it overrides `PUNCTUAL_TENANT`.
+        // For the default tenant, repeat `--tenant` only if the user gave it, as it may override
+        // `PUNCTUAL_TENANT`.
         "default" => given_options(command_line(), &["--tenant"]),
         name => option("--tenant", name),
     };

@@ -16,7 +16,8 @@ const ABOUT: &str = "about.toml";
 /// Holds the other files, under their absolute paths.
 const FILES: &str = "files";
 
-/// The things besides the data that a cluster needs to come back.
+/// Everything besides the data that is needed to restore a cluster: its certificate authority,
+/// settings, files and members.
 pub struct Bundle {
     pub authority: Authority,
     /// The settings of the node that took the backup, in TOML.
@@ -57,7 +58,8 @@ impl Bundle {
         };
         let mut named = bundle.config()?.files_read();
         named.retain(|(key, _)| key.is_restored());
-        // These come first, because the check of their size counts no others.
+        // Add the paths of `backup.files` first. The node's regular check of their total size
+        // ignores the other files, so the backup must do the same.
         named.sort_by_key(|(key, _)| key.path != "backup.files");
         for (_, path) in named {
             if let Err(why) = files::add(&mut bundle.files, &path)
@@ -122,7 +124,8 @@ impl Bundle {
         for entry in Archive::new(archive).entries().ok()? {
             let mut entry = entry.ok()?;
             let (path, kind) = (entry.path().ok()?.into_owned(), entry.header().entry_type());
-            // A sparse entry could expand to any size.
+            // Accept only regular files and directories inside the archive. A sparse entry, for
+            // example, could expand to any size.
             if !(kind.is_file() || kind.is_dir()) || !files::is_contained(&path) {
                 return None;
             }

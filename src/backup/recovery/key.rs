@@ -24,7 +24,8 @@ const PREFIX: &str = "AGE-SECRET-KEY-1";
 const IDENTITY_CHARACTERS: usize = 74;
 const PIN_CHARACTERS: usize = 64;
 
-/// It has no `Debug` or `Display`, so that it cannot reach a log.
+/// The secret that decrypts a complete backup and identifies the authority that must have signed
+/// it. The type has no `Debug` or `Display`, so that it cannot reach a log.
 pub struct RecoveryKey {
     identity: Identity,
     pin: String,
@@ -40,7 +41,8 @@ fn set_terminal(mode: &str) {
 }
 
 impl RecoveryKey {
-    /// Creates a key that pins `authority`, and puts the public half into the authority.
+    /// Creates a recovery key that contains the fingerprint of `authority`, and stores the key's
+    /// public half in `authority`.
     pub fn issue(authority: &mut Authority) -> Self {
         let identity = Identity::generate();
         authority.recovery_recipient = Some(identity.to_public().to_string());
@@ -73,7 +75,7 @@ impl RecoveryKey {
         let bytes = if name != "-" {
             std::fs::File::open(path).and_then(text::read_bytes)
         } else if input.is_terminal() {
-            // The key must not stay in the scrollback of a node's terminal.
+            // Turn off the echo, so that the key does not stay in the terminal's scrollback.
             set_terminal("-echo");
             let pasted = ask("paste the recovery key, and press Enter; the key is not shown:");
             set_terminal("echo");
@@ -82,7 +84,7 @@ impl RecoveryKey {
             text::read_bytes(input)
         };
         let source = if name == "-" { "standard input" } else { &name };
-        // The user's notes around the key may be in any encoding.
+        // Accept any bytes, because the user's notes around the key may be in any encoding.
         let text = bytes
             .and_then(|it| Ok(String::from_utf8_lossy(&text::to_utf8(&it)?).into_owned()))
             .map_err(|error| format!("cannot read the recovery key from {source}: {error}"))?;
@@ -103,7 +105,8 @@ impl RecoveryKey {
         let word = words
             .pop_first()
             .ok_or("has no recovery key; it is the word that `punctual init` printed, which begins with AGE-SECRET-KEY-1")?;
-        // Trying each would keep trusting an authority that was replaced after a theft.
+        // Accept only one key. Trying several could accept a backup from an old certificate
+        // authority that was stolen and replaced.
         if !words.is_empty() {
             return Err("has several recovery keys; keep only the one that belongs to this backup");
         }

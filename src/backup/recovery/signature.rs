@@ -19,7 +19,8 @@ use punctual_state::backup::manifest::{BackupFile, Manifest};
 use punctual_store::{Checkpoint, CheckpointFile, View};
 
 const CONTEXT: &[u8] = b"punctual backup signature, format 1\n";
-/// The file is a length byte, the signature in DER, and zeros, because an archive's length is announced in advance.
+/// The size of the signature file: a length byte, the signature in DER, and zeros as padding. The
+/// size is fixed because the archive's length is announced before the signature exists.
 const SIGNATURE_BYTES: usize = 128;
 
 fn begin_hash<'a>(about: &Manifest, files: impl Iterator<Item = (&'a String, u64)>) -> Sha256 {
@@ -45,7 +46,7 @@ pub(super) struct SignedCheckpoint {
     files: Vec<CheckpointFile>,
     bundle: Vec<u8>,
     authority: Authority,
-    /// The list of files of `data`.
+    /// The checkpoint's own list of its files, as read from `data`.
     listing: String,
     hash: Mutex<Sha256>,
     signature: OnceLock<Vec<u8>>,

@@ -97,7 +97,8 @@ impl<'t> ItemParser<'t> {
     }
 
     fn question(self) -> Result<CronItem, RuleError> {
-        // EventBridge's day of week stands where six Unix fields have the month, so `*` would shift every field.
+        // A `?` in the month field usually means an EventBridge expression that is read as six Unix
+        // fields. Advising only `*` would leave every field shifted by one.
         if self.field == CronField::Month {
             return Err(self.error(
                 "? is only for day of month and day of week: set the dialect to eventbridge if the fields run from minute to year, or else write *",

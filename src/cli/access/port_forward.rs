@@ -13,7 +13,8 @@ pub(super) fn print_link(link: &str, output: &Output) {
     }
 }
 
-/// Whether only a browser can use the link, because `punctual join` would store the pods' addresses.
+/// Whether the link's host is a Kubernetes pod. Only a browser can use such a link, because
+/// `punctual join` would store the pods' addresses.
 pub(super) fn is_for_pod(link: &str) -> bool {
     through_port_forward(link).is_some()
 }
@@ -33,7 +34,8 @@ fn through_port_forward(link: &str) -> Option<(String, String)> {
             format!("http://localhost:{port}/{path}"),
             "The link works while this command runs on the same computer",
         ),
-        // The certificate names the pod, which some networks can reach.
+        // Over HTTPS, keep the pod's name in the link: the certificate is for that name, and some
+        // networks can reach the pod.
         _ => (
             link.to_owned(),
             "Outside Kubernetes, change the link's host to localhost (the browser warns unless the certificate names it), and open it while this command runs",

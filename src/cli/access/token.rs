@@ -162,13 +162,15 @@ pub(crate) async fn run(
 }
 
 async fn revoke(name: &str, client: &Client, output: &Output) -> Result<(), Failure> {
-    // Only an admin may list tokens, and a denial would go to the audit log.
+    // Check the caller's role before listing tokens. Only an admin may list them, and a denied
+    // request would appear in the audit log.
     let own = client.v1().own_token().await.ok().map(|it| it.value);
     let is_admin = own
         .as_ref()
         .is_none_or(|it| it.roles.contains(&Role::Admin));
     let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
-    // The list is complete only after the revocation, but that may end the caller's own token.
+    // List the tokens that `name` created after revoking it, so that none is missed. If the caller
+    // revokes its own token, list them first, while that token still works.
     let mut created = Ok(Vec::new());
     if is_admin && is_own {
         created = created_by(name, client).await;

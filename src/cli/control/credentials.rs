@@ -172,7 +172,7 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
             manifest.spec = Json::from_stored(spec.to_string().as_bytes());
         }
     }
-    // With `replaces`, each remaining warning names a file to edit by hand.
+    // When credentials are replaced, show all warnings, because each names a file to edit by hand.
     if !replaces {
         shorten(&mut warnings, more_warnings);
     }
@@ -192,7 +192,8 @@ fn fields(path: String, value: &mut Value) -> Vec<(String, &mut Value)> {
     inner.into_iter().flat_map(nested).collect()
 }
 
-/// Chooses a name that is also valid in an environment variable. `taken` has the names so far, with their tenants.
+/// Chooses an unused name for the secret that replaces a channel's credential. The name is also
+/// valid in an environment variable. `taken` has the names so far, with their tenants.
 fn secret_name(channel: &str, path: &str, taken: &mut BTreeSet<(String, String)>) -> String {
     let (tenant, id) = channel.split_once('/').unwrap_or_default();
     let field = path.split_once('.').map_or(path, |(_, rest)| rest);
@@ -217,7 +218,7 @@ fn credentials_in(change: &mut PlanChange) -> Vec<&mut Json> {
     for field in &mut change.fields {
         let path = field.path.strip_prefix("spec.").unwrap_or_default();
         for value in [&mut field.before, &mut field.after] {
-            // A plan shows a template as one value.
+            // A plan shows a webhook's template as one JSON value, so check each field inside it.
             let mut parsed: Value = value.parse().unwrap_or_default();
             let parts = fields(path.to_owned(), &mut parsed);
             if parts.iter().any(|(path, it)| is_secret(path, it)) {

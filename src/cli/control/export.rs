@@ -358,7 +358,8 @@ impl ExportArgs {
                     .query("page_size", size)
                     .query("cursor", cursor);
                 let mut page: Answer<Page<JsonFields>> = client.call(call).await?;
-                // An application could not change a user's schedule that a manifest manages, and there may be millions.
+                // Leave out schedules that have a key. The application could no longer change them
+                // once a manifest manages them, and there may be millions.
                 let has_key = |it: &mut JsonFields| it.contains_key("schedule_key");
                 for item in page.value.items.extract_if(.., has_key) {
                     if name_of(&item).to_string().starts_with(&self.prefix) {

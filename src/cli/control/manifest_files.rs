@@ -185,7 +185,8 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
                 of_change(None, new, now, retention_of)
             }
         };
-        // The others depend on the stored schedule or on its queue's defaults, so only a plan has them.
+        // Drop the warnings that depend on the stored schedule or on its queue's defaults. Only a
+        // plan can report those correctly.
         found.retain(rule_warnings::is_known_to_released_plans);
         Some((name.name.as_str(), found))
     }));

@@ -286,7 +286,8 @@ impl PlanArgs {
         }
     }
 
-    /// Markdown is meant for a pull request, where more people can read it than the channel.
+    /// Masks the plan's credentials if the user asked for that. Otherwise, warns about them in
+    /// Markdown output, which is meant for a pull request that many people can read.
     fn check_credentials(&self, plan: &mut Plan, output: &Output) {
         if self.hide_credentials {
             credentials::mask(plan);
@@ -352,7 +353,8 @@ impl PlanArgs {
 }
 
 fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
-    // Scripts that merge standard error into the JSON result rely on these common warnings not being printed.
+    // With JSON output, these common warnings appear only in the result. Printing them too would
+    // break scripts that merge standard error into that result.
     let is_common = |code: &str| {
         punctual_calendar::WARNINGS.contains(&code)
             || [

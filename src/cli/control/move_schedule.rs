@@ -125,7 +125,8 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
         spec.remove("kind").filter(|kind| kind == crontab::KIND)?;
         let payload = spec.remove("payload")?;
         spec.insert("command".to_owned(), payload);
-        // With the field `command`, the default would be to skip overlapping runs.
+        // Keep allowing overlapping runs. A schedule with the field `command` would skip them by
+        // default.
         let overlap = spec.entry("overlap").or_insert_with(|| json!({}));
         let policy = overlap.as_object_mut()?.entry("policy");
         policy.or_insert_with(|| "allow".into());
@@ -157,7 +158,7 @@ async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output
     if probe.manifests.is_empty() {
         return;
     }
-    // The real plan reports any error.
+    // Ignore an error of this dry run, because creating the real plan reports it.
     let Ok(answer) = client.v1().create_plan(&probe, true).await else {
         return;
     };

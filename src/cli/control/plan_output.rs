@@ -202,7 +202,8 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
         .iter()
         .chain(&context.manifest_warnings);
     let warnings = warnings.map(|it| (format!("! warning: {}", it.detail), false));
-    // Warnings come last, so that many of them cannot push a change out of the comment.
+    // Warnings come last, so that many of them cannot push a change out of the size-limited pull
+    // request comment.
     for (line, is_of_plan) in of_plan.map(|line| (line, true)).chain(warnings) {
         let mut short: String = line
             .chars()

@@ -240,7 +240,8 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
     Ok(Code::Ok)
 }
 
-/// The dead letter that holds a sequence comes first in its list.
+/// Whether `execution` is the dead letter that blocks its sequence. Such a dead letter comes first
+/// in the sequence's list.
 async fn holds_its_sequence(execution: &Execution, client: &Client) -> bool {
     let (Some(sequence), ExecutionState::DeadLettered) = (&execution.sequence, execution.state)
     else {

@@ -32,7 +32,7 @@ fn state(e: &Explanation) -> String {
     let (Some(since), Some(at)) = (e.since, e.at) else {
         return e.state.clone();
     };
-    // After the clock was set back, earlier times lie in the future, and the duration is unknown.
+    // If the clock was set back, `since` can be in the future. Then show no duration.
     if since.0 > at.0 {
         return format!("{} since {}", e.state, format_time(Some(since)));
     }

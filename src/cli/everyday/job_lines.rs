@@ -58,7 +58,8 @@ impl LinesArgs {
         self.lines.is_some() || self.payload_lines.is_some()
     }
 
-    /// The jobs of the file, or else `defaults` as the only job. `has_file`: some defaults come from `--file`.
+    /// Returns one job for each line of the file, or `defaults` as the only job if there is no
+    /// file. `has_file` says that some defaults come from `--file`.
     pub(crate) fn jobs(
         &self,
         defaults: &Body,
@@ -104,7 +105,8 @@ impl LinesArgs {
                 .chain_update(canonical(line.as_bytes()))
                 .finalize()
                 .into();
-            // Equal lines are separate jobs.
+            // Number identical lines, so that each gets its own idempotency key and becomes a
+            // separate job.
             let copy: &mut usize = copies.entry(hash).or_default();
             *copy += 1;
             jobs.items.push(Job {
@@ -181,7 +183,8 @@ impl Jobs {
             "run the same command with{} within 24 hours",
             suggestion::option("--idempotency-key", &self.key)
         );
-        // The key is printed in advance, because a killed process can print nothing.
+        // Prepare a notice with the idempotency key, to print before the command ends. A killed
+        // process could not print it afterwards.
         let mut notice = (can_continue && !self.is_key_given && !output.is_json())
             .then(|| format!("if this is interrupted, {again} to continue without duplicates"));
         if requests.len() > 1 && target.dry_run {
@@ -197,7 +200,8 @@ impl Jobs {
         }
         let (mut tally, mut progress) = (AddJobsSummary::default(), Progress::new(output));
         tally.repeated = self.is_key_given.then_some(0);
-        // The server stops a sequence at a rejected job only within one request.
+        // The sequences that had a rejected job. Their later jobs are skipped here, because the
+        // server skips them only within one request.
         let mut stopped = BTreeSet::<String>::new();
         let mut sent = 0;
         for jobs in requests {

@@ -291,7 +291,8 @@ impl<'a> LogPrinter<'a> {
             Colours::Remove
         };
         let mut text = terminal::clean(entry.text.as_bytes(), colours);
-        // A program needs the job's own text: localisation libraries enclose each value in direction controls.
+        // Replace direction controls only for a person. A program needs the job's exact text, in
+        // which localisation libraries may enclose each value in them.
         if self.output.is_for_display() {
             text = text.replace(terminal::is_direction_control, "\u{fffd}");
         }

@@ -33,8 +33,8 @@ pub(super) async fn trigger(
             for id in status.outdated_runs.iter().rev() {
                 output.note(&format!("cancelling {id}"));
             }
-            // Scripts expect that the old runs have stopped when the command returns. The new run exists, so the
-            // command must not fail now.
+            // Wait for the old runs to stop, because scripts expect that. Ignore errors: the new
+            // run exists, so the command must not fail now.
             for id in &status.outdated_runs {
                 let _stopped = client.v1().get_execution(id, STOP_WAIT).await;
             }
@@ -79,7 +79,7 @@ async fn check_trigger(
     let skips =
         overlap.or(schedule.overlap.as_ref().and_then(|it| it.policy)) == Some(Overlap::Skip);
     match client.v1().preview_trigger(name, body).await {
-        // Cancelling removes these obstacles.
+        // Ignore the errors that cancelling the outdated runs will resolve.
         Err(Error::Problem(it)) if it.code == "overlap" && !(skips && has_others) => Ok(()),
         Err(Error::Problem(it)) if it.code == "quota_exceeded" => Ok(()),
         result => Ok(result.map(drop)?),

@@ -102,7 +102,7 @@ pub(crate) async fn warn_of_repeated_alerts(
     });
 }
 
-/// Whether the tenant's problems report the same failures as this event.
+/// Whether this notification event reports failures that the tenant's `problems` event reports too.
 fn is_failure(event: &str) -> bool {
     ["failed", "dead_lettered", "problem"].contains(&event)
 }
@@ -177,7 +177,8 @@ pub(crate) async fn hint_at_problems(
     ));
 }
 
-/// The flags that keep a tenant's settings, all of which `tenant notify` replaces.
+/// The flags that repeat a tenant's current notification settings. A suggested `tenant notify`
+/// needs them, because it replaces all settings.
 fn kept_flags(settings: &Notify) -> String {
     let mut events = settings.events().unwrap_or_default();
     let after_failures = settings.after_failures().filter(|count| *count > 1);

@@ -16,7 +16,7 @@ use punctual_client::{Client, ListFilter};
 use punctual_problems::workers::{OFFLINE_AFTER, host_state};
 use punctual_wire::Host;
 
-/// `retire` names about this many schedules.
+/// Roughly how many schedules `host retire` lists as still targeting the host.
 const NAMES_MAX: u32 = 20;
 /// `retire` searches this many pages, for each of which the server examines up to 10,000 schedules.
 const PAGES_MAX: usize = 5;

@@ -323,7 +323,8 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
         restore_unfinished(&source.path, &config, wall, draw, options)
     });
     let (made, data) = made.map_err(failed)?;
-    // Deleting a large copy takes time, and an interruption then must still allow a repeat.
+    // Delete the temporary copy before marking the restore as finished. That can take long, and an
+    // interrupted command must be repeatable.
     drop(source);
     data.restored().map_err(failed)?;
     show_restored(&made, &config, output);

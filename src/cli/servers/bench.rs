@@ -118,7 +118,8 @@ async fn measure(
 ) -> Result<Vec<BenchStepResult>, Failure> {
     let item =
         json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
-    // Serialise it once, so that the client leaves more CPU time to a server on the same machine.
+    // Serialise the job only once, so that the client leaves more CPU time to a server on the same
+    // machine.
     let item = to_raw_value(&item).map_err(|error| Failure::other(error.to_string()))?;
     let mut all = Vec::new();
     for (name, size, submits) in [

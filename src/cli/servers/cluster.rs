@@ -122,7 +122,7 @@ pub(crate) async fn run(
         ClusterCommand::Resume { resume } => {
             let answer = client.v1().pause_cluster(false, &resume.body()).await?;
             output.response(&answer, |_| output.line("resumed the cluster"));
-            // The cluster is resumed, so a failure to ask about the hold is no error.
+            // Ignore errors while checking for a hold, because the cluster is already resumed.
             if punctual_base::feature::RESTORE_RECORDS.is_in(answer.value.feature_level)
                 && client.get_restore(1).await.is_ok_and(|it| it.value.held)
             {

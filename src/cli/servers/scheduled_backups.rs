@@ -12,7 +12,7 @@ use punctual_base::time::duration::rough;
 use punctual_client::{Call, Client, Method};
 use punctual_wire::BackupStatus;
 
-/// The default of `backup.timeout`.
+/// How long `backup now` waits for the result. It equals the default of `backup.timeout`.
 const WAIT_MAX: Duration = Duration::from_secs(2 * 3_600);
 const POLL: Duration = Duration::from_millis(500);
 

@@ -75,7 +75,8 @@ impl KubernetesArgs {
     pub(super) fn adjust(&self, settings: &mut Settings) {
         if self.kubernetes {
             settings.kinds = Some(vec![KIND.into()]);
-            // Jobs go on without the worker, so a deploy need not wait for them.
+            // Kubernetes Jobs keep running without the worker, so by default it exits without
+            // waiting for them.
             settings.drain_timeout.get_or_insert(Duration::ZERO);
         }
     }

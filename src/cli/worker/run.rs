@@ -473,7 +473,8 @@ fn state_directory() -> PathBuf {
     })
 }
 
-/// Where this worker lists its leases. A successor of 0.5.0 looks only in the directory with this name.
+/// The directory for this worker's lease file. Its name must not change, because a 0.5.0 worker
+/// that replaces this one looks only there.
 fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
     let host = args
         .host

@@ -35,7 +35,8 @@ impl Marker {
         let _only_costs_an_epoch = fs::remove_file(&self.path);
     }
 
-    /// Closing is not enough, because a child process shares the lock until it executes its program.
+    /// Unlocks the marker file, which marks its attempt as abandoned. Closing the file is not
+    /// enough, because a child process shares the lock until it executes its program.
     pub(super) fn abandon(&self) {
         let _closing_unlocks_too = self.file.unlock();
     }
@@ -100,7 +101,8 @@ fn update(
             continue;
         };
         match File::options().write(true).open(&path) {
-            // Its attempt removes a marker before unlocking it.
+            // A marker that is unlocked and still exists was abandoned, because a finished attempt
+            // removes its marker before unlocking it.
             Ok(marker) if try_lock(&marker)? && path.exists() => {
                 current.end(&epoch);
                 abandoned.push(path);

@@ -33,7 +33,8 @@ pub struct NewJob<R> {
     /// `configure` uses the server's default conflict policy instead.
     returns_existing: bool,
     on_conflict: Option<OnConflict>,
-    /// Added to `body` last, because `configure` could overwrite it there.
+    /// The job's sequence key. It is added to `body` last, because `configure` could overwrite it
+    /// there.
     sequence: Option<String>,
     on_failure: Option<OnFailure>,
     keeps_latest: bool,
@@ -213,7 +214,8 @@ impl<R> NewJob<R> {
     /// [`Error::Settings`] when the arguments would not arrive intact; [`Error::Problem`] with the code `unique_key_held` when a
     /// job of another task has the unique key; otherwise as [`Client::submit_execution`].
     pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
-        // The job takes its place before it stores its key limit, because later jobs could overtake it meanwhile.
+        // Take the job's place in its sequence first. Storing its concurrency key's limit takes a
+        // request, during which later jobs could overtake it.
         let key = self.sequence.as_deref().or(self.body.sequence_key());
         let keys = BTreeSet::from_iter(key.map(str::to_owned));
         let turn = client.wait_for_turn(keys).await?;

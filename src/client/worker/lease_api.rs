@@ -66,7 +66,8 @@ pub trait LeaseCalls: Send + Sync + 'static {
         Box::pin(async move { Ok((answer.await?, Vec::new())) })
     }
 
-    /// Asks what [`LeaseCalls::renew`] would return. The default implementation also renews the leases.
+    /// Returns what [`LeaseCalls::renew`] would return, if possible without renewing the leases.
+    /// The default implementation does renew them.
     #[doc(hidden)]
     fn inspect_leases(
         &self,

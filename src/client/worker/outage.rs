@@ -155,7 +155,7 @@ fn write(file: &mut Option<File>, path: &Path, text: &[u8]) -> io::Result<()> {
                 path.parent().map_or(Ok(()), fs::create_dir_all)?;
                 create_private(path)
             };
-            // Another worker may remove the directory while it is empty.
+            // Try twice, because another worker may remove the directory while it is empty.
             let new = create().or_else(|_| create())?;
             new.lock()?;
             file.insert(new)

@@ -56,7 +56,7 @@ pub(super) async fn run<H: Handler>(
             ended
         });
     }
-    // Dropping the set stops its tasks. A worker that is replaced leaves them to its successor.
+    // These tasks outlive a worker that is replaced, and stop when the set is dropped.
     let mut background = JoinSet::new();
     if let Some(address) = &worker.health_listen {
         background.spawn(health::serve(health::listen(address).await?, checks));

@@ -37,7 +37,7 @@ const RECHECK_EVERY: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(super) struct LeaseDirectories {
     own: Option<PathBuf>,
-    /// Its subdirectories are searched too.
+    /// The state directory, whose subdirectories may hold other workers' lease files.
     state: Option<PathBuf>,
 }
 
@@ -55,7 +55,8 @@ impl LeaseDirectories {
         directories.flat_map(|it| lease_files(&it)).collect()
     }
 
-    /// Deletes a lease file. The directories in the state directory are named after settings, so an empty one goes too.
+    /// Deletes a lease file. With a state directory, also deletes the file's directory if that is
+    /// empty, because each combination of worker settings has its own.
     pub(super) fn remove(&self, file: &Path) {
         let _already_removed = fs::remove_file(file);
         if let Some(directory) = file.parent().filter(|_| self.state.is_some()) {
@@ -63,7 +64,8 @@ impl LeaseDirectories {
         }
     }
 
-    /// Finds a dead worker's success of `command` in the attempt before `next`, and that worker's id. It blocks.
+    /// Searches the lease files of dead workers for a successful run of `command` in the attempt
+    /// before `next`. Returns the worker's id and the success. Blocks on the disk.
     pub(super) fn success_before(
         &self,
         next: &LeaseRef,
@@ -185,7 +187,8 @@ async fn settle(
                 looks_alive = true;
                 state = report(calls, worker_id, outcome).await?.unwrap_or(state);
             }
-            // A lease that was shortened already must not be extended again.
+            // Collect the leases to shorten. Skip those that are already short, because renewing
+            // would extend them.
             if state.expires_in_ms > Some(LAST_LEASE_MS) && !may_be_alive {
                 running.push(&listed.lease);
             }
@@ -198,7 +201,8 @@ async fn settle(
             calls.renew(last, CHECK_EVERY).await?;
         }
     }
-    // Signing the worker off would run its jobs again. A live worker may have the same id, unless that was generated.
+    // Mark the dead worker as draining, rather than signing it off, which would run its jobs again.
+    // Do so only for a generated id, because a live worker may share any other id.
     if looks_alive && !may_be_alive && is_generated(worker_id) {
         let _unknown = calls.drain(worker_id).await;
     }
@@ -222,7 +226,8 @@ async fn report(
     }
 }
 
-/// Settles one file. Returns `true` if it was kept although there is nothing more to do now.
+/// Reports the outcomes in a dead worker's lease file, ends its leases, and deletes the file unless
+/// it is still needed. Returns `true` if the file was kept but needs nothing more for now.
 async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Path) -> bool {
     let owned = path.to_owned();
     let Ok(Some(file)) = spawn_blocking(move || Abandoned::read(&owned)).await else {
@@ -230,7 +235,8 @@ async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Pa
     };
     let mut is_needed = true;
     if let Some(list) = &file.list {
-        // A live worker's file has no lock in a copy of its disk, or in a home directory that machines share.
+        // An unlocked file does not prove that its worker is dead: it may be in a copy of the
+        // worker's disk, or in a home directory that machines share.
         let may_be_alive =
             path.parent() != directories.own.as_deref() && !has_ended(&list.worker_id);
         match settle(calls, list, file.outcomes, may_be_alive).await {

@@ -115,7 +115,8 @@ impl Redactor {
     /// Adds a secret. `is_exact` says whether the secret, or a line of it, is masked only in its own letter case.
     fn add_with_case(&mut self, secret: &str, is_exact: impl Fn(&str) -> bool) {
         self.add_forms(secret, &is_exact);
-        // Matching folds only ASCII letters.
+        // The search ignores case only for ASCII letters, so add the lower-case and upper-case
+        // forms of other text.
         let others = secret.lines().filter(|it| !it.is_ascii() && !is_exact(it));
         for line in others.filter(|line| line.len() >= LINE_BYTES_MIN) {
             self.add_forms(&line.to_lowercase(), &is_exact);

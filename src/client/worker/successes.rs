@@ -25,11 +25,14 @@ use punctual_wire::{LeaseRef, ReportItem, ReportResult};
 
 /// How long a success is remembered, and how long a lease file that nobody settles is kept.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// One success for each slot of the largest pool. A result has at most 64 KiB.
+/// Maximum number of remembered successes: one for each slot of the largest pool. Each result has
+/// at most 64 KiB.
 const KEPT_MAX: usize = 1_000;
-/// A restore skips about 80 times as many tokens.
+/// The limit on the gap between the fencing tokens of consecutive attempts. A restore skips about
+/// 80 times as many tokens, so a larger gap may mean a restore.
 const TOKEN_GAP_MAX: u64 = 1 << 30;
-/// The network has just returned, so the question about the earlier attempt may need several tries.
+/// How often to try asking the server about the earlier attempt. The network may have only just
+/// come back.
 const QUESTION_TRIES: usize = 3;
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 const QUESTION_PAUSE: Duration = Duration::from_millis(300);
@@ -94,8 +97,8 @@ pub(super) fn command_digest(handler: &impl Handler, work: &Work) -> Option<Stri
     Some(base64::engine::general_purpose::STANDARD.encode(digest))
 }
 
-/// Whether `next` can be the attempt that follows `earlier`, without a restore between them. An attempt that a circuit
-/// breaker spares does not count, so the next one has the same number.
+/// Whether `next` can be the attempt that follows `earlier`, without a restore between them. Both
+/// can have the same number, because an attempt that a circuit breaker excuses is not counted.
 pub(super) fn precedes(earlier: &LeaseRef, next: &LeaseRef) -> bool {
     let gap = next.fencing_token.saturating_sub(earlier.fencing_token);
     earlier.execution_id == next.execution_id
@@ -120,7 +123,8 @@ pub(super) struct EarlierAttempts {
 impl EarlierAttempts {
     /// Returns the outcome to report instead of running `command`, if there is one.
     pub(super) async fn outcome_for(&self, work: &Work, command: &str) -> Option<Outcome> {
-        // Timeouts and expiries leave no error, so another lease came in between.
+        // A timeout or an expired lease records no error. So an error means that another attempt
+        // ran after the remembered success.
         if !work.lease().previous_error.is_null() {
             return None;
         }
@@ -149,7 +153,8 @@ impl EarlierAttempts {
         if let Some(success) = own {
             return Some((self.worker_id.clone(), success));
         }
-        // Most jobs are first attempts, which should not wait for the disk.
+        // Search the lease files only for a retry. Most jobs are first attempts, which should not
+        // wait for the disk.
         let directories = self.directories.clone().filter(|_| next.attempt > 1)?;
         let (next, command) = (next.clone(), command.to_owned());
         let found = spawn_blocking(move || directories.success_before(&next, &command));

@@ -24,7 +24,7 @@ function previewWhileTyping(form, preview) {
       if (!response.ok) throw new Error(`status ${response.status}`);
       const { body: next } = new DOMParser().parseFromString(await response.text(), 'text/html');
       showTimes(next);
-      // Screen readers announce every replacement.
+      // Replace the preview only if its text has changed, because screen readers announce every replacement.
       if (next.textContent.trim() !== preview.textContent.trim()) preview.replaceChildren(...next.childNodes);
     } catch {
       if (!signal.aborted) preview.textContent = 'The next runs could not be loaded. Press Preview to try again.';
@@ -39,7 +39,7 @@ function previewWhileTyping(form, preview) {
   addEventListener('pageshow', () => preview.firstChild && update());
 }
 
-// The bar with the Save button can cover the preview, so it then repeats the rule's words.
+// Shows the rule's description in the bar with the Save button while the preview is covered or out of view.
 function repeatWhileHidden(bar, preview) {
   let isVisible = true;
   function update() {

@@ -41,7 +41,7 @@ async function shareZone() {
     const next = new DOMParser().parseFromString(await response.text(), 'text/html').getElementById('days');
     if (next && days.dataset.turn === turn) days.replaceChildren(...next.childNodes);
   } catch {
-    // The calendar names its zone, and the next refresh tries again.
+    // Keep the old calendar. It shows which time zone it is for, and the next refresh tries again.
   }
 }
 

@@ -56,7 +56,7 @@ const SCOPES: [(&str, &str, &str); 4] = [
 #[template(path = "people_form.html")]
 struct PeopleForm<'a> {
     f: &'a Layout,
-    /// The last part of the URL.
+    /// The form's action, such as `reset`. It is the last part of the URL.
     verb: &'a str,
     /// The token that the form acts on. Empty for a new one.
     name: &'a str,
@@ -200,7 +200,7 @@ async fn submit(
             let body = json!({"keep_old": keep_old, "expires_in": filled(sent, "expires_in")});
             let rotated: NewToken = read(&post(visitor, &format!("{item}:rotate"), body).await)?;
             match rotated.token.person {
-                // Nobody sees the new secret, because a person needs a link instead.
+                // For a person, discard the new secret and show a new sign-in link instead.
                 Some(true) => invite(visitor, json!({"token": name})).await,
                 _ => show_token(visitor, rotated).await,
             }
@@ -237,7 +237,8 @@ pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
         return Err(PageError::new(409, "No invitation is needed", detail));
     }
     let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
-    // Without a session, the visitor could not create the new link.
+    // Visitors cannot reset their own access: that would end their session before it could create
+    // the new link.
     let is_posted = visitor.method() == "POST" && !(is_own && verb == "reset");
     let sent = FormValues::of(if is_posted {
         visitor.body()

@@ -17,7 +17,7 @@ use crate::json_pointers::at;
 use crate::visitor::{PageError, problem, read};
 use crate::words;
 
-/// The name of the input that says that the form has already asked for a host.
+/// The name of the input which records that the form has already asked the user to choose a host.
 const ASKED: &str = "asked-for-host";
 /// The tenant's events that report a failed run of any schedule.
 const COVERING_EVENTS: [&str; 4] = ["problems", "problem", "failed", "dead_lettered"];
@@ -73,7 +73,8 @@ impl RulePreview {
     }
 
     fn of(result: PreviewResult) -> Self {
-        // The time from which an interval is counted is in UTC, and the runs already show it.
+        // Remove "counted from TIME" from an interval's description. That time is in UTC, and the
+        // listed runs already show it.
         let mut words = match result.description.split_once(", counted from ") {
             Some((start, rest)) => {
                 start.to_owned() + rest.split_once('Z').map_or("", |(_, end)| end)
@@ -159,8 +160,9 @@ impl ActionContext<'_> {
         DryRunPreview::read(&reply).ok().filter(|it| it.needs_host)
     }
 
-    /// The channels that the tenant's own settings notify about a failure of any schedule, and whether they report it as a
-    /// problem. That is another event than a schedule's `failed`, so a channel that has both gets two messages.
+    /// Returns the channels that the tenant's settings notify when any schedule fails, and whether
+    /// they do so through a problem event. A problem is a different event from a schedule's
+    /// `failed`, so a channel with both gets two messages.
     pub(super) async fn tenant_channels(&self) -> Option<(Vec<String>, bool)> {
         let tenant = self.visitor.param("tenant")?;
         if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {

@@ -69,9 +69,11 @@ impl ActionContext<'_> {
         Err(problem)
     }
 
-    /// The API names no field if a job's queue is outside the token's scope, and an empty field also means a queue.
+    /// Turns the error for a queue outside the token's scope into an error at the queue input. The
+    /// API names no field in that error, and the input may be empty, which selects a default queue.
     async fn queue_error(&self, sent: &FormValues, problem: &Problem) -> Option<FieldError> {
-        // The error about the queue of the notifications starts alike, but goes on.
+        // The error about the notifications' queue has the same prefix, but more words follow the
+        // queue's name.
         let queue = problem
             .detail
             .strip_prefix("the token does not have access to the queue ")?;

@@ -62,7 +62,8 @@ const UNITS: [(&str, &str, u64); 4] = [
 const LAST: &str = "L";
 
 impl FormField {
-    /// Marks a single time as UTC if the form's time zone is not set, because the API would reject it.
+    /// Appends `Z` to the time of a one-time rule if neither the time nor the form has a time zone.
+    /// The API would otherwise reject it.
     pub(super) fn with_zone(&self, text: &str, sent: &FormValues) -> String {
         let is_local =
             self.place == AT && instant::read(text).is_some_and(|it| it.offset.is_none());
@@ -134,7 +135,8 @@ impl RuleControls {
         })
     }
 
-    /// The controls that express the text of the field `place`, if any do.
+    /// Converts the text of the rule field `place` to the form's controls. Returns `None` if they
+    /// cannot express it.
     fn of(place: &str, text: &str) -> Option<Self> {
         match place {
             CRON => Self::of_cron(text),
@@ -324,7 +326,8 @@ impl ActionContext<'_> {
         }
     }
 
-    /// The form shows a single time in the rule's time zone, so another zone gives the same text another meaning.
+    /// Whether `field` is the time of a one-time rule, and the user has changed the time zone. The
+    /// same text then means another instant.
     pub(super) fn moves_single_time(&self, field: &FormField, sent: &FormValues) -> bool {
         let is_changed = |zone: &FormField| {
             let both = sent.text(zone).zip(self.text_before(zone, sent));
@@ -333,7 +336,8 @@ impl ActionContext<'_> {
         field.place == AT && sent.is_set(AT) && self.action.fields.iter().any(is_changed)
     }
 
-    /// Whether the form has a rule with times of its own.
+    /// Whether the submitted form has a value in a rule field, such as a cron expression or an
+    /// interval.
     pub(super) fn sends_rule(&self, sent: &FormValues) -> bool {
         let mut fields = self.action.fields.iter();
         fields.any(|field| field.is_rule() && sent.is_set(field.place))

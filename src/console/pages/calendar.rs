@@ -169,7 +169,9 @@ fn place(day: &Day, runs: &[&Execution], usual: &BTreeSet<i64>, now: Timestamp) 
             let times = (0..number).map(|it| free[(2 * it + 1) * free.len() / (2 * number)]);
             placed.extend(times.map(|at| estimate(at, outcome, 1)));
         } else {
-            // The known runs of a busy schedule are only its last minutes, so use the local day that overlaps most.
+            // Place the remaining runs in the middle of the UTC day, so that they count for the
+            // local day that overlaps it most. A busy schedule's stored runs cover only its last
+            // minutes.
             let length = day.span.end.min(now).since(day.span.start);
             placed.push(estimate(
                 day.span.start.plus(Millis(length.0 / 2)),

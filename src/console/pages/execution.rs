@@ -171,7 +171,8 @@ impl ExecutionPage<'_> {
         known.collect()
     }
 
-    /// A report about the run. For a command, its JSON is under "Technical details" instead.
+    /// Removes the JSON from a command's report, because the page shows it under "Technical
+    /// details". Other reports stay unchanged.
     fn in_words(&self, report: JobReport) -> JobReport {
         match self.it.command_summary {
             Some(_) => report.without_json(),
@@ -182,7 +183,8 @@ impl ExecutionPage<'_> {
     fn error(&self, attempt: &Attempt) -> JobReport {
         let report = self.in_words(JobReport::of_error(&attempt.error));
         match &self.log {
-            // A refresh does not read the log, so the output of an unfinished execution would come back.
+            // Omit error text that the log already shows, but only for a finished execution. A page
+            // refresh does not read the log, so the text would otherwise reappear.
             Some(Ok(log)) if self.it.state.is_final() => report.without_text(&log.html),
             _ => report,
         }

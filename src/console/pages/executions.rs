@@ -70,7 +70,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     let param = |name| visitor.param(name).unwrap_or_default();
     let names = FILTERS.iter().map(|(name, ..)| *name).chain(["state"]);
     let values = names.filter_map(|name| match name {
-        // Spaces can be part of a key.
+        // Do not trim a sequence key, because spaces can be part of it.
         "sequence" => Some((name, visitor.param(name)?)),
         _ => Some((name, visitor.param(name)?.trim())),
     });

@@ -185,7 +185,8 @@ async fn chosen_days(
     let Some(zone) = visitor.zone() else {
         return calendar::in_utc(days);
     };
-    // The day of a failure matters most, and failed runs are stored longest.
+    // Also read the latest failed runs. The right day matters most for a failure, and failed runs
+    // are stored longest.
     let mut failures = Vec::new();
     if days.iter().any(|it| it.failed > 0) {
         failures = Box::pin(latest(visitor, schedule, "dead_lettered,expired", FAILURES)).await;

@@ -43,7 +43,8 @@ impl ProblemRow {
             .iter()
             .filter(|name| !(is_of_one_schedule(&problem) && **name == problem.name))
             .filter(|_| problem.cause != ProblemCause::Removed.as_str())
-            // A group's problem names some keys, and links to the whole group.
+            // List no schedules for a schedule group's problem. Its text names some keys, and it
+            // links to the whole group.
             .filter(|_| problem.schedule_group.is_none());
         let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
         let link = link(visitor, &problem);
@@ -81,7 +82,8 @@ fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'st
         (ConcernObject::DeadLetters, _) => {
             return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
         }
-        // The queue's page does not show holds, and retention may have removed a single dead letter's page.
+        // Link to the queue's dead letters. The queue's page does not show held sequences, and
+        // retention may have deleted the dead letter itself.
         (ConcernObject::Queue, Some(ProblemCause::SequenceHeld)) => {
             let list = format!("/t/{tenant}/executions?state=dead_lettered&queue={name}");
             return Some((list, "Review"));
@@ -201,7 +203,8 @@ impl HealthLookup {
         names.filter(|name| seen.insert(*name)).cloned().collect()
     }
 
-    /// The causes of a group's own problems with their counts, and those of its queues.
+    /// Returns the cause of each problem of a schedule group or of its queues. The group's own
+    /// problems come with a count.
     pub(super) fn of_group(
         &self,
         tenant: &str,
@@ -253,7 +256,8 @@ impl HealthLookup {
         all
     }
 
-    /// A schedule's health, unless it needs a request of its own.
+    /// A schedule's health according to the list of problems. Returns `None` if the list is not
+    /// enough, so that a separate request is needed.
     fn listed_health(&self, tenant: &str, schedule: &Schedule) -> Option<ScheduleHealth> {
         let Some((listed, name)) = self.listed.as_ref().zip(schedule.schedule_id.as_ref()) else {
             return Some(ScheduleHealth::Unknown);

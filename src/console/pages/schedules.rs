@@ -55,7 +55,7 @@ impl ScheduleRow {
         (!text.is_empty() && !is_imported).then_some(text)
     }
 
-    /// The key, if the schedule has one, because its id is then a hash.
+    /// The schedule's display name: its key if it has one, because its id is then a hash.
     fn title(&self) -> &str {
         self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
     }
@@ -116,7 +116,8 @@ impl ScheduleRow {
         }
     }
 
-    /// Describes the unfinished runs, as far as the badge does not.
+    /// Describes the schedule's unfinished runs, such as "3 unfinished". Returns `None` if the
+    /// status badge already says it all.
     fn unfinished(&self) -> Option<String> {
         match self.status.open.total {
             0 => None,
@@ -211,10 +212,11 @@ const FILTERS: [&str; 9] = [
 pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
     let mut query: Vec<_> = asked.into_iter().flatten().collect();
-    // A key can begin or end with a space.
+    // Do not trim the schedule key, because it can begin or end with a space.
     query.extend(visitor.param("schedule_key").map(|it| ("schedule_key", it)));
     let health = HealthLookup::new(visitor, tenant).await;
-    // A filter searches inside the groups too. A later page of one tenant continues the first page's list.
+    // Show rows for schedule groups only without a filter, because a filter also lists the
+    // schedules inside groups. For one tenant, show them only on the first page.
     let groups = match query.is_empty() && (tenant.is_empty() || visitor.param("cursor").is_none())
     {
         true => schedule_groups::read(visitor, tenant, &health).await?,
@@ -223,7 +225,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     if !groups.is_empty() {
         query.push(("grouped", "false"));
     }
-    // The footer starts with the command for the list itself.
+    // Reorder the CLI commands in the footer, so that the command for this list comes first.
     let earlier = std::mem::take(&mut *visitor.commands.lock());
     let (mut found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
     visitor.commands.lock().push_str(&earlier);

@@ -8,7 +8,8 @@ use crate::formatting::encoded;
 use crate::layout::Button;
 use crate::visitor::RequestContext;
 
-/// The check that keeps a job behind the earlier jobs of its sequence. It need not be the first check that fails.
+/// Finds the failed `sequence` check in a job's explanation, which means that the job waits for an
+/// earlier job of its sequence. Other checks may fail before it.
 pub(super) fn awaited_turn(explained: &Explanation) -> Option<&ExplainedGate> {
     let mut gates = explained.gates.iter();
     gates.find(|it| it.gate == "sequence" && !it.passed)
@@ -17,7 +18,7 @@ pub(super) fn awaited_turn(explained: &Explanation) -> Option<&ExplainedGate> {
 pub(super) struct HeldSequence {
     pub(super) tenant: String,
     pub(super) dead_letter: String,
-    /// `None` once retention has removed the dead letter.
+    /// The button that replays the dead letter; `None` once retention has deleted the dead letter.
     pub(super) replay: Option<Button>,
     pub(super) discard: Button,
 }
@@ -32,7 +33,8 @@ impl HeldSequence {
         let is_kept = first.state == ExecutionState::DeadLettered;
         let dead_letter = match first.state {
             ExecutionState::DeadLettered => first.execution_id,
-            // Only a removed dead letter can block the first job of the list.
+            // If the first listed job is blocked, retention has deleted the dead letter before it.
+            // The job's explanation still has that id.
             ExecutionState::Waiting => {
                 let explain = format!("{path}/{}:explain", encoded(&first.execution_id));
                 let explained: Explanation = visitor.try_get(&explain, &[]).await?;

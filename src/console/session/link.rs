@@ -18,7 +18,7 @@ use crate::pages::people::{roles, scope};
 use crate::pages::render;
 use crate::visitor::{PageError, RequestContext, read};
 
-/// How long a person has to confirm.
+/// How long a person has to confirm the sign-in after opening the link.
 const SEED_SECONDS: u64 = 3_600;
 
 #[derive(Template)]
@@ -27,7 +27,7 @@ struct LinkPage<'a> {
     f: &'a Layout,
     /// The invited person, if the link can be used.
     person: Option<Token>,
-    /// The invitation, if another attempt may succeed.
+    /// The invitation for the confirmation form; `None` if confirming cannot succeed.
     invitation: Option<String>,
     /// The name under which the browser is signed in now.
     current: Option<String>,
@@ -64,7 +64,8 @@ async fn redeem(
     read(&reply.await)
 }
 
-/// A machine's invitation must never reach the endpoint from here, because its response has the authority's key.
+/// Decodes an invitation, and accepts only one for a person. The console must never redeem a
+/// machine's invitation, because the response can contain the certificate authority's key.
 fn of_person(text: &str) -> Option<InvitationText> {
     InvitationText::decode(text).filter(|it| it.person.is_some())
 }
@@ -110,7 +111,8 @@ async fn draw(
         let own = visitor.try_get::<Token>("/v1/tokens:self", &[]).await;
         page.current = own.map(|it| it.parent.unwrap_or(it.token));
     }
-    // People return to the link in their chat to find the console.
+    // Redirect a person who is already signed in, because people reuse the link to find the
+    // console.
     let is_signed_in = page.current == text.person;
     if is_signed_in
         && token_in(visitor.cookies(), visitor.cluster()) == Some(text.token(&seed).as_str())
@@ -120,7 +122,7 @@ async fn draw(
     let mut status = 200;
     match redeem(visitor, &text, &seed, true).await {
         Ok(settings) => (page.person, page.invitation) = (settings.person, Some(text.encode())),
-        // The seed has expired since.
+        // The person has used this link before, and the seed cookie has since expired.
         Err(PageError::Problem(why)) if why.status == 401 && is_signed_in => {
             return Err(PageError::Redirect("/".to_owned()));
         }

@@ -49,7 +49,8 @@ impl Moves {
             let found =
                 found.filter_map(|(old, new)| Some((new, rest.strip_prefix(old.as_str())?)));
             let whole = found.filter(|(_, after)| !after.starts_with(is_in_name));
-            // Among equals, the last one that was added applies.
+            // Use the longest matching path. If several are equally long, use the one that was
+            // added last.
             match whole.rev().min_by_key(|(_, after)| after.len()) {
                 Some((new, after)) if after.len() < rest.len() => {
                     changed += new;
@@ -137,7 +138,8 @@ fn write(machine: &Machine, entries: &[(PathBuf, &Entry)]) -> Result<(), Failure
             machine.give_to_node(directory)?;
         }
         match entry {
-            // It may have files that the node's user must not get.
+            // Leave an existing directory's owner unchanged, because it may hold files that the
+            // node's user must not get.
             Entry::Directory if path.exists() => {}
             Entry::Directory => machine.give_to_node(path)?,
             Entry::File {

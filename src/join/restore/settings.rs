@@ -28,7 +28,8 @@ pub(crate) fn settings(
     moves.add(old.backups_beside_data(), default_backup_directory(machine));
     if let Some(directory) = old.authority_file.as_ref().and_then(|it| it.parent()) {
         moves.add(directory.to_owned(), machine.directory.clone());
-        // If backup.files names the whole directory, each file in it gets its own place. The new node writes its own.
+        // If `backup.files` names the whole configuration directory, restore its files one by one,
+        // and skip those that the new node writes itself.
         if files.remove(directory).is_some() {
             for name in OF_NODE {
                 files.remove(&directory.join(name));

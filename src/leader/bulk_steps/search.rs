@@ -273,8 +273,9 @@ impl<'a> BulkTargetSearch<'a> {
             && self.is_of_schedule_group(found.execution())
     }
 
-    /// A schedule group selects the latest failed run of each of its schedules, unless a later run has succeeded or
-    /// somebody has paused the schedule or moved its only time.
+    /// Whether `run` passes the operation's schedule group filter, if it has one. The filter
+    /// selects the latest failed run of each schedule in the group, unless a later run has
+    /// succeeded, or a user has paused the schedule or changed its one-time rule.
     fn is_of_schedule_group(&self, run: &Execution) -> bool {
         let Some(group) = &self.spec.selection.schedule_group else {
             return true;
@@ -297,7 +298,8 @@ impl<'a> BulkTargetSearch<'a> {
     }
 
     fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
-        // The mark of a bulk pause is exact, so an edit during the resume must not leave the schedule paused.
+        // When undoing a bulk pause, match every schedule that it paused, even one that was edited
+        // since the resume started. Otherwise that schedule would stay paused.
         if self.spec.action == OperationAction::ResumeSchedules
             && let Some(pause) = self.spec.selection.operation
         {
@@ -310,7 +312,8 @@ impl<'a> BulkTargetSearch<'a> {
             OperationAction::ResumeSchedules => match &status.state {
                 ScheduleState::Paused(pause) => {
                     let is_old = |made: &Operation| pause.since <= made.created_at;
-                    // The only state that this action accepts selects the schedules that paused themselves.
+                    // For a resume, a state filter can only be `dead_lettered`, which selects the
+                    // schedules that paused themselves.
                     self.operation.is_none_or(is_old)
                         && (self.spec.selection.states.is_empty() || pause.by == PAUSED_BY_ITSELF)
                 }

@@ -9,7 +9,8 @@ use crate::{KnownWorker, Unavailable};
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::time::Millis;
 
-/// Longer than any silence that the diagnosis of problems tolerates in a worker without leases.
+/// How long after its last request a worker without leases counts as recent. It must exceed the
+/// longest silence that problem detection tolerates in such a worker.
 const RECENT: Millis = Millis::minutes(5);
 
 impl Leader {

@@ -67,7 +67,8 @@ impl BulkOperations {
         // While a tenant is being deleted, its other operations wait, so that aborting the deletion leaves everything
         // unchanged.
         let deletion = |row: &Operation| memory.tenants.get(&row.tenant)?.deletion;
-        // An operation that is started during a hold runs, so that an admin can tidy up before continuing.
+        // A hold stops only the operations that came from the backup. Those started since do run,
+        // so that an admin can tidy up before continuing.
         let held = memory
             .cluster
             .restore

@@ -125,7 +125,8 @@ impl Leadership {
                 paced_endings,
                 reply,
             } => self.term.report(encoded_commands, paced_endings, reply),
-            // A held schedule keeps its missed times, even if a request pauses or deletes it.
+            // While the cluster is held, neither fire nor skip a schedule's missed times, even if a
+            // request pauses or deletes the schedule.
             Message::Settle { reply, .. }
                 if self.term.shared.replica.memory().cluster.is_held() =>
             {

@@ -10,7 +10,8 @@ const LIBRARY_PATH: &str = "--library-path";
 
 /// The arguments that make the loader start this program again, or none if the program was started directly.
 pub(super) fn arguments() -> Vec<OsString> {
-    // Emulators such as Rosetta also add words to the command line, but they show the program as the executable.
+    // The loader was used only if the executable differs from the file that holds this code. Extra
+    // words in the command line prove nothing, because emulators such as Rosetta add some too.
     let maps = std::fs::read("/proc/self/maps").unwrap_or_default();
     let maps = String::from_utf8_lossy(&maps);
     let executable = std::env::current_exe().unwrap_or_default();
@@ -35,7 +36,9 @@ fn mapped_file(maps: &str, address: usize) -> Option<&str> {
     })
 }
 
-/// A child may have another directory and environment, so paths become absolute, and `library_path` becomes an option.
+/// Extracts the loader's arguments from the whole command `line`, which ends with the program's
+/// `own` arguments. A child may have another directory and environment, so paths become absolute,
+/// and `library_path` becomes an option.
 fn from_command_line(
     line: &[u8],
     own: &[OsString],
@@ -50,7 +53,8 @@ fn from_command_line(
     let Some([_loader, options @ .., program]) = words.strip_suffix(own) else {
         return Vec::new();
     };
-    // The loader uses the last of several library paths.
+    // Put the environment's library path first, so that an explicit option overrides it. The loader
+    // uses the last one.
     let inherited = library_path.filter(|it| !it.is_empty());
     let inherited = inherited.map(|path| [OsStr::new(LIBRARY_PATH), path]);
     let options = options.iter().map(OsString::as_os_str);
@@ -58,7 +62,7 @@ fn from_command_line(
     for word in inherited.into_iter().flatten().chain(options) {
         arguments.push(match previous.to_str() {
             Some(LIBRARY_PATH) => absolute(word, b":;", directory, |_| true),
-            // A name without a slash is searched for.
+            // Leave a library name without a slash unchanged, because the loader searches for it.
             Some("--preload" | "--audit") => {
                 absolute(word, b": ", directory, |it| it.contains(&b'/'))
             }

@@ -53,7 +53,8 @@ pub(crate) async fn respond<R: NodeRuntime>(
         return write(permit, true).await;
     }
     let committing = async {
-        // The node withdrew before it sent the request, so it has acknowledged nothing beyond this entry.
+        // Note the end of the log. The damaged node stopped taking part in Raft before it sent the
+        // request, so it has acknowledged no later entry.
         let Ok(log) = shared.log.status() else {
             return wait("the leader is stopping");
         };
@@ -75,7 +76,8 @@ fn obstacle<R: NodeRuntime>(
 ) -> Option<Permission> {
     let refused = |why: &str| Some(Permission::Refused(why.to_owned()));
     let (members, node) = (&status.members, request.node);
-    // Any other learner would not be added again.
+    // A learner may repair itself only if it replaces a voter. Any other learner would not be added
+    // to the cluster again.
     let is_replacement = members.learners.contains_key(&node)
         && with_same_node_id(&members.voters, node).next().is_some();
     // A voter that is still catching up cannot commit the permit, and writes would stall while the node waits for it.

@@ -5,7 +5,8 @@ use super::{Added, FIRST_LEVEL};
 /// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
 #[inline]
 fn of<'a>(rows: &'a [Added], to: &'a str, variant: &'a str) -> impl Iterator<Item = &'a Added> {
-    // A struct's `variant` is empty. `==` would pass its dangling pointer to memcmp, which is then slow with AVX-512.
+    // Avoid `==` for an empty `variant`, which every struct has. It would pass the empty string's
+    // dangling pointer to memcmp, which is then slow with AVX-512.
     let is_variant = move |name: &str| match variant.is_empty() {
         true => name.is_empty(),
         false => name == variant,

@@ -19,7 +19,8 @@ use punctual_wire::{Json, Manifest, Page};
 pub(super) struct NewerFields {
     /// An unknown field of a channel may hold a credential, so `--hide-credentials` leaves it out.
     hides_credentials: bool,
-    /// The resources that have a field, by the field's name and whether their files keep it.
+    /// Maps an unknown field's name, and whether the exported files keep it, to the resources that
+    /// have the field.
     found: BTreeMap<(String, bool), BTreeSet<String>>,
 }
 
@@ -41,7 +42,8 @@ fn remove(object: &mut Value, pointer: &str) -> Option<Value> {
     parent.as_object_mut()?.remove(&names_in(pointer).pop()?)
 }
 
-/// Copies the field at `path` from `sent`. Where `spec` lacks one of its parents, or that is a list, copies that whole.
+/// Copies the field at `path` from `sent` to `spec`. If `spec` lacks a parent of the field, or the
+/// parent is a list, it copies the whole parent.
 fn restore(spec: &mut Value, sent: &Value, path: &[String]) {
     let Some(((name, rest), fields)) = path.split_first().zip(spec.as_object_mut()) else {
         return;
@@ -79,7 +81,8 @@ impl NewerFields {
         sent: &Value,
     ) -> Result<String, Failure> {
         let (mut known, mut unknown) = (sent.clone(), Vec::new());
-        // An error names only some of the unknown fields.
+        // Remove unknown fields until validation passes. This needs a loop, because one error names
+        // only some of them.
         let canonical = loop {
             let error = match checker.canonical(name, &known) {
                 Ok(canonical) => break canonical,
@@ -88,7 +91,8 @@ impl NewerFields {
             let count = unknown.len();
             let removed = unknown_in(&error).filter(|it| remove(&mut known, it).is_some());
             unknown.extend(removed.map(names_in));
-            // The rest can be invalid without them, as a rule is without its new kind.
+            // Removing unknown fields can make the `spec` invalid, for example if a rule loses its
+            // new kind. Then export it without validation.
             if unknown.len() == count && count > 0 && name.kind != ResourceKind::Channel {
                 break known.to_string();
             }
@@ -99,7 +103,8 @@ impl NewerFields {
                 )));
             }
         };
-        // A circuit breaker comes with its status.
+        // Ignore `status` fields. The server sends one with a circuit breaker, but it is not a
+        // setting.
         unknown.retain(|path| !path.iter().any(|name| name == "status"));
         if unknown.is_empty() {
             return Ok(canonical);

@@ -51,7 +51,8 @@ impl SettingsExport<'_> {
             && !(name.kind == ResourceKind::Queue && name.name.starts_with(system::QUEUE_PREFIX))
     }
 
-    /// Older servers lack some endpoints, and an export that writes no settings must work with any token.
+    /// Treats a response of 404 as empty, because older servers lack some endpoints. Also treats
+    /// 403 as empty unless settings are written, so that a plain export works with any token.
     fn unless_unreadable<T: Default>(&self, result: Result<T, Error>) -> Result<T, Error> {
         match result {
             Err(error) if error.status() == Some(404) => Ok(T::default()),
@@ -114,7 +115,8 @@ impl SettingsExport<'_> {
             owners
                 .extend(items.filter_map(|it| Some(ResourceName::new(kind, it[field].as_str()?))));
         }
-        // A tenant's keys may be covered although the tenant is not.
+        // Keep every tenant, because the export may include a tenant's concurrency keys without the
+        // tenant itself.
         owners.retain(|name| name.kind == ResourceKind::Tenant || self.covers(name));
         for chunk in owners.chunks(READ_AT_ONCE) {
             let read = try_join_all(chunk.iter().map(|name| self.read_one(name))).await?;
@@ -147,7 +149,8 @@ impl SettingsExport<'_> {
 
     async fn sees_payloads(&self) -> Result<bool, Error> {
         match self.get("/v1/tokens:self".to_owned()).await {
-            // The other requests have succeeded, so the node runs without tokens.
+            // A 401 here means that the node runs without tokens, because the other requests have
+            // succeeded.
             Err(error) if error.status() == Some(401) => Ok(true),
             own => Ok(own?["payloads"] != false),
         }

@@ -75,7 +75,8 @@ async fn cancel_all(
     drop(progress);
     summary.already_final = listed.len() - summary.cancelled - summary.requested;
     if has_dead_letter {
-        // The first job may have failed meanwhile, and a dead letter with `on_failure: continue` holds nothing.
+        // Read the sequence again to find the dead letter that blocks it now. The first job may
+        // have failed meanwhile, and a dead letter with `on_failure: continue` blocks nothing.
         let first = members(key, client).await?.into_iter().next();
         let first = first.filter(|(_, state)| *state == ExecutionState::DeadLettered);
         holder = first.map(|(id, _)| id);

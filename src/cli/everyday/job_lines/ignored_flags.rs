@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::flags::request_body::Body;
 
-/// The flags whose names differ from the last part of their field's name, by the start of that field's path.
+/// Maps the start of a field's path to its flag, for the flags that are not named after their
+/// field.
 const FLAGS: &[(&str, &str)] = &[
     ("command.shell", "--command"),
     ("command.argv", "the command after --"),

@@ -50,7 +50,8 @@ pub(super) async fn run(args: RerunArgs, client: &Client, output: &Output) -> Re
     });
     show_warnings(&answer, output);
     for id in &answer.value.operations {
-        // The operation has started, so the command must not fail now.
+        // Ignore an error in reading the operation: it has already started, so the command must not
+        // fail now.
         if let Ok(operation) = client.v1().get_operation(id).await {
             report_early_refusals(operation.value, client, output).await;
         }

@@ -71,7 +71,8 @@ pub(super) async fn schedules(
         let last = status.last.map_or("", |l| l.state.as_str());
         vec![
             match (&s.schedule_group, &s.schedule_key) {
-                // Scripts read the id from this column.
+                // Show `GROUP=KEY` only to a person, because scripts read the schedule's id from
+                // this column.
                 (Some(group), Some(key)) if !by_group && output.is_for_display() => {
                     keyed_name(group, key)
                 }

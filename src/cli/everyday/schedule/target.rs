@@ -29,7 +29,8 @@ impl NameOrKey {
             return Ok(self.schedule.clone().unwrap_or_default());
         };
         if let Some(group) = group {
-            // Otherwise a group with `=` would name another group's key.
+            // Validate the group's name, because a `=` in it would make `GROUP=KEY` name a key of
+            // another group.
             Kind::new(group).map_err(|why| Failure::usage(format!("--schedule-group {why}")))?;
             return Ok(format!("{group}={key}"));
         }

@@ -18,7 +18,7 @@ pub(super) async fn show(pause: &Operation, client: &Client, output: &Output) {
     let Some(id) = &pause.operation else { return };
     let filter = OperationFilter {
         operation: Some(id.clone()),
-        // A token that is limited to some queues must name one.
+        // Repeat the pause's queue, because a token that is limited to some queues must name one.
         queue: pause.filter.queue.clone(),
         ..OperationFilter::default()
     };

@@ -132,7 +132,8 @@ pub(crate) async fn run(
         }
         false => Vec::new(),
     };
-    // A line whose schedule a manifest manages fails the import, but does not keep the others from being pruned.
+    // The import fails if a manifest manages a line's schedule, but that error does not prevent
+    // pruning.
     let is_managed = |o: &ScheduleResult| o.result.problem.as_ref().is_some_and(server::is_managed);
     let refused = outcomes
         .iter()

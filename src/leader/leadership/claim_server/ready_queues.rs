@@ -59,7 +59,8 @@ impl ClaimServer {
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(memory, tenant, key);
                 }
-                // A worker's reports come together, and one check covers them all.
+                // Record the worker once for consecutive reports, because one check of its free
+                // slots covers them all.
                 if self.freed_workers.last() != Some(&worker) {
                     self.freed_workers.push(worker);
                 }
