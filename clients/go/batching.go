@@ -227,7 +227,7 @@ func (b *batcher) try(batch []*submission, hold *time.Duration) (outcomes []outc
 	return outcomes, err
 }
 
-// tryEnveloped gives each item the response that it would have got alone.
+// tryEnveloped sends several oneOfBatch items in one request, and gives each the response that it would have got alone.
 func (b *batcher) tryEnveloped(batch []*submission, hold *time.Duration) (outcomes []outcome, err error) {
 	items, callers := make([][]byte, len(batch)), make([]<-chan struct{}, len(batch))
 	for i, one := range batch {
@@ -235,7 +235,8 @@ func (b *batcher) tryEnveloped(batch []*submission, hold *time.Duration) (outcom
 	}
 	r := &request{Request: batch[0].request.Request, write: write{callers, *hold}}
 	r.content, _ = oneOfBatch{r.envelope(), bytes.Join(items, []byte(","))}.MarshalJSON() // it cannot fail
-	// The write epoch keeps a late copy out. A key would cost the server a stored row for each item.
+	// Send no idempotency key, which would cost the server a stored row for each item. The write epoch already makes
+	// the server reject a delayed copy of this request.
 	r.Header = http.Header{}
 	content, err := b.client.try(context.Background(), r, least(b.client.tryTime(batch[0].request), b.client.timeout))
 	*hold = r.write.hold

@@ -145,7 +145,8 @@ func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
 	return err
 }
 
-// call runs before, if given, when it is the request's turn in its sequences.
+// call sends a request after the earlier requests of its sequences. If before is not nil, it runs first, once the
+// request's turn has come.
 func (c *Client) call(ctx context.Context, given api.Request, out any, before func() error) (receipt, error) {
 	r, err := newRequest(given)
 	if err != nil {

@@ -35,7 +35,7 @@ type writeEpoch struct {
 	holding  map[*attempt]bool // of any epoch
 }
 
-// write is what the epoch needs to know about a request.
+// write holds the details of a request that writeEpoch needs.
 type write struct {
 	callers []<-chan struct{} // for a batch: each closes when a caller stops waiting
 	hold    time.Duration     // how long the next attempt may hold back others
@@ -90,7 +90,8 @@ func (e *writeEpoch) admit(a *attempt) bool {
 		e.holding = map[*attempt]bool{}
 		e.start(randomID(), 0)
 	}
-	// A program can cancel a write and send the next one before the goroutine of the first has noticed.
+	// End the epoch here if a write in flight was cancelled. A program can send its next write before the goroutine of
+	// the cancelled one has noticed.
 	for other := range e.inFlight {
 		if other.isAbandoned() {
 			e.advance()

@@ -27,7 +27,8 @@ type Fake struct {
 	replies map[string]fakeReply // by path and idempotency key
 
 	schedules map[string]*api.Schedule // by tenant and id
-	// By tenant and key. The first job has the turn, or is the dead letter that holds the sequence.
+	// The jobs of each sequence in order, by tenant and key. The first is the job that may run, or the dead letter that
+	// blocks the sequence.
 	sequences map[[2]string][]*fakeJob
 }
 

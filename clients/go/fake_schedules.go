@@ -94,7 +94,7 @@ func (f *Fake) putSchedule(tenant string, schedule *api.Schedule, skipPast api.S
 	if f.schedules[name] = schedule; before == nil {
 		return "created"
 	}
-	// Both were decoded from JSON.
+	// Compare the schedules as JSON. Marshal cannot fail, because both were decoded from JSON.
 	old, _ := json.Marshal(before)
 	if current, _ := json.Marshal(schedule); string(old) == string(current) {
 		return "unchanged"

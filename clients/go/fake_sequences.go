@@ -9,7 +9,7 @@ import (
 	"punctual/api"
 )
 
-// submitHow is how a job is submitted, beside its body.
+// submitHow holds the options of a submission that are not part of its body.
 type submitHow struct {
 	batch       *fakeBatch
 	replayed    *fakeJob
@@ -29,7 +29,8 @@ func (how *submitHow) readDebounce(query url.Values) error {
 	return nil
 }
 
-// joinSequence gives a replay the place of its dead letter if that holds the sequence.
+// joinSequence adds a job to the end of its sequence. If the job replays the dead letter that blocks the sequence, it
+// takes that first place instead.
 func (f *Fake) joinSequence(job, replayed *fakeJob) {
 	if job.Sequence == nil {
 		return
@@ -42,7 +43,7 @@ func (f *Fake) joinSequence(job, replayed *fakeJob) {
 	}
 }
 
-// settleSequences passes on the turns of the jobs that have ended.
+// settleSequences removes the ended jobs from the front of each sequence, and makes the next job ready.
 func (f *Fake) settleSequences() {
 	for name, line := range f.sequences {
 		for len(line) > 0 && !line[0].isOpen() && !line[0].holdsSequence() {

@@ -290,7 +290,8 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	others := filter(replaced, func(hash string) bool { return hash != mine })
 	switch {
 	case current.Labels[appLabel] != w.config.App && !options.Force:
-		// A manifest need not keep the owner's labels, and only a write shows that it manages a schedule.
+		// Find out with a dry run whether a manifest manages the schedule. Its labels do not show that, because a
+		// manifest may have dropped this app's label.
 		if _, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{DryRun: true}); isManaged(err) || isUnavailable(err) {
 			return "", err
 		}

@@ -21,22 +21,24 @@ const (
 	relayRowsMax     = 200
 	relayRequestsMax = 16
 	relayInterval    = 200 * time.Millisecond
-	// No request of a batch starts after this time, so that the batch ends before the database disconnects the relay.
+	// How long a batch may go on starting requests. It must end before the database disconnects the relay as idle.
 	relaySubmitTime = 30 * time.Second
-	// A connection that a failover or a firewall has dropped never responds.
+	// The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
+	// responds.
 	relayBatchTime = 2 * time.Minute
-	// Not 'infinity', which some drivers cannot read.
+	// The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'.
 	neverSeconds = 100 * 365 * 86_400
-	// The database disconnects a frozen relay after a minute, which unlocks its rows. The second setting is for a relay that
-	// freezes while it receives them. A shorter limit of the database's own stays.
+	// SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. tcp_user_timeout
+	// covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
 	limitLocks = "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
 		`as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\1ms') as interval) not between '1ms' and '1min'`
 )
 
 var traceOfRow = regexp.MustCompile(`^([0-9a-f-]{55})(?: ([ -~]+))?$`)
 
-// The server would repeat these errors for a day under the row's idempotency key. The second follows a relay in another
-// language, which encodes the body differently. Without the key, the execution id still prevents a duplicate.
+// isErrorOfOldKey matches the errors after which a row is retried without its idempotency key, because the server would
+// repeat them for a day under that key. idempotency_conflict occurs after a relay in another language has encoded the
+// body differently. The execution id still prevents a duplicate.
 var isErrorOfOldKey = regexp.MustCompile(`^(unique_key_held|idempotency_conflict)`).MatchString
 
 // RelayConfig makes a [Worker] submit the committed rows of the outbox, Config.OutboxTable. Any number of relays may run at once.
@@ -53,7 +55,8 @@ type relay struct {
 	RelayConfig
 	client *Client
 	log    Logger
-	// If submitting takes longer than the database's idle timeout, the same batch would otherwise be repeated for ever.
+	// The rows that were submitted, but whose results are not committed yet. Without this, a batch that takes longer
+	// than the database's idle timeout would be submitted again for ever.
 	unrecorded []outboxRow
 }
 
@@ -62,7 +65,7 @@ type outboxRow struct {
 	err                                error // the outcome of its submission
 }
 
-// run relays until ctx ends. It returns an error only if it could never have worked.
+// run relays until ctx ends. It returns an error only for a wrong set-up, such as a missing table or privilege.
 func (r *relay) run(ctx context.Context) error {
 	if r.DB == nil {
 		return errors.New("punctual: the relay has no database; set RelayConfig.DB")
@@ -148,7 +151,8 @@ func (r *relay) lock(ctx context.Context, tx *sql.Tx) (locked []outboxRow, err e
 	return locked, rows.Err()
 }
 
-// submitAll tries each row once. It does not wait for a row that a quota holds back, because the others are locked meanwhile.
+// submitAll tries each row once. It does not wait to retry a row that exceeds a quota, because all rows of the batch
+// stay locked meanwhile.
 func (r *relay) submitAll(ctx context.Context, rows []outboxRow) {
 	var outage atomic.Pointer[UnavailableError]
 	var submitting sync.WaitGroup
@@ -172,7 +176,7 @@ func (r *relay) submitAll(ctx context.Context, rows []outboxRow) {
 	submitting.Wait()
 }
 
-// submit expects any content, because any program may have written the row.
+// submit sends one row to the server. It must handle any content, because any program may have written the row.
 func (r *relay) submit(ctx context.Context, row outboxRow) error {
 	var body map[string]json.RawMessage
 	if json.Unmarshal([]byte(row.body), &body) != nil || body == nil {
@@ -212,7 +216,7 @@ func (r *relay) submit(ctx context.Context, row outboxRow) error {
 	}
 	path := "/v1/tenants/" + url.PathEscape(row.tenant) + "/executions"
 	err := r.client.callOnce(ctx, tryTimeMax, api.Request{Method: http.MethodPost, Path: path, Header: header, Body: body}, &response)
-	// Only this row can have created an execution with its id.
+	// A conflict on the row's own id means that an earlier attempt has already submitted this row.
 	if isIDConflict(err) && known.ID == ownID {
 		return nil
 	}
@@ -250,7 +254,8 @@ func (r *relay) record(ctx context.Context, tx *sql.Tx, rows []outboxRow) error 
 }
 
 func retrySeconds(err error) int64 {
-	// A retry would succeed once the other job has left the history, and so run the duplicate days later.
+	// Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run
+	// the duplicate days later.
 	if isIDConflict(err) {
 		return neverSeconds
 	}

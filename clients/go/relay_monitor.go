@@ -40,7 +40,8 @@ func newOutboxMonitor(r *relay) (*outboxMonitor, error) {
 	return &outboxMonitor{relay: r, id: id, workerID: id + "-" + randomID()[:8]}, nil
 }
 
-// poll runs the check if it is due. It returns an error if the schedule cannot be created, since nobody would notice that.
+// poll runs the outbox check if it is due. It returns an error if the server rejects the monitor's schedule, because
+// the outbox would otherwise go unmonitored without anyone noticing.
 func (m *outboxMonitor) poll(ctx context.Context) error {
 	if m == nil || time.Now().Before(m.pollAt) {
 		return nil
@@ -71,7 +72,7 @@ func (m *outboxMonitor) createSchedule(ctx context.Context) error {
 		"timeouts":    map[string]any{"start": "5m"},
 		// Marks the schedule as declared by a program, so that exports can leave it out.
 		"labels": map[string]any{"punctual.app": m.id},
-		// A row also has an error for a moment after an outage.
+		// Retry the check before it counts as failed, because rows also have errors for a moment after an outage.
 		"retry": map[string]any{"max_attempts": 3, "initial_backoff": "20s"},
 	}, nil)
 	if refused := (*RefusedError)(nil); errors.As(err, &refused) && refused.Status == http.StatusConflict {

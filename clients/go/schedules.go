@@ -149,7 +149,7 @@ func (t Task[Args, Result]) ScheduleMany(ctx context.Context, client *Client, ro
 	results, errs := make([]Scheduled, least(len(rows), rowsAtOnce)), make([]error, least(len(rows), rowsAtOnce))
 	for start := 0; start < len(rows); {
 		var running sync.WaitGroup
-		// A repeated key waits for the next round, to keep its order.
+		// End this round of concurrent calls at a repeated key, so that rows with the same key are written in order.
 		keys := map[string]bool{}
 		for i := 0; i < rowsAtOnce && start+i < len(rows) && !keys[rows[start+i].Key]; i++ {
 			keys[rows[start+i].Key] = true
@@ -179,7 +179,8 @@ func (t Task[Args, Result]) ScheduleMany(ctx context.Context, client *Client, ro
 	return counts, nil
 }
 
-// isAboutTheRow is false for an error that would repeat for the whole table.
+// isAboutTheRow reports whether err concerns only one row of ScheduleMany. Other errors, such as an outage, would
+// repeat for every row.
 func isAboutTheRow(err error) bool {
 	var refused *RefusedError
 	if !errors.As(err, &refused) {
@@ -305,7 +306,7 @@ func (t Task[Args, Result]) write(ctx context.Context, client *Client, id, key s
 func (c *Client) warningsOf(task, id, key string, all []api.Warning) (details []string) {
 	for _, warning := range filter(all, func(one api.Warning) bool { return strings.HasPrefix(one.Detail, id) }) {
 		detail := strings.TrimPrefix(warning.Detail, id+": ")
-		// Once for each cause, because a table may have a million rows with it.
+		// Log each kind of warning once for each task, because ScheduleMany may get it for a million rows.
 		if _, isLogged := c.warned.LoadOrStore(fmt.Sprint(task, " ", warning.Code), true); !isLogged {
 			log.Printf("punctual: warning for the schedule of %s for %q: %s", task, key, detail)
 		}
@@ -363,7 +364,8 @@ func (w When) check(o Options) error {
 	return nil
 }
 
-// turns lets one call for a schedule be under way at a time, so the batcher may regroup and repeat writes freely.
+// turns allows only one call for each schedule at a time. So the batcher can regroup and retry writes without
+// reordering them.
 type turns struct {
 	mu     sync.Mutex
 	byName map[string]*turn

@@ -14,7 +14,8 @@ import (
 
 var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?$`)
 
-// sequenceLines keeps the submissions of one client in the order in which they started, for each sequence.
+// sequenceLines keeps one client's submissions to each sequence in the order in which they started. A line is the list
+// of a sequence's unfinished calls.
 //
 // The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its
 // turn, and the write epoch keeps a late copy of it from arriving after the next call. With Config.StrictSequences, the
@@ -24,7 +25,7 @@ type sequenceLines struct {
 	last map[string]*place // by tenant and key
 }
 
-// place is one call's place in its lines.
+// place is one call's position among the waiting calls of its sequences.
 type place struct {
 	done   chan struct{} // closes when this call and all before it have ended
 	gap    chan struct{} // closes when an earlier call has failed, and this one must fail too
@@ -32,8 +33,8 @@ type place struct {
 	cause  *place        // the latest failed call that has reached this one
 }
 
-// sequences names the lines that the request waits in. Debounced jobs have one too, because the last call must be the one
-// that is kept.
+// sequences names the sequences in which the request must wait for earlier calls. A debounced job's unique key counts
+// as one too, because the last call must be the one that is kept.
 func (r *request) sequences() map[string]bool {
 	isDebounced := r.Query.Get("keep_latest") == "true"
 	if r.Method != http.MethodPost || !isDebounced && !bytes.Contains(r.content, []byte(`"sequence"`)) {

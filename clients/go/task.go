@@ -127,7 +127,7 @@ func (o Options) body(kind string, payload json.RawMessage) api.SubmitExecution 
 	return body
 }
 
-// query has the options of Enqueue that are not part of the body.
+// query returns the options of Enqueue that are sent as query parameters.
 func (o Options) query() url.Values {
 	if o.Batch == nil && !o.KeepLatest {
 		return nil

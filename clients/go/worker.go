@@ -118,7 +118,8 @@ func (w *Worker) Register(kind string, handler Handler) {
 	w.handlers[kind] = handler
 }
 
-// warnIfRunning is for definitions, which Run reads only at its start.
+// warnIfRunning logs a warning if something is defined after the worker has started, because Run reads the definitions
+// only once.
 func (w *Worker) warnIfRunning(what, name string) {
 	if w.isRunning.Load() {
 		w.config.Logger.Printf("punctual: the %s %q was defined after the worker started, and may never run; define it before Run", what, name)

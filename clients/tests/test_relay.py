@@ -175,7 +175,7 @@ class Relay(unittest.TestCase):
         return blocker
 
     def test_a_relay_that_dies_before_its_commit_doubles_nothing(self):
-        # Each language encodes a body differently.
+        # Pair the relay under test with Python's, because each language encodes a body differently.
         python = [sys.executable, "-m", "punctual", "relay"]
         added = set()
         for dying, following in ((COMMAND, python), (python, COMMAND)):

@@ -12,7 +12,7 @@ import punctual
 from punctual import testing
 
 WAYS = {"copy": copy.copy, "deepcopy": copy.deepcopy, "pickle": lambda value: pickle.loads(pickle.dumps(value))}
-# What no release could do: these hold locks or closures.
+# The classes that no release could copy or pickle, because they hold locks or closures.
 FAILING = {
     "copy": set(),
     "deepcopy": {"Worker", "JobLogHandler"},

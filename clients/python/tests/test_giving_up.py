@@ -239,7 +239,8 @@ def test_an_overtaken_write_is_repeated_once_while_others_keep_giving_up(server,
         patient = threads.submit(call, "patient", PATIENCE)
         for attempts in (1, 2):
             until(lambda count=attempts: sum(one.path == WRITE + "patient" for one in server.held) == count)
-            # The second of these is in a later epoch, so it must not be sent during the repeat.
+            # The second of these two writes is in a later epoch, so it must not be sent while the patient write is
+            # repeated.
             for within in (PATIENCE, PATIENCE if attempts == 1 else 0.05):
                 with pytest.raises(punctual.Unavailable):
                     call("impatient", within)

@@ -63,7 +63,7 @@ type ItemResult = Partial<SubmitResult> | undefined;
 
 /** The body of a batch request with one item, which is safe to repeat. Concurrent ones share a request. */
 export class OneOfBatch {
-  /** The body's JSON up to its item. */
+  /** The start of the body's JSON, before the item. Items with the same envelope can share a request. */
   readonly envelope: string;
   readonly item: unknown;
   readonly onEncoded: ((characters: number) => void) | undefined;
@@ -89,9 +89,12 @@ class Lane {
   readonly path: string;
   readonly batchPath: string;
   readonly isMinimal: boolean;
-  /** Empty unless the items are those of `OneOfBatch`. */
+  /** The start of the request's JSON if the items are `OneOfBatch` items, and otherwise empty. */
   readonly envelope: string;
-  /** Empty unless the items are those of one sequence. Such a lane has one request in flight, which keeps their order. */
+  /**
+   * The sequence that all items belong to, or empty. A sequence's lane has one request in flight, which keeps their
+   * order.
+   */
   readonly line: string;
 
   constructor(path: string, isMinimal: boolean, envelope: string, line: string) {
@@ -151,7 +154,10 @@ export class Batcher {
     return this.#queue(this.#lane(path, isMinimal, envelope, ""), body, key, trace);
   }
 
-  /** Keeps a place until the calls of the same burst have lined up, because smaller ones may still fit. */
+  /**
+   * Fails a call, and with strict sequences the calls behind it. It first waits a tick, so that calls made together
+   * with it have queued behind it.
+   */
   async #failInLine(line: string, error: unknown): Promise<never> {
     const turn = this.lines.join([line], performance.now() + this.#timeout);
     await new Promise((resume) => setTimeout(resume, 0));
@@ -292,9 +298,10 @@ export class Batcher {
     );
   }
 
-  /** Each item gets the response that it would have got alone. */
+  /** Sends several `OneOfBatch` items in one request, and gives each the response that it would have got alone. */
   async #sendEnveloped(lane: Lane, items: Pending[], deadline: number): Promise<void> {
-    // The write epoch keeps a late copy out. In a batch, a key would cost the server a stored row for each item.
+    // A batch has no idempotency key, which would cost the server a stored row for each item. The write epoch already
+    // makes the server reject a delayed copy of the request.
     const headers: Record<string, string> = items.length === 1 ? { "idempotency-key": this.#keyOf(items[0]!) } : {};
     const body = `${lane.envelope}${items.map((item) => item.body).join(",")}]}`;
     const response = await this.#connection.send({ method: "POST", target: lane.path, headers, body }, { deadline });

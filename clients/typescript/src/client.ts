@@ -57,7 +57,10 @@ export class Client extends Calls {
   readonly #connection: Connection;
   readonly #batcher: Batcher;
   readonly #timeout: number;
-  /** A submission must not even wait in the batcher's queue, from which another caller would send it. */
+  /**
+   * Whether each caller must send its own request, as in Cloudflare Workers. A submission must then bypass the
+   * batcher's queue, from which another caller would send it.
+   */
   readonly #isCallerBound = isCloudflare();
 
   constructor(options: ClientOptions = {}) {

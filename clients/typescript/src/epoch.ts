@@ -11,7 +11,7 @@ export interface Attempt {
   readonly epoch: string;
   readonly signal: AbortSignal | undefined;
   readonly began: number;
-  /** For how many milliseconds it may hold back the writes of later epochs. */
+  /** For how many milliseconds the writes of later epochs wait for this attempt. */
   readonly hold: number;
 }
 
@@ -22,15 +22,22 @@ export interface Attempt {
  * flight, it holds back the writes of later epochs.
  */
 export class WriteEpoch {
-  /** Drawn at its first use, because some serverless runtimes allow no random numbers while a module loads. */
+  /**
+   * The current epoch as a header value. Its random id is generated at first use, because some serverless runtimes
+   * allow no random numbers while a module loads.
+   */
   #header: string | undefined;
   /** The attempts of the current epoch that are in flight and have a signal. */
   readonly #abortable = new Set<Attempt>();
   readonly #holding = new Set<Attempt>();
 
-  /** Returns nothing while the write is held back. The attempt must be passed to `finish`. */
+  /**
+   * Starts an attempt, which must be passed to `finish`. Returns `undefined` while the write must wait for a repeated
+   * write of an earlier epoch.
+   */
   begin(signal: AbortSignal | undefined, hold: number): Attempt | undefined {
-    // A program can abort a write and send the next one before the first has rejected.
+    // End the epoch here if a write in flight was aborted. A program can send its next write before the aborted one's
+    // promise has rejected.
     for (const other of this.#abortable) if (other.signal!.aborted) this.#advance();
     const [epoch, began] = [(this.#header ??= `${randomBytes(16).toString("hex")}.0`), performance.now()];
     for (const repeat of this.#holding) {
@@ -53,7 +60,8 @@ export class WriteEpoch {
     const isRejected = response && isStale(response);
     if (attempt.epoch !== this.#header)
       return isRejected ? Math.min(HOLD_MS_MIN + 2 * (performance.now() - attempt.began), HOLD_MS_MAX) : 0;
-    // A copy of this process, restored from the same snapshot, uses the id too.
+    // The server rejected the current epoch, so another process uses this client id, such as a copy restored from the
+    // same snapshot.
     if (isRejected) this.#start(undefined);
     else if (!response || isCopied || response.status >= 500 || response.status === 408) this.#advance();
     return 0;

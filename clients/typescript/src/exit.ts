@@ -3,7 +3,7 @@ import type { Session } from "./session.js";
 
 const NAMED_MAX = 20;
 
-/** One listener serves all workers, because Node.js warns of more than ten. */
+/** The sessions of all running workers. They share one exit listener, because Node.js warns about more than ten. */
 const sessions = new Set<Session>();
 
 /** Returns a function to call when the worker has ended. */

@@ -89,7 +89,10 @@ function isOver(rule: Rule | undefined, skipPast: string): boolean {
   return Date.now() > (rule?.at ? instantOf(rule) + millisecondsOf(skipPast) : Date.parse(rule?.end_at ?? ""));
 }
 
-/** NaN unless the rule runs once. A local time may be off by an hour on the day of a clock change. */
+/**
+ * The time of a one-time rule in milliseconds, or NaN for other rules. A local time may be off by an hour on the day of
+ * a clock change.
+ */
 function instantOf({ at, time_zone }: Rule = {}): number {
   if (!at || /(Z|[+-]\d\d:\d\d)$/i.test(at)) return Date.parse(at ?? "");
   const named = new Date(`${at}Z`).toLocaleString("en", { timeZone: time_zone ?? "UTC", timeZoneName: "longOffset" });

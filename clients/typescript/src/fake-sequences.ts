@@ -1,12 +1,12 @@
-/** The sequences of `FakeClient`: turns and holds, in memory. */
+/** Simulates sequences in memory for `FakeClient`. */
 import type { RecordedJob } from "./testing.js";
 
 export class FakeSequences {
-  /** The first job of a line has the turn, or is the dead letter that holds the sequence. */
+  /** The jobs of each sequence in order. The first is the job that may run, or the dead letter that blocks the rest. */
   readonly lines = new Map<string, RecordedJob[]>();
   readonly discarded = new WeakSet<RecordedJob>();
 
-  /** A replay takes the place of its dead letter if that holds the sequence. */
+  /** Adds a job to the end of its sequence. A replay of the dead letter that blocks the sequence takes its place. */
   join(job: RecordedJob, replayed?: RecordedJob): void {
     if (!job.submission.sequence) return;
     const line = this.lines.get(nameOf(job)) ?? [];
@@ -22,7 +22,7 @@ export class FakeSequences {
     return first && first !== job ? [first] : [];
   }
 
-  /** Passes on the turns of the jobs that have ended. */
+  /** Removes the ended jobs from the front of each sequence, and makes the next job ready. */
   settle(): void {
     for (const [name, line] of this.lines) {
       while (line[0] && !["waiting", "ready", "leased"].includes(line[0].state) && !this.#holds(line[0])) line.shift();

@@ -187,7 +187,8 @@ export function errorClassesOf(retry: RetryPolicy | undefined): ErrorClass[] {
 }
 
 function retryOf({ retry: given, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {
-  // Only the worker applies classes. Their minified names differ between builds, and could match other errors.
+  // Do not send error classes to the server; only the worker checks them. Their minified names differ between builds,
+  // and could match other errors.
   const classes: unknown[] = errorClassesOf(given);
   const retry =
     classes.length > 0 ? { ...given, non_retryable: given!.non_retryable!.filter((one) => !classes.includes(one)) } : given;

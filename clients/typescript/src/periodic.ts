@@ -235,7 +235,8 @@ export class Schedules {
     }
     const { [APP]: owner, [DEFINITION]: theirs = "", [REPLACED]: earlier = "" } = current.labels ?? {};
     if (owner !== this.#app && mode !== "force") {
-      // A manifest need not keep the owner's labels, and only a write shows that it manages a schedule.
+      // Find out with a dry run whether a manifest manages the schedule. Its labels do not show that, because a
+      // manifest may have dropped this app's label.
       await client.putSchedule(tenant, id, schedule, { dry_run: true }).catch((error: unknown) => {
         if (isManaged(error) || !(error instanceof Refused)) throw error;
       });

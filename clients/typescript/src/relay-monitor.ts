@@ -36,7 +36,10 @@ export class Monitor {
     this.#workerId = `${this.#id}-${randomBytes(4).toString("hex")}`;
   }
 
-  /** Runs the check if it is due. Throws `Refused` if the schedule cannot be created, since nobody would notice that. */
+  /**
+   * Runs the outbox check if it is due. Throws `Refused` if the server rejects the monitor's schedule, because the
+   * outbox would otherwise go unmonitored without anyone noticing.
+   */
   async poll(query: Query): Promise<void> {
     if (performance.now() < this.#pollAt) return;
     try {
@@ -63,7 +66,7 @@ export class Monitor {
       kind: KIND,
       // Marks the schedule as declared by a program, so that exports can leave it out.
       labels: { "punctual.app": this.#id },
-      // A row also has an error for a moment after an outage.
+      // Retry the check before it counts as failed, because rows also have errors for a moment after an outage.
       retry: { max_attempts: 3, initial_backoff: "20s" },
       timeouts: { start: "5m" },
     };

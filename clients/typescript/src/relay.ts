@@ -17,22 +17,26 @@ const ROWS_MAX = 200;
 const REQUESTS_MAX = 16;
 const INTERVAL_MS = 200;
 const TRY_MS = 10_000;
-/** No request of a batch starts after this time, so that the batch ends before the database disconnects the relay. */
+/** How long a batch may go on starting requests. It must end before the database disconnects the relay as idle. */
 const SUBMIT_MS = 30_000;
-/** A connection that a failover or a firewall has dropped never responds. */
+/**
+ * The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
+ * responds.
+ */
 const BATCH_MS = 120_000;
-/** Not 'infinity', which some drivers cannot read. */
+/** The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'. */
 const NEVER_SECONDS = 100 * 365 * 86_400;
 /**
- * The database disconnects a frozen relay after a minute, which unlocks its rows. The second setting is for a relay that
- * freezes while it receives them. A shorter limit of the database's own stays.
+ * SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. `tcp_user_timeout`
+ * covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
  */
 const LIMIT_LOCKS =
   "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
   "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) not between '1ms' and '1min'";
 /**
- * The server would repeat these errors for a day under the row's idempotency key. The second follows a relay in another
- * language, which encodes the body differently. Without the key, the execution id still prevents a duplicate.
+ * After these errors, a row is retried with a new idempotency key, because the server would repeat them for a day under
+ * the row's own key. `idempotency_conflict` occurs after a relay in another language has encoded the body differently.
+ * The execution id still prevents a duplicate.
  */
 const ERROR_OF_OLD_KEY = /^(unique_key_held|idempotency_conflict)/;
 
@@ -69,7 +73,10 @@ export class Relay {
   readonly #table: string;
   readonly #log: Log;
   readonly #monitor: Monitor | undefined;
-  /** If submitting takes longer than the database's idle timeout, the same batch would otherwise be repeated for ever. */
+  /**
+   * The results of submissions that are not committed to the table yet. Without this, a batch that takes longer than
+   * the database's idle timeout would be submitted again for ever.
+   */
   #unrecorded: Outcomes | undefined;
 
   constructor(app: { client: Client; tenant: string; outboxTable?: string }, { pool, monitor }: RelayOptions, log: Log) {
@@ -82,7 +89,10 @@ export class Relay {
     this.#monitor = monitor === undefined ? undefined : new Monitor(app.client, app.tenant, monitor, this.#table, log);
   }
 
-  /** Relays until the signal aborts, and finishes its batch. Throws only if it could never have worked. */
+  /**
+   * Relays until the signal aborts, and finishes its batch. Throws only for a wrong set-up, such as a missing table or
+   * privilege.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const backoff = new Backoff();
     for (let hasWorked = false; !signal.aborted; ) {
@@ -94,7 +104,7 @@ export class Relay {
         await this.#monitor?.poll((sql) => this.#borrow(async (connection) => (await connection.query(sql, [])).rows));
       } catch (error) {
         if (error instanceof Refused) throw error;
-        // PostgreSQL's class 42 has a missing table, column or privilege.
+        // PostgreSQL's error codes that start with 42 include a missing table, column or privilege.
         if (!hasWorked && isObject(error) && String(error["code"]).startsWith("42"))
           throw new PunctualError(`cannot read the outbox ${this.#table}: ${error}`, { cause: error });
         pause = backoff.next();
@@ -145,7 +155,10 @@ export class Relay {
     return outcomes.size;
   }
 
-  /** Tries each row once. It does not wait for a row that a quota holds back, because the others are locked meanwhile. */
+  /**
+   * Tries each row once. It does not wait to retry a row that exceeds a quota, because all rows of the batch stay
+   * locked meanwhile.
+   */
   async #submitAll(rows: Row[]): Promise<Outcomes> {
     const outcomes: Outcomes = new Map();
     const [waiting, deadline] = [rows.values(), performance.now() + SUBMIT_MS];
@@ -162,7 +175,7 @@ export class Relay {
     return outcomes;
   }
 
-  /** Expects any content, because any program may have written the row. */
+  /** Sends one row to the server. It must handle any content, because any program may have written the row. */
   async #submit(row: Row): Promise<undefined> {
     const fields = decode(row.body);
     if (!isObject(fields) || Array.isArray(fields))
@@ -185,7 +198,7 @@ export class Relay {
     try {
       response = await connections.get(this.#client)!.send(request, { deadline: performance.now() + TRY_MS, once: true });
     } catch (error) {
-      // Only this row can have created an execution with its id.
+      // A conflict on the row's own id means that an earlier attempt has already submitted this row.
       if (isIdConflict(error) && (givenId || ownId) === ownId) return;
       throw error;
     }
@@ -216,14 +229,18 @@ export class Relay {
   }
 }
 
-/** Keeps the row's own text where it can, because JavaScript would change numbers such as 1.0. */
+/**
+ * Returns the row's JSON with the execution id. It keeps the original text where it can, because JavaScript would
+ * change numbers such as 1.0.
+ */
 function withId(text: string, fields: Record<string, unknown>, id: string): string {
   if ("execution_id" in fields || Object.keys(fields).length === 0) return encode({ ...fields, execution_id: id });
   return `{"execution_id":"${id}",${text.trimStart().slice(1)}`;
 }
 
 function retrySeconds(error: Error): number {
-  // A retry would succeed once the other job has left the history, and so run the duplicate days later.
+  // Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run the
+  // duplicate days later.
   if (isIdConflict(error)) return NEVER_SECONDS;
   return error instanceof Unavailable ? 1 : 60;
 }

@@ -13,7 +13,9 @@ import { warnOnce } from "./warnings.js";
 
 const KEY_BYTES_MAX = 512;
 const PAGE_SIZE = 1_000;
-/** `scheduleMany` keeps the batcher's requests full, but far below `maxPendingBytes`. */
+/**
+ * How many rows `scheduleMany` has in flight: enough to fill the batcher's requests, but far below `maxPendingBytes`.
+ */
 const ROWS_AT_ONCE = 4_000;
 const CHARACTERS_AT_ONCE = 8 << 20;
 const ERRORS_MAX = 1_000;
@@ -123,7 +125,10 @@ export class KeyedSchedules {
     this.#task = task;
   }
 
-  /** `jobOf` must copy the arguments before it returns. `onEncoded` learns the size of the schedule. */
+  /**
+   * Creates or replaces the schedule for `key`. `jobOf` builds its job, and must copy the arguments before it returns.
+   * `onEncoded` is called with the length of the schedule's JSON.
+   */
   async put(
     key: string,
     options: ScheduleOptions,
@@ -137,7 +142,8 @@ export class KeyedSchedules {
     const [rule, others] = [this.#ruleOf(options), options.schedule && copyOf(options.schedule)];
     const overlap = options.overlap ? { ...others?.overlap, policy: options.overlap } : others?.overlap;
     const job = jobOf();
-    // A schema may reject the arguments while an earlier call for the key still runs.
+    // Avoid an unhandled rejection: validation may fail while this call still waits for an earlier one with the same
+    // key.
     if (job instanceof Promise) job.catch(() => undefined);
     const { outcome, warnings } = await this.#inTurn(id, async () => {
       const { kind, queue, priority, payload, payload_types, retry, timeouts, concurrency_key, key_slots, labels, requires } =
@@ -241,9 +247,13 @@ export class KeyedSchedules {
     };
   }
 
-  /** One call for a schedule is under way at a time, so the batcher may regroup and repeat writes freely. */
+  /**
+   * Allows only one call for each schedule at a time, so the batcher can regroup and retry writes without reordering
+   * them.
+   */
   #inTurn<T>(id: string, run: () => Promise<T>): Promise<T> {
-    // There, a request that the runtime has cancelled would hold its turn for ever.
+    // Do not wait in Cloudflare Workers, where a request that the runtime has cancelled would block later calls for
+    // ever.
     if (isCloudflare()) return run();
     const { client, tenant } = this.#host;
     const latest = latestCalls.get(client) ?? latestCalls.set(client, new Map()).get(client)!;
@@ -285,7 +295,7 @@ export class KeyedSchedules {
     const details = [];
     for (const { code, detail } of all.filter((one) => one.detail.startsWith(id))) {
       details.push(detail.slice(`${id}: `.length));
-      // Once for each cause, because a table may have a million rows with it.
+      // Report each kind of warning once for each task, because `scheduleMany` may get it for a million rows.
       if (!warned.has(`${this.#task} ${code}`)) warnOnce(`the schedule of ${this.#task} for ${JSON.stringify(key)}: ${details.at(-1)}`);
       warned.add(`${this.#task} ${code}`);
     }
@@ -313,7 +323,10 @@ function shown(key: string, schedule: Schedule): TaskSchedule {
   return { key, scheduleId: schedule.schedule_id!, state, nextRun: next ? new Date(next.nominal_at) : undefined, schedule };
 }
 
-/** Any other error would repeat for the whole table. */
+/**
+ * Whether an error concerns only one row of `scheduleMany`. Other errors, such as an outage, would repeat for every
+ * row.
+ */
 function isAboutTheRow(error: unknown): boolean {
   if (!(error instanceof Refused)) return error instanceof InvalidArguments || !(error instanceof PunctualError);
   return (isInvalid(error) || error.status === 409) && error.code !== "upgrade_unfinished";

@@ -9,12 +9,18 @@ import { refusal, Unavailable, type Refused } from "./errors.js";
 import { isObject } from "./json.js";
 import { isCloudflare } from "./transport.js";
 
-/** From this length on, a line is sent in requests of its own. Shorter lines share requests, with one call each. */
+/**
+ * Once this many calls of one sequence wait, they are sent together in a request of their own. With fewer, each call is
+ * sent in turn, and shares its request with other sequences.
+ */
 const RUN_MIN = 16;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 const SUBMISSION_PATH = /^\/v1\/tenants\/([^/]+)\/executions(?::batch)?(?:$|\?)/;
 
-/** The lines that a POST waits in, if any. Debounced jobs have one too, because the last call must be the one that is kept. */
+/**
+ * The sequences in which a POST must wait for earlier calls, if any. A debounced job's unique key counts as one too,
+ * because the last call must be the one that is kept.
+ */
 export function linesOf(path: string, body: unknown): string[] | undefined {
   if (!isObject(body) || !(body["sequence"] || body["items"] || body["unique"])) return undefined;
   const field = path.includes("keep_latest=true") ? "unique" : "sequence";
@@ -37,11 +43,17 @@ export function rejectsAnItem(response: unknown): boolean {
   return Array.isArray(items) && items.some((item?: { result?: { problem?: unknown } }) => item?.result?.problem);
 }
 
-/** One call's place in its lines. */
+/** One call's position among the waiting calls of its sequences. */
 export interface Turn {
-  /** Resolves after the earlier calls: with `true` if later calls go at the same time, so that the caller must keep them in order. */
+  /**
+   * Resolves once the earlier calls have ended. `true` means that later calls get their turn at the same time, so the
+   * caller must keep them in order.
+   */
   readonly reached: Promise<boolean>;
-  /** Must be called in every case. Further calls do nothing. */
+  /**
+   * Gives up the position, so that later calls can proceed. It must always be called, and calling it again does
+   * nothing.
+   */
   leave(): void;
   /** If sequences are strict, fails the calls behind this one. It also works after `leave`. */
   fail(): void;
@@ -54,7 +66,7 @@ interface Place {
   readonly lines: Line[];
   readonly deadline: number;
   readonly group: string | undefined;
-  /** In how many of its lines it still waits. */
+  /** The number of sequences in which this call still waits for earlier calls. */
   behind: number;
   isOver: boolean;
   followsGap: boolean;
@@ -65,14 +77,14 @@ interface Place {
 
 interface Line {
   readonly name: string;
-  /** The calls that have the turn. */
+  /** The calls that may be sent now. */
   readonly going: Set<Place>;
-  /** The calls before `next` no longer wait. */
+  /** The queued calls in order. Those before the index `next` no longer wait. */
   waiting: Place[];
   next: number;
 }
 
-/** A call joins all its lines at once, so calls never wait for each other in a circle. */
+/** The waiting calls of each sequence, in order. A call joins all its sequences at once, so calls cannot deadlock. */
 export class Lines {
   readonly #lines = new Map<string, Line>();
   readonly #isStrict: boolean;
@@ -82,7 +94,7 @@ export class Lines {
     this.#isStrict = isStrict;
   }
 
-  /** Neighbours in one line that have the same `group` may get the turn together. */
+  /** Queues a call in the sequences `names`. Consecutive calls with the same `group` may get their turn together. */
   join(names: string[], deadline: number, signal?: AbortSignal, group?: string): Turn {
     for (const name of names) this.#dropAbandoned(name);
     const lines = names.map((name) => this.#line(name));
@@ -118,7 +130,7 @@ export class Lines {
       this.#passOn(line);
     }
     if (place.behind > 0) {
-      // The caller may still be busy with something else when the time is up.
+      // Avoid an unhandled rejection: the timeout may fire before the caller awaits this promise.
       reached.catch(() => undefined);
       const message = "the submission timed out while it waited for earlier ones with the same key";
       timer = setTimeout(() => fail(new Unavailable(message)), Math.min(Math.ceil(deadline - performance.now()), TIMER_MS_MAX));
@@ -128,7 +140,10 @@ export class Lines {
     return { reached, leave: place.leave, fail: () => this.#failBehind(place), followsGap: () => place.followsGap };
   }
 
-  /** A list that fails in this way also fails the calls behind it in its other lines. */
+  /**
+   * With strict sequences, fails the calls behind `first`. If one of them spans several sequences, the calls behind it
+   * in those fail too.
+   */
   #failBehind(first: Place): void {
     if (!this.#isStrict || first.followsGap) return;
     const failed = [first];
@@ -143,7 +158,7 @@ export class Lines {
         }
       }
     }
-    // All are over before any leaves, so that none gets the turn.
+    // Mark all failed calls as over before removing any, so that none of them gets the turn.
     const waiting = failed.slice(1).filter((place) => place.behind > 0);
     for (const place of waiting) place.isOver = true;
     for (const place of waiting) {

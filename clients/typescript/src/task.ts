@@ -197,7 +197,7 @@ export class Task<Args = void, Result = unknown> {
   /** With `cancelOpen`, also cancels those jobs. */
   unschedule(key: string, options?: UnscheduleOptions): Promise<boolean>;
   unschedule(key: string, options?: UnscheduleOptions): Promise<boolean> {
-    // `keys.map(task.unschedule, task)` passes an index.
+    // Ignore options that are not an object, because `keys.map(task.unschedule, task)` passes an index here.
     const given = isObject(options) ? options : {};
     reportUnknown("unschedule", given, UNSCHEDULE_OPTIONS);
     return this.#schedules.delete(key, given);
@@ -227,7 +227,8 @@ export class Task<Args = void, Result = unknown> {
   }
 
   #schedule(key: string, options: ScheduleOptions, args: unknown, onEncoded?: (characters: number) => void): Promise<Scheduled> {
-    // Unlike another unknown option, this one would store a schedule whose every job fails.
+    // Reject `args` among the options. Ignoring it like other unknown options would store a schedule whose every job
+    // fails.
     if ("args" in options) throw new TypeError(`pass the arguments last, as in ${this.name}.schedule(key, options, args)`);
     if (((options as JobOptions).sequence ?? this.#defaults.sequence) !== undefined)
       throw new TypeError(`cannot schedule ${this.name} with the option sequence, which applies only to enqueue`);
@@ -280,7 +281,8 @@ export class Task<Args = void, Result = unknown> {
     }
     const submission = submissionOf(this.name, undefined, options);
     const { uniqueByArgs } = options;
-    // A bulk task's own `maxWait` is how long its worker collects jobs.
+    // Take `maxWait` only from this call's options. In a bulk task's definition, it means how long the worker collects
+    // jobs.
     const debounce = given && debounceOf({ ...options, maxWait: given.maxWait });
     const onConflict = onConflictOf(options);
     const needsSameTask = options.onConflict === undefined && !debounce;
@@ -403,7 +405,8 @@ async function endingTurn<T>(sending: Promise<T>, turn: Turn): Promise<T> {
   try {
     return await sending;
   } catch (error) {
-    // The call that left the gap has already failed those behind it, and its caller may have begun to repeat them.
+    // After `sequence_gap`, fail no further calls. The original failure has already done that, and later calls may be
+    // the caller's retries.
     if (!(error instanceof Refused && error.code === "sequence_gap")) turn.fail();
     throw error;
   } finally {

@@ -105,7 +105,7 @@ export interface RecordedJob<Args = unknown> {
   logged?: string;
 }
 
-/** How a job is recorded, beside its body and headers. */
+/** The details of a submission besides its body and headers. */
 interface Circumstances {
   batch?: FakeBatch | undefined;
   query?: URLSearchParams;
@@ -132,7 +132,7 @@ export class FakeClient extends Client {
   readonly #schedules = new FakeSchedules();
   readonly #sequences = new FakeSequences();
   readonly #replays = new WeakMap<RecordedJob, RecordedJob>();
-  /** With `keepLatest`, this time is passed from job to job. */
+  /** When the first of the jobs that replaced each other with `keepLatest` was enqueued. `maxWait` counts from it. */
   readonly #seriesBegan = new WeakMap<RecordedJob, number>();
   readonly #isInline: boolean;
   #count = 0;
@@ -328,7 +328,7 @@ export class FakeClient extends Client {
     return job;
   }
 
-  /** Returns the job that stands in for the submission, or the one that it replaces. */
+  /** Returns the existing job to use instead of the submission, or the job that the submission replaces. */
   #resolveConflicts(
     tenant: string,
     submission: SubmitExecution,
@@ -368,7 +368,8 @@ export class FakeClient extends Client {
   async #run(job: RecordedJob): Promise<void> {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
     for (const parent of this.#parentsOf(job)) if (job.state === "waiting") await this.#run(parent);
-    // Only ready jobs: a running one may be the caller, and a dead letter stays first.
+    // Run the earlier jobs of the sequence first, but only ready ones. A running job may be the caller, and a dead
+    // letter keeps blocking the sequence.
     const isNext = (first: RecordedJob): boolean => job.state === "waiting" && first.state === "ready";
     for (let first; (first = this.#sequences.firstBefore(job).find(isNext)); ) await this.#run(first);
     if (job.state === "ready") {

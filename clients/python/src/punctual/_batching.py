@@ -45,7 +45,7 @@ class OneOfBatch(dict[str, Any]):
     def __init__(self, shared: Mapping[str, Any], field: str, item: Any) -> None:
         super().__init__({**shared, field: [item]})
         self.item = item
-        #: The body's JSON up to its item.
+        #: The start of the body's JSON, before the item. Items with the same envelope can share a request.
         self.envelope = json_text({**shared, field: []}).decode().removesuffix("]}")
 
 
@@ -170,7 +170,8 @@ def _enveloped(batch: Sequence[Item]) -> bytes:
 
 def _content_and_headers(client: Settings, batch: Sequence[Item]) -> tuple[bytes, dict[str, str]]:
     if batch[0].envelope:
-        # The write epoch keeps a late copy out. A key would cost the server a stored row for each item.
+        # Send no idempotency key, which would cost the server a stored row for each item. The write epoch already makes
+        # the server reject a delayed copy of this request.
         return _enveloped(batch), {}
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = os.urandom(16).hex()

@@ -13,7 +13,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _EagerMethod(functools.partial):  # type: ignore[type-arg]
-    """Calls `__wrapped__`. Before Python 3.12, `inspect` can only be convinced by the `func` of a partial."""
+    """Makes a method look like a coroutine function before Python 3.12.
+
+    Calls go to `__wrapped__`, while `inspect` looks at the `func` of this partial.
+    """
 
     __wrapped__: Callable[..., Any]
 
@@ -25,7 +28,7 @@ class _EagerMethod(functools.partial):  # type: ignore[type-arg]
 
 
 def returns_coroutine(function: F) -> F:
-    """Frameworks such as Starlette await only what looks like a coroutine function."""
+    """Marks `function` as a coroutine function, because frameworks such as Starlette await only those."""
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
 

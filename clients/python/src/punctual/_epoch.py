@@ -24,7 +24,7 @@ class Epoch:
         self._client, self._number = client or os.urandom(16).hex(), number
         self.header = f"X-Write-Epoch: {self._client}.{number}\r\n".encode()
         self.is_over = False
-        # Threads may each add a successor, but all use the first.
+        # Holds the next epoch. Without a lock, several threads may each append one, but all use the first.
         self._next: list[Epoch] = []
 
     def successor(self) -> Epoch:
@@ -63,7 +63,10 @@ class Epochs:
         return epoch
 
     def must_wait(self, until: float) -> bool:
-        """Raises `Unavailable` if a write would have to wait beyond `until`."""
+        """Whether a write must wait for a repeated write of an earlier epoch.
+
+        Raises `Unavailable` if it must, and the deadline `until` has passed.
+        """
         if not self.holds:
             return False
         now = monotonic()
@@ -74,7 +77,7 @@ class Epochs:
 
 
 def hold_after(seconds: float) -> float:
-    """How long the repeat of an overtaken attempt that took this long may hold back others."""
+    """How long later writes wait for the repeat of a write whose rejected attempt took `seconds`."""
     return min(_HOLD_SECONDS_MIN + 2 * seconds, _HOLD_SECONDS_MAX)
 
 
@@ -97,7 +100,7 @@ class Caller:
             self._epoch.is_over = True
 
     def join(self, epoch: Epoch) -> bool:
-        """Whether the write may be sent in this epoch."""
+        """Records the epoch in which the write is sent. Returns False if the caller has given up, so it must not be sent."""
         if self.is_gone:
             return False
         self._epoch = epoch
@@ -109,7 +112,7 @@ remote_caller: ContextVar[Caller | None] = ContextVar("remote_caller", default=N
 
 @contextmanager
 def awaiting_thread() -> Iterator[None]:
-    """If the block is cancelled, this gives up on the writes of the thread that it awaits, which keeps running."""
+    """Wraps the await of a thread. If the block is cancelled, the thread keeps running, so this gives up on its writes."""
     caller = Caller()
     token = remote_caller.set(caller)
     try:

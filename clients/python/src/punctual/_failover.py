@@ -225,7 +225,8 @@ class Failover:
             return response
         if is_stale(response):
             if not epoch.is_over:
-                # A copy of this process, restored from the same snapshot, uses the id too.
+                # The server rejected the current epoch, so another process uses this client id, such as a copy restored
+                # from the same snapshot.
                 epoch.change_id()
             elif (now := monotonic()) < watch.until:
                 watch.next_hold = hold_after(now - watch.began)

@@ -1,4 +1,4 @@
-"""The sequences of `punctual.testing.FakeClient`: turns and holds, in memory."""
+"""Simulates sequences in memory for `punctual.testing.FakeClient`."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ if TYPE_CHECKING:
 
 
 class FakeSequences:
-    """The first job of a line has the turn, or is the dead letter that holds the sequence."""
+    """The jobs of each sequence in order. The first is the job that may run, or the dead letter that blocks the rest."""
 
     def __init__(self) -> None:
         self._lines: dict[tuple[str, str], deque[Enqueued]] = {}
 
     def join(self, one: Enqueued, replayed: Enqueued | None = None) -> None:
-        """A replay takes the place of its dead letter if that holds the sequence."""
+        """Adds a job to the end of its sequence. A replay of the dead letter that blocks the sequence takes its place."""
         if not (sequence := one.body.get("sequence")):
             return
         line = self._lines.setdefault((one.tenant, sequence["key"]), deque())
@@ -33,7 +33,7 @@ class FakeSequences:
         return [line[0]] if line and line[0] is not one else []
 
     def advance(self, one: Enqueued) -> None:
-        """Passes on the turn after a change to this job."""
+        """Removes the ended jobs from the front of this job's sequence, and makes the next job ready."""
         line = self._line(one)
         while line and line[0].state not in ("waiting", "ready", "leased") and not _holds(line[0]):
             line.popleft()

@@ -66,7 +66,7 @@ class Wait:
 
     #: Whether a part of the response has arrived.
     is_receiving = False
-    #: If so, the pool must not send the request again, because the repeat needs a new epoch.
+    #: Whether the request is a write. The pool must not resend a write, because the repeat needs a new epoch.
     is_write = False
 
     def __init__(self, timeout: float) -> None:
@@ -85,7 +85,10 @@ class Wait:
 
 
 class Waiter(asyncio.Future[Any]):
-    """Calls `on_cancel` within `Task.cancel`. The task itself learns of it later, perhaps after the program's next write."""
+    """A future that calls `on_cancel` as soon as its task is cancelled.
+
+    The task itself notices later, perhaps after the program's next write.
+    """
 
     on_cancel: Callable[[], None] | None = None
 

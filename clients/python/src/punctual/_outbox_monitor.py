@@ -36,7 +36,11 @@ class Monitor:
         self._has_schedule, self._poll_at = False, 0.0
 
     def poll(self, connection: Any) -> None:
-        """Runs the check if it is due. Raises if the server rejects the schedule, since nobody would notice that."""
+        """Runs the outbox check if it is due.
+
+        Raises if the server rejects the monitor's schedule, because the outbox would otherwise go unmonitored without
+        anyone noticing.
+        """
         if time.monotonic() < self._poll_at:
             return
         try:
@@ -61,7 +65,7 @@ class Monitor:
             "kind": _KIND,
             # Marks the schedule as declared by a program, so that exports can leave it out.
             "labels": {"punctual.app": self._id},
-            # A row also has an error for a moment after an outage.
+            # Retry the check before it counts as failed, because rows also have errors for a moment after an outage.
             "retry": {"max_attempts": 3, "initial_backoff": "20s"},
             "timeouts": {"start": "5m"},
         }

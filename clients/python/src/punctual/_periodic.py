@@ -255,7 +255,10 @@ def is_managed(error: Refused) -> bool:
 
 
 def raise_if_managed(client: Client, tenant: str, name: str, body: Schedule) -> None:
-    """A manifest need not keep the owner's labels, and only a write shows that it manages a schedule."""
+    """Raises `Refused` if a manifest manages the schedule.
+
+    It uses a dry run, because the labels do not show that: a manifest may have dropped the app's label.
+    """
     try:
         client.put_schedule(tenant, name, body, dry_run=True)
     except Refused as error:

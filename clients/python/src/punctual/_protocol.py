@@ -210,7 +210,10 @@ class Request:
         self.caller: Caller | None = remote_caller.get()
 
     def bind(self, epoch: Epoch) -> bytes:
-        """The bytes of a write's attempt in this epoch. Raises `Unavailable` if nobody waits for the write any more."""
+        """Ties the write's next attempt to `epoch`, and returns the bytes that follow the request line.
+
+        Raises `Unavailable` if the caller has given up.
+        """
         if self.caller and not self.caller.join(epoch):
             self.is_retried = False
             raise abandoned()

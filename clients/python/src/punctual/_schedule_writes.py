@@ -46,7 +46,7 @@ def delete(schedule_id: str, cancel_open: bool) -> OneOfBatch:
 
 
 def log_once(task: str, key: str, code: str, detail: str) -> None:
-    """Logs one warning for each cause, because a table may have a million rows with it."""
+    """Logs each kind of warning once for each task, because `schedule_many` may get it for a million rows."""
     if (task, code) not in _logged and len(_logged) < _LOGGED_MAX:
         _logged.add((task, code))
         logging.getLogger("punctual").warning("the schedule of %s for %r: %s", task, key, detail)

@@ -21,18 +21,22 @@ from ._batching import _ITEMS_MAX, Item, take
 from .calls import Problem
 from .errors import Refused, Unavailable
 
-#: From this length on, a line is sent in requests of its own. Shorter lines share requests, with one call each.
+#: Once this many calls of one sequence wait, they are sent together in a request of their own. With fewer, each call is
+#: sent in turn, and shares its request with other sequences.
 RUN_MIN = 16
 # How often a waiting thread looks for a turn that an interrupted thread did not pass on.
 _LOOK_SECONDS = 1.0
 _SUBMIT_PATH = re.compile(r"/v1/tenants/([^/?]+)/executions(?::batch)?(\?.*)?")
 
-#: A tenant, a field of the submission, and that field's key.
+#: Identifies a line, which is a list of calls that are sent in order: (tenant, field of the submission, its key).
 Name = tuple[str, str, str]
 
 
 def names_of(path: str, body: Any) -> Collection[Name]:
-    """The lines that a POST waits in. Debounced jobs have one too, because the last call must be the one that is kept."""
+    """The sequences in which a POST must wait for earlier calls.
+
+    A debounced job's unique key counts as one too, because the last call must be the one that is kept.
+    """
     is_debounced = "keep_latest=true" in path
     if not (isinstance(body, dict) and ("sequence" in body or "items" in body or is_debounced)):
         return ()
@@ -59,13 +63,16 @@ def rejects_an_item(response: Any) -> bool:
 
 
 class Entrance(asyncio.Lock):
-    """Keeps the calls of asyncio tasks in order until they join their line, and counts the failures among them."""
+    """A lock that keeps async calls in order while they are prepared. It also counts the calls that fail."""
 
     failures = 0
 
 
 class Turn:
-    """One call's place in its lines. With an `item`, the call may be sent together with its neighbours."""
+    """One call's position among the waiting calls of its sequences.
+
+    With an `item`, the call may share a request with its neighbours.
+    """
 
     def __init__(self, names: Collection[Name], wake: Callable[[], None], path: str = "", item: Item | None = None) -> None:
         self.names, self.wake, self.path, self.item = names, wake, path, item
@@ -79,7 +86,7 @@ class Turn:
 
 
 class Lines:
-    """A call joins all its lines at once, so calls never wait for each other in a circle."""
+    """The waiting calls of each sequence, in order. A call joins all its sequences at once, so calls cannot deadlock."""
 
     def __init__(self, is_strict: bool) -> None:
         self._lines: dict[Name, deque[Turn]] = {}
@@ -126,7 +133,10 @@ class Lines:
         return line[0] if line else None
 
     def start_run(self, first: Turn) -> tuple[Turn, list[Turn]] | None:
-        """If many calls wait from `first` on: a turn in front of them, and the calls that its request carries."""
+        """Groups the calls from `first` on into one request, if at least `RUN_MIN` wait.
+
+        Returns a new turn for that request, placed in front of them, and the calls that it carries.
+        """
         if first.item is None:
             return None
         [name] = first.names
@@ -158,7 +168,7 @@ class BlockingLines:
 
     @contextmanager
     def turn(self, names: Collection[Name], until: float) -> Iterator[Turn]:
-        """Waits for the earlier calls. A thread that is sending a list does not wait for itself."""
+        """Waits for the earlier calls of these sequences, except those in which this thread already has the turn."""
         woken, lines = threading.Event(), self._lines
         turn = Turn((), woken.set)
         try:

@@ -73,7 +73,7 @@ class BatchError(Error):
 
 
 class _Workers(weakref.WeakSet["Worker"]):
-    """The workers of an app. They do not run for a copy of it."""
+    """The workers of an app. A copy or pickle of the app starts with none."""
 
     def __reduce__(self) -> tuple[type[_Workers], tuple[()]]:
         return _Workers, ()
@@ -137,7 +137,7 @@ class App:
         )  # fmt: skip
         if like._token.text:
             client._token = like._token
-        # A write that one of them gives up on must not undo a later write of the other.
+        # Share the write epoch, so that a write that one client gives up on cannot undo a later write of the other.
         client._epochs = client._failover.epochs = like._epochs
         return client
 

@@ -131,7 +131,7 @@ class AsyncClient(Settings, AsyncCalls):
         until: float,
         sending: Coroutine[Any, Any, Any],
     ) -> Any:
-        """Awaits `sending` after the earlier calls with these names, unless a run has sent the item by then."""
+        """Awaits `sending` after the earlier calls of these sequences, unless a shared request has sent the item by then."""
         loop = asyncio.get_running_loop()
         waiter = Waiter(loop=loop)
         turn = Turn(names, lambda: None if waiter.done() else waiter.set_result(None), path, item)

@@ -203,7 +203,8 @@ class Client(Settings, Calls):
             raise
         except BaseException:
             item.give_up()
-            # Signal handlers run only in the main thread.
+            # In the main thread, the exception may come from a signal handler and leave the queue inconsistent, so drop
+            # the queue.
             if threading.current_thread() is threading.main_thread():
                 queue.is_interrupted = True
                 self._queues.pop(name, None)

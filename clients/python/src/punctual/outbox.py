@@ -29,17 +29,18 @@ _ROWS_MAX = 200
 _BODY_BYTES_MAX = 1 << 20
 _REJECTED_RETRY_SECONDS = 60
 _UNAVAILABLE_RETRY_SECONDS = 1
-# Not 'infinity', which some drivers cannot read.
+# The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'.
 _NEVER_SECONDS = 100 * 365 * 86_400
-# The database disconnects a frozen relay after a minute, which unlocks its rows. The second setting is for a relay that
-# freezes while it receives them. A shorter limit of the database's own stays.
+# SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. `tcp_user_timeout`
+# covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
 _LIMIT_LOCKS = (
     "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) "
     "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) "
     "not between '1ms' and '1min'"
 )
-# The server would repeat these for a day under the row's idempotency key. The second follows a relay in another language,
-# which encodes the body differently. Without the key, the execution id still prevents a duplicate.
+# After these errors, a row is retried without its idempotency key, because the server would repeat them for a day under
+# that key. `idempotency_conflict` occurs after a relay in another language has encoded the body differently. The
+# execution id still prevents a duplicate.
 _ERRORS_OF_OLD_KEY = ("unique_key_held", "idempotency_conflict")
 _LABELS_MAX = 32
 # A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.
@@ -299,7 +300,8 @@ def _outcome(row_id: str, submission: Submission, result: str | Error) -> str | 
 
 
 def _retry_seconds(error: Exception) -> int:
-    # A retry would succeed once the other job has left the history, and so run the duplicate days later.
+    # Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run the
+    # duplicate days later.
     if isinstance(error, Refused) and error.code == "id_conflict":
         return _NEVER_SECONDS
     return _UNAVAILABLE_RETRY_SECONDS if isinstance(error, Unavailable) else _REJECTED_RETRY_SECONDS

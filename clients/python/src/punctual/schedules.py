@@ -107,7 +107,10 @@ class _Tally:
 
     @contextmanager
     def row(self, key: Any) -> Iterator[None]:
-        """Records an error that is the row's own. Any other would repeat for the whole table, so it ends the call."""
+        """Records an error that concerns only this row.
+
+        Other errors, such as an outage, would repeat for every row, so they are raised.
+        """
         try:
             yield
         except (TypeError, ValueError, Refused) as error:
@@ -330,7 +333,10 @@ class TaskSchedules:
 
     @contextmanager
     def _turn(self, schedule_id: str) -> Iterator[None]:
-        """One call for a schedule is under way at a time, so the batcher may regroup and repeat writes freely."""
+        """Allows only one call for each schedule at a time.
+
+        So the batcher can regroup and retry writes without reordering them.
+        """
         client = self._app.client
         lock = client._turns.setdefault((None, self._tenant(), schedule_id), threading.Lock())
         if not lock.acquire(timeout=client.timeout):
@@ -410,7 +416,7 @@ def _lost_zone(given: Mapping[str, Any], rule: Mapping[str, Any]) -> tuple[str, 
     start, zone = given.get("start_at"), rule.get("time_zone")
     if "rrule" not in given or "time_zone" in given or not zone or not isinstance(start, datetime):
         return ()
-    # A start in UTC, as a database returns it, says nothing about the user's zone.
+    # Do not warn about a start in UTC. Databases return such times, so it says nothing about the user's zone.
     if not start.utcoffset() or str(start.tzinfo) == zone:
         return ()
     return (f"no time_zone is given, so the recurrence takes its days and times from {zone}, not from {start.tzinfo}",)

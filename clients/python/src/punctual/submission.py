@@ -287,7 +287,7 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
     `once_within` applies to those that must be sent alone. Once the cluster is unreachable, the rest is not tried.
     """
     names = {name for one in submissions for name in _sequences.names_of(one._path(), one.body)}
-    # A lone submission takes its turn in `Client.call`.
+    # A single submission needs no ordering here, because `Client.call` waits for its sequence's earlier calls.
     if not names or len(submissions) == 1:
         return _submit_in_turn(client, submissions, once_within, is_ordered=False)
     try:

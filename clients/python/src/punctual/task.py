@@ -179,7 +179,7 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
     async def _send_in_order(self, one: Submission, entrance: _sequences.Entrance) -> Any:
         client, failures = self._app.async_client, entrance.failures
         try:
-            # Otherwise a later call could overtake one that is writing its key's limits.
+            # Hold the lock, so that a later call cannot overtake this one while it writes its concurrency key's limits.
             async with entrance:
                 await self._write_limits_of(one)
             if entrance.failures > failures:

@@ -122,7 +122,8 @@ class Enqueued(Submission):
         self._parents: list[Enqueued] = []
         self._replay: Enqueued | None = None
         self._is_discarded = False
-        #: With `keep_latest`, this is passed from job to job.
+        #: When the first of the jobs that replaced each other with `keep_latest` was enqueued. `max_wait` counts from
+        #: it.
         self._series_began = datetime.now(timezone.utc)
 
     def _state_after_parents(self) -> str:
@@ -361,7 +362,10 @@ class FakeClient(Client):
         return None
 
     def _holder(self, tenant: str, body: Any, batch: FakeBatch | None, keeps_latest: bool) -> Enqueued | None:
-        """The job with the same unique key. It stands in for the new one, unless this has cancelled it."""
+        """The open job that has the same unique key.
+
+        It is used instead of the new job, unless the new job has cancelled it.
+        """
         unique, replaced = body.get("unique"), None
         for one in [one for one in self.enqueued if one.tenant == tenant] if unique else ():
             held, policy = one.body.get("unique"), unique.get("on_conflict")

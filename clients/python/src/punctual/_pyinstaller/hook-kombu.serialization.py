@@ -7,7 +7,8 @@ from PyInstaller.utils.hooks import copy_metadata
 
 hiddenimports = ["_punctual_kombu", "punctual.celery"]
 
-# The metadata has the entry point. The distribution's name depends on where it was installed from.
+# Bundle the package's metadata, which declares the entry point. The distribution's name depends on where it was
+# installed from.
 datas = []
 for name in ("punctual", "punctual-client"):
     with suppress(PackageNotFoundError):
