@@ -216,7 +216,8 @@ fn a_held_cluster_takes_uploads_and_prunes_no_backup() {
     ));
     node.serve();
     node.wait_for_status(|status| status.contains("held"));
-    // The scheduler looks once a second, so each of these days would get a backup.
+    // The backup task checks once a second, so without the hold, each of these days would get a
+    // backup.
     for _ in 0..3 {
         node.advance("1d");
         std::thread::sleep(Duration::from_secs(1));

@@ -202,7 +202,8 @@ fn every_command_that_reads_manifests_shows_the_warnings_about_their_rules() {
             if (verb, form) == ("validate", "--format md") {
                 continue;
             }
-            // A plan warns only about what it changes. The rare warning comes after many schedules that lack a time zone.
+            // Use a new hour each time, because a plan warns only about what it changes. The last
+            // schedule has a rare warning, which follows many about a missing time zone.
             let hour = hours.next().expect("an hour");
             let manifests = (0..=120).map(|n| {
                 let cron = format!("0 {hour} {}", if n == 120 { "1-7 * MON" } else { "* * *" });

@@ -148,7 +148,8 @@ func TestAnOvertakenWriteIsRepeatedAtOnceAndHoldsBackLaterEpochs(t *testing.T) {
 	}
 	client.failover.epoch.mu.Unlock()
 	giveUp(patience)
-	// If it were sent, the transport would cancel it.
+	// This write must wait for the repeat. If it were sent, the test's transport would cancel it, and the error would
+	// differ.
 	equal(t, errors.Is(giveUp(50*time.Millisecond), context.DeadlineExceeded), true)
 	isOvertaken <- false
 	equal(t, <-ended, nil)

@@ -199,7 +199,7 @@ func TestCombinationsWithASequenceAreRejectedByName(t *testing.T) {
 	}
 }
 
-// The fake and the server must agree on these.
+// The fake and a real server must handle each of these actions in the same way.
 func TestASequenceHoldsUntilAReplayOrADiscard(t *testing.T) {
 	for _, where := range []string{"fake", "server"} {
 		for action, want := range map[string][]int{"replay": {1, 1, 2, 3}, "discard": {1, 2, 3}, "continue": {1, 2, 3, 1}} {

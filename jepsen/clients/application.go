@@ -60,7 +60,7 @@ func submit(client *punctual.Client, name string) {
 		options.Timeout = 10 * time.Second
 	}
 	if key, _, isMember := strings.Cut(name, "."); isMember {
-		// By name, so that this program also compiles with the libraries of earlier releases.
+		// Set the field by reflection, so that this program also compiles with earlier libraries, which lack it.
 		reflect.ValueOf(&options).Elem().FieldByName("Sequence").SetString(key)
 	}
 	if job, err := task.With(options).Enqueue(context.Background(), client, arguments{name}); err != nil {
@@ -107,7 +107,8 @@ func main() {
 	}
 	go func() {
 		for names := bufio.NewScanner(os.Stdin); names.Scan(); {
-			// Goroutines start in no particular order, so one of them submits the whole line.
+			// One goroutine submits all jobs of an input line in order, because separate goroutines would start in any
+			// order.
 			go func(line string) {
 				for _, name := range strings.Fields(line) {
 					submit(client, name)

@@ -87,7 +87,7 @@ async def submit_member(name: str) -> None:
 
 
 async def submit_members(line: str) -> None:
-    """Coroutines start in order, unlike threads."""
+    """Submits the jobs of an input line in order. It uses coroutines, which start in order, unlike threads."""
     await asyncio.gather(*map(submit_member, line.split()))
 
 

@@ -102,7 +102,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(Result::ok) {
-            // Spawned tasks start in no particular order, but joined futures do.
+            // Use `join_all` to start the submissions in order. Separately spawned tasks would
+            // start in any order.
             let submit = |name: &str| submit(client.clone(), queue, name.to_owned());
             runtime.spawn(futures::future::join_all(line.split(' ').map(submit)));
         }

@@ -63,7 +63,7 @@ def operations(path: Path) -> list[Operation]:
 
 
 def is_linearizable(porcupine: str, history: list[Operation]) -> bool:
-    # An EDN vector is not a list.
+    # `default=list` converts the parsed EDN vectors, which are not Python lists.
     text = json.dumps(history, default=list)
     verdict = subprocess.run([porcupine], input=text, stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
     if verdict == "Unknown":

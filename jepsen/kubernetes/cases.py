@@ -303,7 +303,7 @@ def kubelet_error(team: Team) -> None:
     """On a node without a free inotify instance, the kubelet's error appears once, and the output stays whole."""
     team.migrate(cronjob("quiet", "echo first; sleep 15; echo last"))
     team.start_worker()
-    # The sandbox has this setting for itself.
+    # The sandbox has its own copy of this kernel setting, so the machine is not affected.
     limit = "/proc/sys/user/max_inotify_instances"
     usual = team.cluster.run("cat", limit)
     team.cluster.run("tee", limit, stdin="0")

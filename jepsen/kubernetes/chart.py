@@ -54,7 +54,7 @@ def replace_volume(it: Installation, pod: int) -> None:
     script = examples(GUIDE, "Replace a lost volume")[0].replace("punctual-1", f"punctual-{pod}")
     it.shell(script)
     until("the old volume to go", lambda: claims() != old)
-    # "If the pod stays Pending, delete it again."
+    # The guide says: "If the pod stays Pending, delete it again."
     if not claims():
         it.shell(script.splitlines()[1])
     until("the new volume", claims)

@@ -7,7 +7,7 @@ from typing import Self
 from cluster import CHECKOUT, Cluster, Json
 from sandbox import until
 
-# One small machine must hold several clusters.
+# Helm options for small resource requests, because one small machine must hold several clusters.
 SMALL = "--set resources.requests.cpu=10m,resources.requests.memory=64Mi"
 
 

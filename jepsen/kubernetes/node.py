@@ -70,7 +70,7 @@ def start(cluster: Cluster) -> None:
     load_shell_image(cluster, SHELL_IMAGE, {})
     load_shell_image(cluster, RCLONE_IMAGE, {"usr/local/bin/rclone": (cluster.tools / "conda/bin/rclone").read_bytes()})
     cluster.spawn("kubelet", "kubelet", "--kubeconfig=kubeconfig", "--config=kubelet.json", f"--node-ip={NODE_IP}")
-    # The zeros keep kube-proxy from changing kernel settings.
+    # Setting these options to 0 keeps kube-proxy from changing kernel settings.
     zeros = [
         "oom-score-adj",
         "conntrack-max-per-core",

@@ -12,7 +12,7 @@ from node import SHELL_IMAGE
 from sandbox import until
 from team import Team, cronjob, next_minute
 
-# These differ between any two objects.
+# The fields that differ between any two objects, and are not compared.
 VOLATILE = {"status", "resourceVersion", "generation", "creationTimestamp", "managedFields", "namespace", "uid"}
 TIMESTAMP = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 
@@ -86,7 +86,7 @@ def same_job(team: Team) -> None:
         assert f"for {run['nominal_at']}\n" in team.log(run["execution_id"])
     until("the worker to close its Jobs", lambda: not team.kubectl("get", "jobs", "-l", "punctual/open", "-oname"))
     assert compare(current("jobs")) == running - {"punctual/open", "ttlSecondsAfterFinished", "controller"}
-    # The next case covers the names of other runs.
+    # The guide also lists `name`, which differs for other kinds of run. `native_names` tests that.
     assert at_creation | {"name"} == documented_fields(), at_creation ^ documented_fields()
     team.cluster.call("DELETE", f"/apis/batch/v1/namespaces/{native}/cronjobs")
 

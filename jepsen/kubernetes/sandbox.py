@@ -72,7 +72,7 @@ class Sandbox:
             found = [path for pattern in patterns for path in sorted(tools.glob(pattern))]
             return ":".join(str(directory / "tools" / path.relative_to(tools)) for path in found)
 
-        # No setting of the user's reaches a program, so none can contact another cluster.
+        # Programs get only this environment. Without the user's variables, none can contact another cluster.
         self.environment = {
             "PATH": f"{directory}/bin:{inside('debian/*/usr/*bin')}:/usr/sbin:/usr/bin:/sbin:/bin:{inside('conda/bin')}",
             "LD_LIBRARY_PATH": inside("debian/*/usr/lib/*-linux-gnu", "debian/*/lib/*-linux-gnu"),

@@ -40,7 +40,7 @@ class Inbox:
             self.open.pop(problem, None)
             return
         self.received.append(event["error"])
-        # News names a job or an error within a problem, and no recovery follows it.
+        # A `news` message names a new job or error within an open problem. No recovery message follows it.
         if problem != "news":
             self.open[problem] = event["error"]
 

@@ -53,7 +53,7 @@ def is_prompt(message: str) -> bool:
 
 @dataclass
 class Breakage:
-    # One message must contain all of these.
+    # The words that one alert message must all contain to count as naming the broken job.
     words: list[str]
     # How the workers' jobs end while the job is broken.
     verdict: Verdict = as_planned
@@ -86,7 +86,10 @@ def command_fails_on_a_host(company: Company, number: int) -> Breakage:
 
 
 def one_off_command_fails_quietly(company: Company, number: int) -> Breakage:
-    """All such failures have the same kind, queue and error."""
+    """Breaks a one-off command.
+
+    All such failures have the same kind, queue and error, so only the program's name differs.
+    """
     program = f"export-{word(number)}"
     job = {"command": {"argv": [program], "host": "db"}}
     company.node.request("POST", JOBS, job)

@@ -18,7 +18,8 @@ KINDS = 60
 FAILING_ONE_IN = 50
 DEPLOYED_SCHEDULES = 3
 LIVE_HOSTS = 3
-# Tenants come at this interval, which is a multiple of a week and of the three days in which dead letters expire.
+# A new tenant arrives at this interval. It is a multiple of a week, and of the three days after which dead letters
+# expire.
 CYCLE_DAYS = 21
 # On this day, a bug in a job that runs for each user fails a day's worth of jobs.
 INCIDENT_DAY = 7
@@ -52,7 +53,7 @@ class Company:
     def __init__(self, node: Node, scale: int) -> None:
         self.node, self.scale = node, scale
         self.day, self.jobs, self.users = 0, 0, 0
-        # What has been created of the things that stay until somebody removes them.
+        # Counts the created objects that stay until somebody removes them.
         self.made: Counter[str] = Counter()
         self.advance("1s")
         self.start_next_day()

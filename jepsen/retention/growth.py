@@ -25,7 +25,7 @@ PROMPT_FREES = {"MIMALLOC_PURGE_DELAY": "0", "MALLOC_ARENA_MAX": "1", "MALLOC_MM
 class Allowance:
     """By how much a measurement may grow."""
 
-    # A share of the earlier value, for what varies from day to day.
+    # The growth allowed for daily variation, as a share of the earlier value.
     noise: float
     # The most that each kept thing may cost.
     costs: dict[str, float]

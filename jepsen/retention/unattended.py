@@ -17,7 +17,8 @@ from nodes import Node
 # A message may come this much later than it did on the first day.
 GRACE_MINUTES = 5
 FIRST_DAY_MINUTES_MAX = 15
-# The first sample after the incident's dead letters have expired, and with them everything else of the first days.
+# The day of the baseline sample. By then, the incident's dead letters and all other data of the first days have
+# expired.
 SETTLED_DAY = 5 * CYCLE_DAYS
 
 
@@ -64,7 +65,7 @@ class Run:
         print(f"{sample}, messages {self.messages}", flush=True)
         self.messages = 0
         settled = next((it for it in self.samples if it.day >= SETTLED_DAY), sample)
-        # In the first sample, the dead letters of all problems still exist.
+        # Compare the speed with the first sample, in which the dead letters of all problems still exist.
         for fault in [*excess(settled, sample), *slowdown(self.samples[0], sample)]:
             self.fail(fault)
 

@@ -54,7 +54,7 @@ def file_of(check: Check, folder: Path, suffix: str) -> Path:
 
 
 def inputs_of(check: Check) -> str:
-    """What must be unchanged for an earlier pass to count."""
+    """The command and server of a check. With --resume, an earlier pass counts only if these are unchanged."""
     return f"{check.command}\n{os.environ.get('PUNCTUAL_BIN', '')}"
 
 
@@ -105,7 +105,8 @@ class Running:
     def stop(self) -> None:
         """Ends all processes, after their scripts have had time to stop their servers and remove their files."""
         deadline = time.monotonic() + CLEANUP_SECONDS_MAX
-        # A signal to the group misses the processes that have started their own.
+        # List the descendants too, because a signal to the process group misses those that have started their own
+        # group.
         others = descendants(self.process.pid) if self.process.poll() is None else []
         self.send(signal.SIGTERM)
         while (self.process.poll() is None or self.send(0)) and time.monotonic() < deadline:
@@ -201,7 +202,7 @@ def by_build(rows: list[Check], chosen: list[Check]) -> dict[Check, list[Check]]
 
 def report(results: list[Result], folder: Path, shadowed: set[Check]) -> None:
     for result in results:
-        # The output of later checks has buried that of a failed one.
+        # Repeat the end of a failed check's output, which the output of later checks has pushed out of view.
         if result.outcome == "failed" and result.output:
             say(f"the last lines of {file_of(result.check, folder, 'log')}")
             print(*result.output.splitlines()[-FAILED_LINES_MAX:], sep="\n")
@@ -274,7 +275,7 @@ def main() -> int:
     ended = {result.check for result in run.results}
     run.results += [Result(check, "failed", ["interrupted"]) for check in to_run if check not in ended]
 
-    # In scripts/acceptance, the names of these checks select their full sizes.
+    # The chosen checks whose name would select another row, as the full-size version does in scripts/acceptance.
     shadowed = {check for check in chosen if table.find(rows, check.name, options.prefer_release) != check}
     report(run.results, run.folder, shadowed)
     left_out = [f"[{section}]" for section in BUILD_OF if any(one.section == section and one not in chosen for one in rows)]

@@ -15,7 +15,7 @@ RELEASE = "before a release: release build"
 BUILD_OF = {QUICK: "build", EXTENDED: "optimised_build", SLOW: "optimised_build", RELEASE: "release_build"}
 
 ROW = re.compile(r"(\w+) +(\d+) +(\d+(?:\.\d+)?) +(any|light|none) +(\S+) +(\S.*)")
-# The table counts cores on a machine that has two. Every check also has idle moments, so a little more than that may run.
+# How many of the table's cores may be in use at once. The machine has two, but every check has idle moments.
 CORES_MAX = 3.0
 CORES_MAX_BESIDE_TIMED = 2.0
 
@@ -65,7 +65,10 @@ def read(path: Path) -> list[Check]:
 
 
 def find(table: list[Check], name: str, prefers_release: bool) -> Check:
-    """A name such as `year` can have a short version on the test build, and a full one on the release build."""
+    """Finds a check by name.
+
+    A name such as `year` can have a short version on the test build, and a full one on the release build.
+    """
     found = [check for check in table if check.name == name]
     if not found:
         raise TableError(f"there is no check {name}; these are: {' '.join(sorted({check.name for check in table}))}")

@@ -27,7 +27,10 @@ class Commands(unittest.TestCase):
         (self.root / "scripts/rocksdb").write_text("#!/bin/sh\n")
 
     def write(self, sections, build="true"):
-        """A row is `NAME COMMAND`. Each is longer than the one before it, and runs alone."""
+        """Writes a table of checks from rows of the form `NAME COMMAND`.
+
+        Each check runs alone, and has a longer expected time than the one before it.
+        """
         sections = {BUILDS: [f"{name} {build}" for name in ("build", "optimised_build", "release_build")], **sections}
         text = ""
         for section, rows in sections.items():

@@ -294,7 +294,7 @@ async fn the_sweep_deletes_only_the_jobs_of_its_own_ended_executions() {
     let cluster = Cluster::new();
     let runner = cluster.runner();
     cluster.merge(CRONJOB, &json!({"spec": {"concurrencyPolicy": "Allow"}}));
-    // They fill more than one page.
+    // Create enough Jobs to fill more than one page of a list.
     for id in (0..120).map(|n| n.to_string()) {
         crash(&runner, &json!({"execution_id": id})).await;
         cluster.set_execution(&id, "cancelled");
@@ -498,7 +498,7 @@ async fn with_the_flag_a_whole_job_runs_with_its_retries_and_a_short_name() {
     let name = format!("{}.{}-", "a".repeat(39), "b".repeat(30));
     let job = json!({"metadata": {"generateName": name}, "spec": {"backoffLimit": 0}});
     crash(&runner, &json!({"payload": job})).await;
-    // The id returns on another day.
+    // The same execution id is used again on another day, and must get its own Job.
     crash(
         &runner,
         &json!({"payload": job, "due_at": DUE_AT.replace("30", "31")}),

@@ -10,7 +10,7 @@ Body = tuple[str, bytes]
 
 # A body can have 8 MiB. The rest is for the objects around a value.
 SIZE = 8_300_000
-# DEL needs no escape in JSON, but six characters in a Rust string.
+# The character that grows most in an error: it needs no escape in JSON, but six characters in Rust's debug format.
 DEL = b"\x7f"
 # Merge patches and the specs of manifests have a lower limit, which is checked first.
 PATCH_SIZE = 1_040_000
@@ -86,7 +86,8 @@ class Schemas:
             for place, value in self.fields(schema["additionalProperties"], size, seen):
                 yield f"/a{place}", b'{"a":%s}' % value
         else:
-            # The parser rejects a string in the same way for all numbers, all enums and so on.
+            # Test each parsed type only once, because the parser rejects a string in the same way for all numbers, all
+            # enums and so on.
             kind = "enum" if "enum" in schema else json.dumps([schema.get("type"), schema.get("format")])
             if kind in seen and any(word in kind for word in PARSED_KINDS):
                 return

@@ -132,7 +132,8 @@ class BadRequests(unittest.TestCase):
         self.assertLess(self.peak_mib(), MEMORY_LIMIT_MIB, about)
         self.assertLess(self.cpu_seconds() - began, CPU_SECONDS_MAX, about)
         self.assertNotEqual(status, 500, about)
-        # A request that is turned away tests nothing. Only a new token is admitted by the size of its body.
+        # A 429 would mean that the body was never parsed, which tests nothing. It is expected only for a new token,
+        # which is admitted by the size of its body.
         self.assertTrue(status != 429 or b"definitions" in response, about)
         if response.startswith(b"<"):
             self.assertLess(len(response), FORM_BYTES_MAX, about)
@@ -156,7 +157,7 @@ class BadRequests(unittest.TestCase):
 
     def test_every_field(self) -> None:
         seen: set[str] = set()
-        # A patch comes last, because its lower limit would otherwise apply to the types that it shares with other routes.
+        # Test PATCH routes last. Each type is tested only once, and a patch's lower size limit would weaken that test.
         for route, schema in sorted(self.with_body, key=lambda it: it[0].method == "PATCH"):
             for place, body in self.schemas.fields(schema, route.size(), seen):
                 self.check(place, route.method, route.path(), body)

@@ -26,7 +26,7 @@ def init(binary: str, home: Path, *words: str | Path) -> bytes:
 def serving(binary: str, home: Path) -> Iterator[None]:
     with subprocess.Popen([binary, "serve", "--config", home / "punctual.toml"], stderr=subprocess.DEVNULL) as node:
         try:
-            # Unlike `backup create`, this waits for a node that is starting.
+            # Wait until the node has started. `queue list` waits for that, but `backup create` does not.
             run(binary, home, "queue", "list")
             yield
         finally:

@@ -77,7 +77,8 @@ def check_manual() -> list[str]:
     lines, data = manual_lines.of_checkout(CHECKOUT), recorded("empty.tar.xz")[-1]
     proxied = manual.play(BINARY, data, lines, ProxiedSandbox)
     assert any(FIELD in seen.output for seen in proxied.values()), "the CLI went around the proxy"
-    # A recording says which lines are meant to fail, and so saves most second runs.
+    # Look up the expected exit codes in the releases' recordings, so that few lines need a second run without the
+    # proxy.
     meant = {
         (line, old["exit"])
         for path in recorded("manual.json")

@@ -54,7 +54,8 @@ class Api:
         elif isinstance(value, dict):
             properties, others = schema.get("properties", {}), schema.get("additionalProperties") or {}
             warnings = properties.get("warnings", {})
-            # The server adds the read-only lists only to the response to a write.
+            # Add a warning where the server could. It fills a read-only list of warnings only in the response to a
+            # write.
             if "Warning" in warnings.get("items", {}).get("$ref", "") and (is_write or not warnings.get("readOnly")):
                 value["warnings"] = [*(value.get("warnings") or ()), dict(WARNING)]
             for name, member in value.items():

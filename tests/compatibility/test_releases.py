@@ -128,7 +128,8 @@ class Data(unittest.TestCase):
         node.request("POST", "/v1/leases:complete", {"worker_id": "w", "leases": [stored["lease"]]})
         self.assertEqual(node.get(f"{repeat['path']}/leased")["state"], "succeeded")
 
-        # This comes before the clock moves. After five minutes without a worker, its queues get alerts of their own.
+        # Check the open alerts before moving the clock. After five minutes without a worker, the queues get alerts of
+        # their own.
         if stored.get("open_alerts"):
             open_alerts.finish(node)
 

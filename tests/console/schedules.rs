@@ -250,7 +250,8 @@ fn a_channel_that_gets_the_problems_of_the_tenant_is_marked_and_warned_of() {
     let unset = cli(&browser, &["schedule", "set", "c", "--unset", "notify"]);
     assert!(!String::from_utf8_lossy(&unset.stderr).contains(warning));
 
-    // A channel gets one message for the same event, whoever asks for it.
+    // A channel that gets the same event from both the tenant and the schedule receives one
+    // message, so there is no warning.
     api("notify", json!({"on": ["failed"], "channels": ["ops"]}));
     assert!(!stderr("e --notify-channel ops").contains(warning));
     browser.shows(NEW, &["already covered"], &["each alert twice"]);

@@ -21,7 +21,7 @@ use crate::port::Port;
 const README_LOG: &[&str] = &[
     "…this is an unoptimised build, …",
     "console and API at http://…; the admin token is in …",
-    // Only on a very busy machine.
+    // This line appears only on a very busy machine.
     "warning: waiting for the server: …",
     "started  …",
     "ended    …  exit status 0  …",

@@ -10,7 +10,8 @@ const TABLE: &str = "base/limits.rs";
 const ENDINGS: [&str; 5] = ["MAX", "SHOWN", "KEPT", "NAMED", "EXAMINED"];
 const OTHER_UNITS: [&str; 3] = ["BYTES", "CHAR", "_MS"];
 
-/// The constants of a file that may limit a number of items, with their values. Their name or their use gives them away.
+/// The constants of a file that may limit a number of items, with their values. They are recognised
+/// by their name, or by their use in `take` or `truncate`.
 fn constants(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(move |line| {
         let (name, rest) = line.split_once("const ")?.1.split_once(": ")?;

@@ -8,7 +8,8 @@ use punctual::config::{Overrides, ServeConfig};
 
 use super::{INIT, Machine};
 
-/// A node with a certificate authority rejects these, or another key that the test sets.
+/// The keys that the test leaves unset, because they conflict with a certificate authority or with
+/// another key that it sets.
 const EXCLUDED: [&str; 5] = ["dev", "clock", "peer_secret", "tls", "peer_tls"];
 
 /// A value other than the default, in TOML. `HOME` stands for the node's directory, and `URL` for a local server.

@@ -23,7 +23,8 @@ impl Machine {
     }
 
     pub(super) fn back_up(&self, to: &Self) -> String {
-        // Unlike `backup create`, this waits for a node that is starting.
+        // Wait until the node has started. `queue list` waits for that, but `backup create` does
+        // not.
         self.run("queue list");
         let backup = self.json(&format!("backup create {}", to.path("manual")));
         backup["path"].as_str().expect("a path").to_owned()
@@ -91,7 +92,7 @@ async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back()
     assert_eq!(result["reconnect"], expected);
     without_key.fails(&format!("{restore} {key}"), "another certificate authority");
 
-    // The ports come from the backup.
+    // Give no port options, so that the restore must take the ports from the backup.
     let new = Machine {
         ports: String::new(),
         ..new
@@ -103,7 +104,7 @@ async fn the_uploaded_backup_and_the_key_bring_hosts_settings_and_backups_back()
     new.run("execution submit --host db1 --command true --wait");
     let settings = new.read("punctual.toml");
     assert!(settings.contains("private_networks = true") && settings.contains("purge_after"));
-    // The old node fitted its disk reserve to its own disk.
+    // The old machine's own settings are not restored. Its `disk_reserve` was fitted to its disk.
     assert!(!settings.contains("insecure_no_auth") && !settings.contains("disk_reserve"));
     assert_eq!(new.read("upload.sh"), "another script");
     until(|| safe.has("uploaded.tar")).await;
@@ -212,7 +213,8 @@ fn an_interrupted_restore_is_repeated_directly() {
     let backup = old.back_up(&safe);
     drop(node);
     let restore = format!("{INIT} --restore {backup} {key}");
-    // The second file is written after all the data.
+    // Interrupt the restore twice. The second time is at `backup-defaults.toml`, which is written
+    // after all the data.
     new.interrupt(
         &format!("{restore} --hold"),
         &["admin-token", "backup-defaults.toml"],

@@ -19,7 +19,7 @@ CANARY = "rerun_takes_other_problems"
 # With the planted bug, this row reruns a bystander of its group.
 CANARY_ROW = "failed_group"
 COMMANDS_MAX = 20
-# How often the operator comes back after half an hour. A waiting run needs two such pauses to fail three times.
+# How many times the operator checks again, half an hour apart. A waiting run needs two such pauses to fail three times.
 RETURNS_MAX = 4
 
 
@@ -95,7 +95,10 @@ class Trial:
         return True
 
     def recover(self) -> None:
-        """An impatient operator looks again at once, while the jobs run, and after they have ended."""
+        """Follows the advice until the problems are gone.
+
+        Like an impatient operator, it looks again at once, while the jobs run, and after they have ended.
+        """
         scene = self.scene
         for _ in range(RETURNS_MAX):
             while True:
@@ -109,7 +112,7 @@ class Trial:
             if not self.problems() and not self.missing():
                 break
             scene.tick(1800)
-        # Any second copy that waits for a retry runs now.
+        # Skip seven hours, so that any duplicate job that waits for a retry runs and is noticed.
         scene.tick(7 * 3600)
         scene.work()
 
@@ -134,7 +137,7 @@ class Trial:
         if wanted and not any(words.startswith(wanted) for words in self.commands):
             faults.append(f"`{wanted}` was not advised")
         after = self.snapshot()
-        # The row's own jobs may still count in a problem that it shares with a bystander.
+        # A problem that the row shares with an unrelated job may change while the row's own work is still undone.
         may_share = bool(self.row.beside and self.missing())
         for key, was in self.before.items():
             if after.get(key) != was and not (may_share and key.startswith("problem")):
@@ -186,7 +189,7 @@ def summarise(trials: list[Trial]) -> int:
 
 
 def judge_canary(trials: list[Trial]) -> int:
-    """Only a row that passes without the bug can prove anything."""
+    """Checks that some row notices the planted bug. A row counts only if it passes without the bug."""
     for plain, planted in zip(trials[::2], trials[1::2], strict=True):
         if plain.error:
             plain.report(is_verbose=True)

@@ -16,13 +16,14 @@ class Row(NamedTuple):
     # Whether the row also runs at feature level 7, which has no `problem rerun`.
     at_level_7: bool = False
     level_7_command: str = ""
-    # The subject's tenant, the tenant with its namesakes, and the operator's PUNCTUAL_TENANT.
+    # The tenant of the failing work, another tenant with objects of the same names, and the operator's PUNCTUAL_TENANT.
     tenant: str = "default"
     neighbour: str = "staging"
     reader: str | None = None
     # Adds a bystander that only this row has.
     beside: c.Subject | None = None
-    # The node needs a token. It then has the system's clock, and the cause brings its own bystander.
+    # Whether the node requires a token. It then uses the system's clock, and the cause must create its own unrelated
+    # work.
     has_token: bool = False
 
 

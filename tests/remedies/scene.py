@@ -55,7 +55,7 @@ class Scene(contextlib.ExitStack):
     def __init__(self, binary: str, settings: dict[str, str], tenant: str, has_token: bool) -> None:
         super().__init__()
         self.binary, self.settings, self.tenant = binary, settings, tenant
-        # A node with tokens has the system's clock.
+        # A node with a token uses the system's clock instead of the manual one.
         self.token = f"punctual_{secrets.token_hex(32)}" if has_token else None
         # The jobs that succeeded, and those that must have succeeded in the end.
         self.ledger: list[Work] = []

@@ -121,7 +121,7 @@ def bystanders(scene: Scene, neighbour: str) -> None:
         submit(scene, "invoice 1")
         scene.tenant = own
     scene.go(7, 10)
-    # The others fail with the same error as the subject.
+    # The errors of particular jobs. All other jobs fail with the same error as the work under test.
     errors = {
         "stolen": "the card was reported stolen",
         "acknowledged": "no such account",
@@ -159,7 +159,7 @@ def acknowledged_same_error(scene: Scene) -> None:
 
 
 def superseded_event(scene: Scene) -> None:
-    """Its sequence went on, so a replay would undo a later event."""
+    """Creates a dead letter whose sequence has continued. Replaying it would undo a later event."""
     continued = {"key": "account", "on_failure": "continue"}
     old_dead_letter(scene, sequence=continued)
     scene.expected.append(submit(scene, "plan=pro", sequence=continued))

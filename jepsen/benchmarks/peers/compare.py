@@ -141,7 +141,7 @@ class Pass(NamedTuple):
 def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
     """The jobs per second, and the server's CPU time per job."""
     passes = [one_pass(system, installed, seconds, seconds)]
-    # A fast worker can run out of jobs early.
+    # Add passes until the worker has run for `seconds` in all, because a fast worker can run out of jobs early.
     while (took := sum(one.run_seconds for one in passes)) < seconds:
         passes.append(one_pass(system, installed, seconds / 2, seconds - took))
     jobs = sum(one.finished for one in passes)

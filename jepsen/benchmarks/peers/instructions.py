@@ -35,7 +35,8 @@ WRITE = "scripts/checks/instructions --write"
 #: The exit status if the counts cannot be compared with the baseline.
 SKIPPED = 77
 SINGLES, BATCHES, BATCH = 100, 5, 100
-#: Four seconds, in which the node becomes the leader and does its startup work.
+#: The number of clock steps at the start. They add up to four seconds, in which the node becomes the leader and does
+#: its startup work.
 STARTUP_STEPS = 12
 #: Rust allocates with mimalloc, and RocksDB with the C library.
 ALLOCATOR = re.compile(r"mi_(malloc|zalloc|realloc)_aligned|malloc|calloc|realloc")
@@ -90,7 +91,10 @@ class Node:
         raise RuntimeError("the server never rests while its clocks stand still; look for a loop that waits for the time")
 
     def await_response(self, connection: Connection) -> None:
-        """Moves the clocks only if the response waits for a timer, whose work then adds to the count."""
+        """Waits for a response.
+
+        It moves the clocks only if the response needs a timer, whose work then adds to the count.
+        """
         for _ in range(STARTUP_STEPS):
             self.settle()
             if select.select([connection.socket], [], [], 0)[0]:
@@ -140,7 +144,7 @@ class Node:
 def counted_node(binary: str, home: Path, canary: str) -> Iterator[Node]:
     source, library = Path(__file__).with_name("stepped_clock.c"), home / "stepped_clock.so"
     subprocess.run(["cc", "-O2", "-Wall", "-Werror", "-shared", "-fPIC", "-pthread", "-o", library, source], check=True)
-    # Without a limit in the file, a container's limit would change the work.
+    # Set the memory limit explicitly. Otherwise, a container's limit would change the node's work.
     address = http_load.configure(home, http_load.MEMORY_LIMIT)
     options = "--tool=callgrind --instr-atstart=no --compress-strings=no --vgdb=no --callgrind-out-file=callgrind.out"
     # On one CPU, the node has the same threads on every machine. As batch tasks, they rarely interrupt each other.
@@ -174,7 +178,10 @@ def measure(binary: str, keep: Path | None = None, canary: str = "") -> Counts:
 
 
 def describe_setup(binary: str) -> Result:
-    """Everything but the source that changes the counts. Valgrind presents all CPUs that have AVX2 as the same model."""
+    """Describes what affects the counts besides the source code.
+
+    Valgrind presents all CPUs that have AVX2 as the same model.
+    """
     comment = subprocess.check_output(["readelf", "--string-dump=.comment", binary], text=True)
     return {
         "cpu": platform.machine() + (" with AVX2" if " avx2" in Path("/proc/cpuinfo").read_text() else ""),

@@ -18,7 +18,7 @@ from processes import DISK, Result, cpu_clock, output_of, started
 SYSTEMS = [system for system in compare.SYSTEMS if system.name in ("punctual-app", "bullmq")]
 #: Jobs per second. The rates in one group use so little CPU time that they can be measured together.
 RATE_GROUPS = [(0, 1), (60,)]
-#: Covers the writes of a server's start, and a node's first flush.
+#: The wait before measuring. It covers the disk writes of a server's start, and a node's first flush.
 WARM_UP_SECONDS = 12
 LONE_JOBS_PER_SECOND = 20
 

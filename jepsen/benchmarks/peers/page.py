@@ -130,7 +130,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--commit", required=True, help="the commit from which the server was built")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, and write to copies in the directory")
     options = parser.parse_args(arguments)
-    # These two need root, so they run only on request.
+    # The tables `faults` and `low-rates` need root, so they are measured only on request.
     usual = [name for name in page_text.TABLES if name not in ("faults", "low-rates")]
     options.only = options.only or usual + (["baseline"] if options.baseline else [])
     if "baseline" in options.only and not options.baseline:

@@ -78,7 +78,10 @@ def bench(arguments: str, binary: str, keep: Path | None = None) -> list[Result]
 
 
 def free_ports(count: int) -> list[int]:
-    """A closed connection keeps each port from other callers for a minute (TIME_WAIT), but a server can bind it."""
+    """Returns free ports.
+
+    A closed connection (TIME_WAIT) keeps each from other callers for a minute, but a server can bind it.
+    """
     ports = []
     for _ in range(count):
         with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):

@@ -49,7 +49,7 @@ pub async fn full(options: &FullOptions) -> ChaosResult<(Verdict, String)> {
     let has_clients = site::programs().is_ok();
     let mut runs = workload_runs(has_clients);
     runs.extend(has_clients.then(|| "--reorder".to_owned()));
-    // With one seed, all runs would get the same few faults.
+    // Give each run its own seed. With one seed, all runs would get the same few faults.
     for (number, words) in (0..).zip(&mut runs) {
         let seed = seed.wrapping_add(number);
         *words += &format!(" --time {time} --seed {seed}");

@@ -279,7 +279,8 @@ fn damage(world: &World, target: FaultTarget, file: DamagedFile, found_ms: u64) 
         && members.voters.keys().all(has_disk)
         && world.recovering_node().is_none()
         && !world.inner.changing_members.load(Ordering::SeqCst);
-    // A cluster has an id once its feature level has risen. A node with a generated id has had its one repair.
+    // Choose only a voter that can repair itself. Its cluster must have an id, which it gets when
+    // its feature level rises. A node with a generated Raft id has already had its one repair.
     let may_repair = |id: &u64| {
         members.voters.contains_key(id)
             && world.inner.workload.cluster_id(*id) != 0

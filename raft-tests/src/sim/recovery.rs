@@ -76,7 +76,8 @@ pub(super) struct Condition {
     pub(super) files: Arc<RecoveryFiles>,
     /// The file that keeps the node from starting as usual.
     pub(super) unreadable: Option<DamagedFile>,
-    /// Installing a snapshot replaces the table.
+    /// Whether a table file of the node's state is damaged. Installing a snapshot replaces that
+    /// file.
     pub(super) has_bad_table: Arc<AtomicBool>,
     /// The process that waits without running Raft.
     pub(super) absentee: Option<TaskScope>,
@@ -259,7 +260,7 @@ impl World {
             self.observer().violation(format!("node {id} {wrong}"));
         }
         self.spawn(async move {
-            // A crash may come before the node has acted.
+            // Wait a moment, so that a crash can happen before the node has acted on the remedy.
             sleep(Duration::from_millis(20)).await;
             if !is_alive(scope) {
                 return;
@@ -279,7 +280,8 @@ impl World {
         let nodes = self.inner.nodes.lock();
         let mut others: BTreeSet<u64> = members.voters.keys().copied().collect();
         others.retain(|other| *other != id && !nodes[other].gone);
-        // During a membership change, `voters` has both sets, and so more nodes than either.
+        // During a membership change, accept any count. `voters` then has both the old and the new
+        // voters, so it cannot define a majority.
         let is_majority = |count: usize| members.joint || count * 2 > members.voters.len();
         let has_all = |other: &&u64| {
             let (log, _) = nodes[*other].disk.log.durable();

@@ -47,7 +47,7 @@ fn the_key_opens_the_authority_the_settings_and_their_files() {
     let ((authority, key), home) = (cluster(), dir.path().display());
     let secret = dir.path().join("secrets").join("é".repeat(100));
     fs::create_dir_all(dir.path().join("secrets/empty")).unwrap();
-    // It spans several pieces of the stream.
+    // This file is large enough to span several chunks of the backup's stream.
     fs::write(&secret, b"\xffs3cret".repeat(100_000)).unwrap();
     let settings =
         format!("http_calls.secrets = \"{home}/secrets\"\noidc.ca_file = \"{home}/gone\"");

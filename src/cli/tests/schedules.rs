@@ -41,7 +41,8 @@ fn an_export_leaves_out_the_schedules_that_have_a_key() {
         r#"{"schedule_id":"s","schedule_key":"k"},{"schedule_id":"own","rule":{"cron":"0 8 * * *"}}"#,
     );
     let mut answers = vec![(200, none.as_str()); 12];
-    // The resources and the queues are listed first.
+    // The first two requests list the resources and the queues. The tenants and the schedules
+    // follow.
     (answers[2].1, answers[3].1) = (tenants.as_str(), schedules.as_str());
     let (server, dir) = (serve(&answers), tempfile::tempdir().unwrap());
     let (_, out, err) = punctual(

@@ -98,7 +98,7 @@ async fn only_a_job_without_labels_gets_those_of_its_pods() {
             json!({"metadata": {"labels": own}, "spec": pods(json!({"team": "billing"}))});
         cluster.merge(CRONJOB, &json!({"spec": {"jobTemplate": template}}));
         crash(&native_runner(&cluster), &json!({})).await;
-        // The API server adds this label.
+        // Add the label `controller-uid` to the pod template, as the API server does.
         cluster.merge(
             &format!("{JOBS}/{NATIVE}"),
             &json!({"spec": pods(json!({"controller-uid": "j1"}))}),

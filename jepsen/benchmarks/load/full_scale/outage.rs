@@ -34,7 +34,7 @@ const PAGES: [&str; 7] = [
     "/t/t0/dead-letters",
 ];
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Longer than the pause between two of the leader's searches for problems, unless they are slow.
+/// A wait that covers one of the leader's regular searches for problems, unless those are slow.
 const ROUND: Duration = Duration::from_secs(12);
 const ALERT_WITHIN: Duration = Duration::from_secs(90);
 
@@ -79,7 +79,8 @@ impl Mission {
         Ok(())
     }
 
-    /// Looks repeatedly while the nodes' clocks are within `during`.
+    /// Repeatedly times `punctual status` and the console's pages while the nodes' clocks are
+    /// within `during`.
     pub(super) async fn keep_looking(
         &self,
         during: std::ops::Range<u64>,
@@ -166,7 +167,7 @@ impl Mission {
         metrics["slowest_view_ms"] = json!(slowest_ms);
         metrics["afterwards_cold_ms"] = json!(slowest);
         metrics["peak_mib"] = json!(metrics["peak_mib"].as_u64().max(Some(peak)));
-        // A later run has another listener.
+        // Remove the notification settings, because a later run listens at another address.
         api.put(&notify, &json!({})).await?.success()?;
         Ok(metrics)
     }

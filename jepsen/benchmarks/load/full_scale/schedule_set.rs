@@ -30,7 +30,8 @@ const HOT_EVERY: usize = 10;
 /// Maximum number of schedules that fire together: all those of the hot tenant, at the benchmark's full size.
 const BURST_MAX: usize = 5_000_000;
 const BURSTS_MAX: usize = 6;
-/// In the `per-user` benchmark, the other tenant's schedules fill the first batches.
+/// The number of places reserved for the other tenant's schedules in the `per-user` benchmark. They
+/// come first, and fill whole batches.
 const OTHERS: usize = STEADY.next_multiple_of(SCHEDULE_BATCH);
 const MINUTES_APART: usize = 60 / BURSTS_MAX;
 

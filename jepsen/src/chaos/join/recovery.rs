@@ -351,7 +351,8 @@ pub(super) async fn play(machines: &[Machine<'_>], scratch: &Path) -> ChaosResul
     expect_healthy_backups(third).await?;
 
     say("three jobs finish after the next backup");
-    // A delay would keep its real length when the clocks move.
+    // Give the job a fixed time, because a relative delay would keep its real length when the
+    // clocks move.
     let due = jiff::Timestamp::from_second(midnight + 6 * HOUR)?.to_string();
     let backup = back_up_open_work(third, db1, &outside, &due).await?;
     for (hour, count) in [(4, 2), (6, 3)] {

@@ -208,7 +208,8 @@ impl<'a> ActiveFault<'a> {
         names.join(" ")
     }
 
-    /// Passes on whether the cluster has recovered from this fault. A failure makes the run invalid.
+    /// Returns `recovered` unchanged. If the cluster has not recovered from the fault, it records
+    /// that in the history, which makes the run invalid.
     fn judge_recovery(&self, recovered: ChaosResult) -> ChaosResult {
         recovered.inspect_err(|error| {
             let note = json!({"problem": error.to_string()});

@@ -16,7 +16,8 @@ const SETTING: &str = "auto_repair = true\n";
 const FOUND_DAMAGE: &str = "is damaged, and";
 const REPAIRING: &str = "is repairing itself";
 const RUNBOOK: &str = "Recover from a lost majority";
-/// Without these files, the data may be another node's, so their absence does not prove damage.
+/// The files that identify a data directory. Without them, the data may be another node's, so their
+/// absence does not prove damage.
 const IDS: [&str; 2] = ["births", "identity"];
 
 /// What happens to the other nodes while one is damaged.
@@ -52,7 +53,8 @@ impl ActiveFault<'_> {
         if self.is_too_old().await? {
             return Ok(FaultOutcome::Skipped("needs feature level 8"));
         }
-        // These are below the default reserve, and the second is below a quarter of it.
+        // Both amounts of free space are below the default `disk_reserve`, and 20 MiB is below a
+        // quarter of it.
         let (node, mib) = (self.victim()?, self.rng.pick(&[400, 20]));
         let before = node.read(FaultControlField::Hits)?;
         node.set(FaultControlField::FreeMib, mib)?;
@@ -119,7 +121,8 @@ impl ActiveFault<'_> {
             nodes.start(self.order[1])?;
         }
         node.stop(SIGKILL).await?;
-        // Two lost logs out of three would need a person.
+        // If another node is being replaced in a small cluster, damage only the state. Losing two
+        // logs out of three would need an operator.
         let needs_log = others == Others::OneIsReplaced && size < 5;
         let what = self.damage_a_file(if needs_log { "state/" } else { "" }, &IDS)?;
         let (config, logged) = (&node.process.config, node.process.log().len());
@@ -152,7 +155,8 @@ impl ActiveFault<'_> {
             node.was_repaired.set(true);
             "repaired itself".to_owned()
         } else {
-            // The node may meet the damage much later, when a second disk is also damaged.
+            // The node has not noticed the damage. Replace it, or it might notice much later, when
+            // a second disk is also damaged.
             format!("ran on; {}", self.replace().await?)
         };
         let note = format!("{}: {what}{story}, the node {fate}", self.named(1));

@@ -15,7 +15,8 @@ use crate::chaos::{ChaosResult, WAIT_TIMEOUT, require};
 pub(super) enum Held {
     Requests,
     Responses,
-    /// Only one request. The client then has no other reason to end its write epoch than giving up on that one.
+    /// Holds only the first write. Giving up on that write is then the client's only reason to end
+    /// its write epoch.
     FirstWrite,
 }
 

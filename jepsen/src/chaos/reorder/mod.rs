@@ -57,8 +57,8 @@ const CASES: [(&str, bool, Edit, Held, Edit); 13] = [
     (QUEUES, true, Delete, Responses, Put),
 ];
 
-/// The collection, and the edit of an existing object that the caller gives up on before its next PUT. An application with
-/// two ways of giving up chooses by the method.
+/// The writes that a client gives up on before its next PUT, each as a collection and an edit of an
+/// existing object. An application with two ways of giving up chooses by the HTTP method.
 const ABANDONED: [(&str, Edit); 3] = [(SCHEDULES, Delete), (SCHEDULES, Put), (QUEUES, Put)];
 
 /// Runs an application, and makes it give up once `links` hold its first write.
@@ -105,8 +105,9 @@ impl Register<'_> {
         self.edit_after(None, servers, edit, value).await.map(drop)
     }
 
-    /// The `abandoned` edit is not in the history. It may take effect only before the PUT that follows it, so no read may
-    /// see it. Returns whether `edit` succeeded.
+    /// Makes the client give up on the `abandoned` edit, if there is one, and then send `edit`.
+    /// Returns whether `edit` succeeded. The abandoned edit is not in the history: it may take
+    /// effect only before `edit`, so no read may see it.
     async fn edit_after(
         &self,
         abandoned: Option<(Edit, &Links)>,

@@ -42,7 +42,7 @@ struct ProcessGroup(Child);
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        // The process is never reaped before, so its group cannot be another program's.
+        // The process has not been reaped yet, so its group id cannot belong to another program.
         if let Some(group) = self.0.id().and_then(|id| id.try_into().ok()) {
             let _gone_already = killpg(Pid::from_raw(group), Signal::SIGKILL);
         }
@@ -133,7 +133,8 @@ impl Application<'_> {
                 if self.finished.is_empty() && self.idle.replace(self.idle.get() - 1) == 1 {
                     history.note(&self.stage.name, "all-ran", json!({}));
                 }
-                // A handler does not learn which of its reports was accepted, so each job counts once.
+                // Count only a job's first completion as accepted, because a handler does not learn
+                // which of its reports the server accepted.
                 let is_first = self.finished.insert(name.to_owned());
                 let value = json!({
                     "payload": {"id": name}, "execution_id": rest, "start": self.started.get(name),

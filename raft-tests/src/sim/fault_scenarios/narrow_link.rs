@@ -14,7 +14,8 @@ const MEASURED_SECONDS: u64 = 4;
 const OUTAGE: Duration = Duration::from_secs(12);
 const CATCH_UP: Duration = Duration::from_secs(90);
 
-/// The workload is small, so these settings let the whole backlog or snapshot fit in one request, which would time out.
+/// Raft settings under which the whole backlog or snapshot could fit in one request, although the
+/// workload is small. Such a request would time out on the narrow link.
 pub(super) fn settings() -> RaftSettings {
     RaftSettings {
         append_entries_max: 4_096,

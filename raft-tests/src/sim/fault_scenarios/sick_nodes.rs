@@ -58,7 +58,8 @@ pub(super) async fn low_space(world: &World, rng: &mut SmallRng) -> Option<()> {
         "a full node gets entries that the others can commit alone",
     );
 
-    // The rest are a majority only with the full node.
+    // Crash so many nodes that the rest are a majority only together with the node whose disk is
+    // full.
     let leader = world.leader()?;
     let mut down = world.running();
     down.sort_by_key(|id| (*id == low, *id != leader));
@@ -83,7 +84,7 @@ pub(super) async fn damage(world: &World, rng: &mut SmallRng) -> Option<()> {
         std::mem::swap(&mut node, others.first_mut()?);
     }
     let file = *DamagedFile::ALL.choose(rng)?;
-    // Without these and the damaged node, no majority is left.
+    // The nodes to take down, so that the rest are no majority without the damaged node.
     let minority = others.get(..others.len() / 2)?;
     match rng.random_range(0..3) {
         0 => world.damage(node, file),
@@ -105,7 +106,8 @@ pub(super) async fn damage(world: &World, rng: &mut SmallRng) -> Option<()> {
         }
         world.read_bad_table(node);
         let has_given_up = world.condition(node).has_given_up;
-        // Without the setting, an operator follows the advice once the other nodes are well.
+        // If the node has stopped instead of repairing itself, act as the operator: restart it
+        // empty once the other nodes are healthy.
         if has_given_up && !world.condition(node).has_successor && is_only_one_missing(world) {
             world.restart_empty(node).await;
         }
@@ -156,7 +158,7 @@ async fn damage_during_outage(world: &World, node: u64, file: DamagedFile, down:
     for id in down {
         world.crash(*id);
     }
-    // No majority has these writes without the node that is damaged next.
+    // Commit writes that only a majority including `node` has stored, before damaging that node.
     wait_for_writes(world, 10).await;
     world.damage(node, file);
     expect_patience(world, node, file).await;
@@ -181,7 +183,8 @@ async fn damage_during_replacement(world: &World, node: u64, file: DamagedFile) 
     } else {
         expect_patience(world, node, file).await;
     }
-    // Only a person can help now. If they get the file back, no acknowledged write may be missing.
+    // If the node has not repaired itself, act as an operator who restores the damaged file. No
+    // acknowledged write may then be missing.
     if !world.condition(node).has_successor {
         world.crash(node);
         with_node(world, node, |slot| {

@@ -209,7 +209,7 @@ async fn a_success_counts_only_for_the_next_attempt_after_a_timeout_or_an_expiry
         ("revoked", lease(2, 20), false),
         ("unknown", lease(2, 20), false),
         ("attempt_timeout", lease(3, 20), false),
-        // A restore.
+        // A gap this large between fencing tokens means that the cluster was restored.
         ("lease_expired", lease(2, 1_024 * 86_400_000), false),
         (
             "lease_expired",
@@ -237,7 +237,7 @@ async fn a_success_counts_only_for_the_next_attempt_after_a_timeout_or_an_expiry
             let (state, cluster) = (StateDirectory::new(), Cluster::default());
             let mut worker = state.start("old", &cluster, Some("backup"));
             succeed_unheard(&cluster, reason).await;
-            // After a restart, only attempts with a higher number are looked up.
+            // A restarted worker reuses a success only for an attempt with a higher number.
             let wanted = wanted && (!restarts || next.attempt > 1);
             if restarts {
                 worker.drain();
