@@ -60,8 +60,8 @@ func (r *request) sequences() map[string]bool {
 	return names
 }
 
-// wait returns after the earlier calls for these sequences. Unless it fails, the caller must call leave, and say whether
-// its own call has failed. A call joins all its lines at once, so calls never wait for each other in a circle.
+// wait returns after the earlier calls for these sequences have ended. Unless it fails, the caller must call leave, and
+// say whether its own call has failed. A call joins all its sequences at once, so calls cannot deadlock.
 func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStrict bool) (leave func(hasFailed bool), err error) {
 	var earlier []*place
 	own := &place{done: make(chan struct{}), gap: make(chan struct{})}

@@ -22,7 +22,8 @@ pub(super) const CACHE_BYTES: usize = 64 << 20;
 /// Size of the write buffer, which can be small because almost nothing is written.
 pub(super) const MEMTABLE_BYTES: usize = 8 << 20;
 
-/// Opens a file of a backup, and returns its length too. A named pipe or a device in its place would never end.
+/// Opens a file of a backup, and returns it with its length. Accepts only a regular file, because
+/// reading a named pipe or a device might never end.
 fn open_regular(path: &Path) -> io::Result<(File, u64)> {
     let flags = nix::fcntl::OFlag::O_NONBLOCK.bits();
     let file = File::options().read(true).custom_flags(flags).open(path)?;

@@ -98,8 +98,9 @@ pub(crate) fn is_data_directory(path: &Path) -> bool {
     path.is_dir() && !path.join(NAME).exists() && matches!(NodeIdentity::read(path), Ok(Some(_)))
 }
 
-/// Opening a data directory writes to its files, often as root, so a link could overwrite any file. A link at the top may
-/// lead to a directory, because the state or the log can be on another disk.
+/// Fails if a data directory contains a symbolic link. Opening the directory writes to its files,
+/// often as root, so a link could overwrite any file. A link to a directory is allowed at the top
+/// level, because the state or the log can be on another disk.
 fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
     // Skip an unreadable directory, such as `lost+found`: the node cannot open files in it either.
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

@@ -11,7 +11,8 @@ use punctual_raft::{NodeAddress, names_a_host};
 /// The limit for the whole check, because a lost data centre can take its DNS servers with it.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prefers the peer address, because the API's URL may be that of a load balancer, which always responds.
+/// The address at which to probe a node. It prefers the peer address, because the API's URL may be
+/// that of a load balancer, which always responds.
 fn host_and_port(node: &NodeAddress) -> Option<&str> {
     let api = node.api.split('/').nth(2).unwrap_or_default();
     let mut both = [node.peer.as_str(), api].into_iter();

@@ -130,8 +130,9 @@ pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
     manifest(path).is_ok_and(|it| is_signed_by(path, &it, authority).unwrap_or(false))
 }
 
-/// Opens `path` for a restore without the key, after which the node keeps the authority in `authority_file`. Hosts will
-/// run the backup's commands, so an authority that signs its backups must have signed this one.
+/// Opens the backup in `path` for a restore without the recovery key, which keeps the node's own
+/// certificate authority in `authority_file`. If that authority signs its backups, it must have
+/// signed this one, because hosts will run the backup's commands.
 ///
 /// # Errors
 /// A message with the cause and the fix.

@@ -156,7 +156,8 @@ impl BackupScheduler {
     async fn prepare(&mut self, now: Timestamp) -> bool {
         let (is_wanted, is_news) = {
             let cluster = &self.api.replica.memory().cluster;
-            // A held cluster may be a drill, which must not replace or prune the original's backups.
+            // Take no backups while the cluster is held after a restore. It may be a drill, which
+            // must not replace or prune the original cluster's backups.
             if cluster.is_held() {
                 return false;
             }

@@ -199,7 +199,9 @@ impl Attempt {
         self.epoch.to_string()
     }
 
-    /// Ends the epoch if the request may still be on its way. Returns a rejection if the write needs a repeat.
+    /// Handles the result of this attempt's request. Without a definite response, it ends the
+    /// epoch, because the request may still arrive. Returns a rejection if the write must be sent
+    /// again.
     pub(super) fn observe(&self, result: &Result<Response, TransportError>) -> Option<Rejection> {
         let is_definite = |it: &&Response| it.status < 500 && it.status != 408;
         let Some(response) = result.as_ref().ok().filter(is_definite) else {

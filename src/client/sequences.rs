@@ -56,7 +56,8 @@ impl Place {
         }
     }
 
-    /// Also returns a receiver for each sequence that has earlier calls.
+    /// Queues a call in the sequences `keys`. Returns its place, and a receiver to wait on for each
+    /// sequence that has earlier calls.
     fn take(
         sequences: &Arc<Sequences>,
         keys: BTreeSet<String>,

@@ -10,7 +10,8 @@ impl ServeConfig {
     /// proxy's password, so it is a secret.
     #[must_use]
     pub fn changed_settings(&self) -> String {
-        // Sizes that follow from this machine's memory are defaults too, and may not fit another machine.
+        // Compare with the defaults for this machine's memory, so that sizes derived from it are
+        // left out. They may not fit another machine.
         let mut defaults = Self::default();
         let environment = Environment {
             memory_limit: self.memory_budget,

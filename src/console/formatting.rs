@@ -114,7 +114,8 @@ impl Prose {
         })
     }
 
-    /// For a text about the clock of a rule's own time zone, whose local times must not be converted.
+    /// Like [`Self::of`], but leaves local times in the rule's own time zone. Use it for text about
+    /// that zone's clock.
     pub(crate) fn of_local(text: &str) -> Self {
         Self::of_words(text, |word| in_utc(word).or_else(|| as_local(word)))
     }
@@ -152,7 +153,7 @@ impl Prose {
         Self(HtmlEscaped(text).to_string())
     }
 
-    /// Also shows `punctual` commands as code.
+    /// Like [`Self::of`], and also shows `punctual` commands as code.
     pub(crate) fn of_advice(text: &str) -> Self {
         let part = |(place, part): (usize, &str)| match place % 2 {
             0 => Self::of(part).0,

@@ -162,8 +162,9 @@ pub(crate) async fn unused_pages(
         }
         unused.push(page);
     }
-    // Listing drift or plans checks every managed resource, so ask whether there is one first. For a scoped token, even
-    // that list could scan all other teams' resources.
+    // First ask whether any managed resource exists, because listing drift or plans checks all of
+    // them. Skip this for a scoped token, for which even that question could scan all other teams'
+    // resources.
     if !visitor.is_scoped() && is_empty(visitor, "/v1/resources").await {
         unused.push("drift");
         if is_empty(visitor, "/v1/plans").await {
@@ -181,7 +182,8 @@ async fn is_empty(visitor: &RequestContext, path: &str) -> bool {
 }
 
 impl Layout {
-    /// The links to those of `pages` that are folded away, or to those that are not. The current page never is.
+    /// The menu's links to `pages`: the collapsed ones if `is_folded`, and otherwise the rest. The
+    /// current page is never collapsed.
     fn links(&self, pages: &[MenuEntry], is_folded: bool) -> Vec<Link> {
         let is_wanted = |(path, title, _): &&MenuEntry| {
             let folds = self.unused.contains(path) && *title != self.place;

@@ -14,7 +14,8 @@ use std::task::{Context, Wake, Waker};
 use hyper::body::{Body, Frame};
 
 thread_local! {
-    /// Set while this thread takes a frame. It becomes `true` if a wake-up is held back.
+    /// `Some` while this thread takes a frame of a request's body. It becomes `Some(true)` if a
+    /// wake-up is held back meanwhile.
     static HELD_BACK: Cell<Option<bool>> = const { Cell::new(None) };
 }
 

@@ -196,7 +196,8 @@ fn check_template(template: &YamlNode, draft: &mut ParsedObject) -> Result<(), L
     Ok(())
 }
 
-/// Makes the payload name the CronJob. Kubernetes then applies `backoffLimit` and `activeDeadlineSeconds`.
+/// Sets the schedule's payload to the CronJob's name instead of a copy of its Job. Kubernetes then
+/// applies `backoffLimit` and `activeDeadlineSeconds`.
 fn reference(entry: &mut Entry, draft: &ParsedObject) {
     entry.schedule["payload"] = json!({"cronjob": draft.name});
     match draft.scope.as_str() {
@@ -205,7 +206,8 @@ fn reference(entry: &mut Entry, draft: &ParsedObject) {
             .push("has no namespace, so its worker must serve exactly one".into()),
         namespace => entry.schedule["payload"]["namespace"] = json!(namespace),
     }
-    // A further attempt only attaches to the same Job. With low limits, a worker's crashes would end a healthy run.
+    // Allow many attempts, because a retry only attaches to the same Job. With low limits, a
+    // worker's crashes would end a healthy run.
     entry.schedule["retry"] = json!({
         "max_attempts": 100, "max_lease_losses": 100, "initial_backoff": "1s", "max_backoff": "10s",
     });

@@ -106,8 +106,9 @@ pub(crate) struct Ports {
     pub(crate) peer_port: u16,
 }
 
-/// The address to listen on, for a name that resolves to `found` on this machine. A loopback address says nothing about
-/// the protocol with which other machines connect, so the machine's network decides in that case.
+/// Chooses `0.0.0.0` or `[::]` to listen on, for a name that resolves to `found` on this machine. A
+/// loopback address does not show which IP version other machines use, so the machine's network
+/// decides in that case.
 fn wildcard(mut found: impl Iterator<Item = IpAddr>, has_only_ipv6: bool) -> IpAddr {
     match found.any(|ip| ip.is_ipv4() && !(ip.is_loopback() && has_only_ipv6)) {
         true => Ipv4Addr::UNSPECIFIED.into(),

@@ -192,7 +192,8 @@ async fn set_up_node(
         (id, name),
         settings.http_calls.as_deref().unwrap_or_default(),
     )?;
-    // A leader of an earlier release lists no files.
+    // A leader of an earlier release does not list the files to copy, so warn about the secrets
+    // here.
     if let (Some(secrets), []) = (&config.http_calls.secrets, &settings.left_out_files[..]) {
         output.note(&format!(
             "warning: HTTP jobs need the secrets in {}; copy them from another node",

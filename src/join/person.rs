@@ -66,7 +66,8 @@ pub(crate) async fn join(
             machine.write(PERSON_TOKEN, &line, Access::Private)?;
             true
         }
-        // The command was repeated after it had succeeded.
+        // The link no longer works, but the user is signed in. Assume that the command already
+        // succeeded once.
         Err(_) if is_signed_in && !replaces => {
             output.note("the link cannot be used, so nothing has changed");
             false

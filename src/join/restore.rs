@@ -23,7 +23,8 @@ use punctual_node::DataDir;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
-/// A file in the data directory with the path of its backup, by which a repeated restore is recognised.
+/// A file in the data directory that holds the path of the backup it was restored from. It lets
+/// `init` recognise a repeat of the same restore.
 const RESTORED_FROM: &str = "restored-from";
 /// A file in the data directory that says that the restore had `--hold`.
 const RESTORED_HELD: &str = "restored-held";

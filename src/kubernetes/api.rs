@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES: usize = 32 << 20;
 const PAGE_ITEMS: usize = 100;
-/// A longer list is an error, because a caller would take a part of it for the whole.
+/// Maximum number of objects in a list. A longer list is an error, because a caller would take a
+/// truncated list for a complete one.
 const ITEMS_MAX: usize = 20_000;
 
 pub(crate) type Body = BoxStream<'static, Result<Bytes, String>>;

@@ -74,7 +74,8 @@ impl HttpTransport {
             .tls_backend_preconfigured(tls)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            // Only keepalives can tell a dead connection from a pod that prints nothing.
+            // Use TCP keepalives, because a dead connection otherwise looks like the log of a pod
+            // that prints nothing.
             .tcp_keepalive(Duration::from_secs(15))
             .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")))
             .build()

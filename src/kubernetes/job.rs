@@ -26,7 +26,7 @@ const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 /// The variable with the scheduled time, as command jobs get it.
 const NOMINAL_AT: &str = "PUNCTUAL_NOMINAL_AT";
 
-/// How long a finished Job waits for a worker to record its outcome.
+/// The TTL of a finished Job until a worker has recorded its outcome.
 const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
 /// The default TTL of a Job without a CronJob, whose history limits would otherwise remove it.
 const TEMPLATE_TTL_SECONDS: u64 = 3_600;
@@ -38,7 +38,8 @@ const PREFIX_MAX: usize = 40;
 /// The Job that belongs to an execution.
 pub(crate) struct Job {
     pub(crate) namespace: String,
-    /// Until the Job exists, this is only a candidate: `hashed_name` or `native_name`.
+    /// The Job's name. Until the Job exists, it is only a candidate: `hashed_name` or
+    /// `native_name`.
     pub(crate) name: String,
     /// A name that no other execution has.
     pub(crate) hashed_name: String,
@@ -209,8 +210,8 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
     }
 }
 
-/// The patch that completes the labels of a Job that got those of its pods. Two of them hold the Job's uid, which is
-/// not known before the Job exists.
+/// For a Job whose labels were copied from its pod template, the patch that adds the missing ones.
+/// Two of them hold the Job's uid, which is not known before the Job exists.
 pub(crate) fn labels_patch(job: &Value) -> Option<Value> {
     let own = &job["metadata"]["labels"];
     let of_pods = &job["spec"]["template"]["metadata"]["labels"];

@@ -58,7 +58,8 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// A kubelet repeats its error each time that a stream is opened again.
+    /// Adds a kubelet's error to the log only once, because the kubelet repeats it each time that a
+    /// stream is opened again.
     fn note_kubelet_error(&self, source: &str, error: &str) {
         let mut shown = self.kubelet_errors.lock();
         if !shown.contains(error) {

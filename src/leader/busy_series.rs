@@ -42,7 +42,7 @@ pub(crate) struct BusySeries<K, V> {
     limit: usize,
     new_value: fn() -> V,
     own: BTreeMap<K, (V, Timestamp)>,
-    /// The keys that were recently used, but found no space.
+    /// The keys that were recently used, but got no series because the set was full.
     omitted: BTreeMap<K, Timestamp>,
 }
 

@@ -39,7 +39,8 @@ pub(super) const DAMAGE_ENV_VAR: &str = "_PUNCTUAL_DAMAGE";
 /// The prefix in [`DAMAGE_ENV_VAR`] if the node was already running when it found the damage. That
 /// decides the exit status.
 const WAS_RUNNING: &str = "running ";
-/// How long a node without its state waits for a working leader.
+/// How long a node that runs without its state waits for a working leader, before it restarts and
+/// tries the state again.
 const RETRY_STATE_SECONDS: u32 = 30;
 
 /// The data directory, or `None` if the node must not restart itself.
@@ -49,7 +50,8 @@ pub(super) fn set_directory(directory: Option<PathBuf>) {
     *DIRECTORY.lock() = directory;
 }
 
-/// The damage for which this process was started, and whether a running node found it.
+/// The damage that the previous process passed on when it re-executed itself, and whether that node
+/// was already running.
 fn inherited() -> Option<(Damage, bool)> {
     let text = std::env::var_os(DAMAGE_ENV_VAR)?.into_string().ok()?;
     let rest = text.strip_prefix(WAS_RUNNING);
@@ -103,7 +105,8 @@ pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<Stri
     Some(advice(&damage, false))
 }
 
-/// Handles the error of a start like a fault of a running node.
+/// If a start failed because of damaged data, handles that as in a running node. Returns other
+/// errors unchanged.
 pub(super) fn after_failed_start(error: NodeError) -> NodeError {
     match &error {
         NodeError::Fault(fault) | NodeError::Claim(DirectoryClaimError::Fault(fault)) => {

@@ -25,7 +25,8 @@ use punctual_store::log::recovery_files::{DAMAGED_FILE, MEMBERS_FILE};
 
 const UNFINISHED: &str = "repairing-";
 const COPY: &str = "damaged-";
-/// A file in the copy, with the Unix time in milliseconds at which the node became a voter again.
+/// A file in the directory of set-aside data. It holds the Unix time in milliseconds at which the
+/// node became a voter again.
 const REJOINED: &str = "rejoined";
 /// A marker file that says that a database was on a separate mount at the last successful start. If
 /// that mount is missing later, the old files under the mount point look damaged.

@@ -84,7 +84,7 @@ pub fn advice(damage: &Damage, may_empty: bool) -> String {
     }
 }
 
-/// Connects a running node to its [`RecoveryFiles`].
+/// A running node's record of its own damage, which is saved in its [`RecoveryFiles`].
 #[derive(Default)]
 pub(super) struct DamageRecord {
     id: u64,

@@ -112,8 +112,9 @@ impl Symptoms {
 /// The members that responded, each with its reason if it is unfit.
 pub(super) type Reports = BTreeMap<u64, Option<Unfit>>;
 
-/// Chooses the voter to which a leader that is unfit for the reason `own` hands over. `others` are the other voters.
-/// `is_majority` judges a set of voters, and `keeps_up` says whether one has the leader's log.
+/// Chooses the voter that an unfit leader hands over to. `own` is the reason why the leader is
+/// unfit, and `others` are the other voters. `is_majority` judges a set of voters, and `keeps_up`
+/// says whether one has the leader's log.
 pub(super) fn successor(
     own: Unfit,
     others: &Reports,

@@ -72,7 +72,7 @@ impl SendGate {
         }
     }
 
-    /// The reason not to read and verify a snapshot for node `to`.
+    /// Why this node should not read and verify a snapshot for node `to`; `None` if it may.
     pub(super) fn withholds_snapshot(&self, to: u64) -> Option<&'static str> {
         if self.damage.was_met() || self.fitness.symptoms().lacks_state {
             return Some("this node's state is damaged");
@@ -228,7 +228,8 @@ impl LeaderCheck {
             to,
             "this node is unfit to lead, so it is handing leadership over"
         );
-        // The pause grows, because a transfer can fail, and the other node can hand leadership back.
+        // Double the pause before the next handover, because a transfer can fail, and the other
+        // node can hand leadership back.
         let pause = recent.map_or(Duration::from_secs(1), |(_, pause)| pause * 2);
         self.handed_over = Some((Instant::now(), pause.min(TRANSFER_PAUSE)));
         consensus::transfer(shared, Some(to)).await;

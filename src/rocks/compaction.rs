@@ -16,7 +16,8 @@ use punctual_store::Family;
 const USUAL_FILES: u64 = 19;
 /// A pause ends at this many new files in a column family, because every read must check each of them.
 const PAUSED_FILES: u64 = 16;
-/// `live` is divided into at least this many files, unless they would be smaller than [`SMALL_FILE_BYTES`].
+/// The column family `live` is divided into at least this many files, unless they would be smaller
+/// than [`SMALL_FILE_BYTES`].
 const LIVE_FILES: u64 = 16;
 const SMALL_FILE_BYTES: u64 = 4 << 20;
 

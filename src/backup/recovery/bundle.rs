@@ -117,7 +117,8 @@ impl Bundle {
         archive.into_inner()
     }
 
-    /// Works in memory, because the archive is not trusted yet. Skips entries that a later release has added.
+    /// Reads a bundle from its tar archive. It works in memory, because the archive is not trusted
+    /// yet, and skips entries that a later release has added.
     pub(super) fn unpack(archive: &[u8]) -> Option<Self> {
         let (mut authority, mut settings, mut about) = (None, None, None);
         let mut files = Files::new();

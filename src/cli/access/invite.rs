@@ -65,8 +65,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Names the arguments in an error, instead of the request's fields. Only the server knows whether the person is new, and
-/// so needs a role.
+/// Rewrites a server error to name the command's arguments instead of the request's fields. The CLI
+/// cannot check `--role` itself, because only the server knows whether the person is new.
 fn with_argument_names(mut error: Error) -> Error {
     if let Error::Problem(problem) = &mut error {
         for (field, name) in [("/person/roles", "--role"), ("/person/token", "NAME")] {

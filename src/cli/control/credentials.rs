@@ -64,7 +64,8 @@ fn is_webhook_credential(path: &str, value: &Value) -> bool {
     found.is_some_and(|path| is_credential(path, value))
 }
 
-/// Warns about the exported notifications without a channel. Their URLs cannot be replaced by secrets as a whole.
+/// Warns about credentials in exported notifications that have their own webhook instead of a
+/// channel. A secret cannot stand for such a webhook's whole URL.
 pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     let has_credential = |manifest: &&Manifest| {
         manifest.spec.text().contains("\"http\"") && {

@@ -112,7 +112,8 @@ impl Declared {
     }
 }
 
-/// The path of a manifest's file, without its ending. Keys and job kinds can contain characters that paths cannot.
+/// The path of a manifest's file, without its extension. Concurrency keys and job kinds are
+/// encoded, because they can contain characters that paths cannot.
 fn file_stem(kind: ResourceKind, name: &str) -> String {
     let directory = kind.as_str().to_lowercase();
     let (directory, name) = match (kind, name.split_once('/')) {

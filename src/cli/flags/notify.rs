@@ -182,7 +182,8 @@ pub(crate) async fn hint_at_problems(
 fn kept_flags(settings: &Notify) -> String {
     let mut events = settings.events().unwrap_or_default();
     let after_failures = settings.after_failures().filter(|count| *count > 1);
-    // Problems cover the default events, so keeping those would report each failure twice.
+    // Drop the default events. The `problems` event covers them, so keeping them would report each
+    // failure twice.
     if after_failures.is_none() && events == ["failed", "recovered"] {
         events.clear();
     }

@@ -11,7 +11,8 @@ use super::{EVERYDAY, overview};
 
 const GROUPS: [(&str, &str); 2] = [("Start Punctual", "cron serve init"), EVERYDAY];
 
-/// The text is part of the template, because clap would wrap it to more lines on a narrow terminal.
+/// Builds clap's template for the short help. The text is part of the template, because clap would
+/// otherwise wrap it to more lines on a narrow terminal.
 fn template(top: &Command) -> StyledStr {
     let groups = GROUPS.map(|(heading, names)| {
         let commands = names.split(' ').filter_map(|it| top.find_subcommand(it));

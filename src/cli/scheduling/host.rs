@@ -73,7 +73,8 @@ pub(crate) async fn run(
     Ok(Code::Ok)
 }
 
-/// A failed search is not an error, because the host is already retired.
+/// Whether the list of hosts has `host`. A failed search is not an error, because the host is
+/// already retired.
 async fn is_listed(host: &str, client: &Client) -> bool {
     let mut cursor = None::<String>;
     for _ in 0..PAGES_MAX {
@@ -127,7 +128,7 @@ async fn note_schedules(host: &str, client: &Client, output: &Output) {
 fn row(host: &Host) -> Vec<String> {
     let labels = host.labels.iter().filter(|(name, _)| *name != HOST_LABEL);
     let labels: Vec<_> = labels.map(|(k, v)| format!("{k}={v}")).collect();
-    // An older server sends no state.
+    // An older server sends no state, so derive one from when the host was last seen.
     let assumed = host_state(
         host.last_seen_at.map(|at| at.0),
         [],

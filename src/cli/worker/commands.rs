@@ -67,7 +67,7 @@ pub(crate) async fn run(
                 "WORKER", "STATE", "QUEUES", "TAKES", "LEASED", "POLLING", "SEEN",
             ];
             paging::list(&page, output, &headings, fetch, |w: &Worker| {
-                // An older server sends no state.
+                // An older server sends no state, so derive one from `draining`.
                 let assumed = if w.draining { "draining" } else { "active" };
                 let state = w.state.as_deref().unwrap_or(assumed);
                 vec![

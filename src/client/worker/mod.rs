@@ -180,8 +180,9 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
     const ROTATES_QUEUES: bool = false;
 
-    /// Describes the command that the handler would run for a job, apart from the job's payload. A success whose report
-    /// came too late then counts for the next attempt, if that has the same description.
+    /// Describes the command that the handler would run for a job, apart from the job's payload. If
+    /// a success was reported too late, the worker reuses it for the next attempt, provided that
+    /// this description is the same.
     #[doc(hidden)]
     fn command_identity(&self, _work: &Work) -> Option<String> {
         None

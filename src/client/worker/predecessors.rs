@@ -220,7 +220,7 @@ async fn report(
     };
     match calls.report_with_logs(body, logs).await {
         Ok(mut answer) => Ok(answer.results.pop()),
-        // An invalid report must not keep the lease from ending.
+        // Ignore a report that the server rejects as invalid, so that the lease is still ended.
         Err(error) if is_invalid(&error) => Ok(None),
         Err(error) => Err(error),
     }

@@ -112,7 +112,8 @@ pub(super) fn is_retried(result: &ReportResult) -> bool {
     matches!(reason, Some("attempt_timeout" | "lease_expired")) && result.state.is_none()
 }
 
-/// Finds the success of the attempt before a job's, among this worker's and its dead predecessors'.
+/// Finds out whether a job's previous attempt succeeded, on this worker or on one that has since
+/// died on this machine.
 pub(super) struct EarlierAttempts {
     pub(super) calls: Arc<dyn LeaseCalls>,
     pub(super) worker_id: String,

@@ -10,7 +10,8 @@ function offerOwnZone(menu) {
   menu.value = chosen;
 }
 
-// The server renders the preview, so that it reads the rule exactly as it will when the form is saved.
+// Updates the preview of the rule while the user types. The server renders it, so the rule is read exactly as it will
+// be when the form is saved.
 function previewWhileTyping(form, preview) {
   const isRule = name => /^(before:)?(when|\/rule\/|\/after_schedules|\/run_if|\/schedule_id)/.test(name);
   let timer, pending;

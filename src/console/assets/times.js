@@ -55,7 +55,7 @@ function showTimes(root) {
   }
   for (const it of all('svg title, [data-utc]')) it.textContent = withChosenZone(it.dataset.utc ||= it.textContent);
   for (const it of all('.heat a')) it.title = inChosenZone(new URLSearchParams(it.search).get('at')).slice(11, 16) + it.title.slice(5);
-  // The time in a schedule's own zone is needed only if it differs.
+  // Hide the time in the schedule's own zone if it equals the time already shown.
   for (const it of all('[data-local]')) it.hidden = it.dataset.local.replace('T', ' ').startsWith(it.parentNode.querySelector('time').textContent);
   for (const it of all('input.when')) {
     if (it.value === (it.dataset.shown ?? it.defaultValue)) it.value = it.dataset.shown = inChosenZone(utcOf(it.defaultValue, 'Z')) || it.value;

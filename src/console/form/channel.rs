@@ -11,11 +11,13 @@ use super::{ActionContext, FormValues};
 use crate::actions::FormField;
 use crate::visitor::{problem, read};
 
-/// The name of the input that says that the form hides the fields of other types.
+/// The name of an input whose presence means that the form shows only the fields of the chosen
+/// channel type.
 const BY_TYPE: &str = "by-type";
 /// The name of the button that asks for a test message.
 pub(super) const TEST: &str = "test";
-/// The name of the input that holds the channel that this form has already saved, and may therefore replace.
+/// The name of the input that remembers which channel this form has already saved. Submitting again
+/// may replace that channel.
 pub(super) const SAVED: &str = "saved";
 
 /// The fields that only some types of channel have, each with those types.

@@ -75,7 +75,7 @@ pub(super) struct FormInput {
     pub(super) before: String,
     /// Whether to show the stored value, because it differs from the input's value.
     pub(super) is_news: bool,
-    /// Whether the form creates an object from nothing.
+    /// Whether the form creates a new object without copying an existing one.
     pub(super) is_new: bool,
     /// Values that the input offers; `None` if it has no such list, or the user may not read it.
     pub(super) suggestions: Option<Vec<String>>,

@@ -276,7 +276,8 @@ impl ActionContext<'_> {
             Some(key) if self.target.is_keyed => headers.push(("idempotency-key", key.to_owned())),
             _ => {}
         }
-        // With an empty object, the API's error names the field that is missing.
+        // These requests get `{}` instead of no body, so that the API's error names the missing
+        // field.
         let needs_body = self.target.method == "PATCH" || self.action.call == "continueRestore";
         let body = match body.is_empty() && !needs_body {
             true => Vec::new(),

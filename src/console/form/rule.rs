@@ -83,7 +83,8 @@ impl FormField {
     }
 }
 
-/// The settings to remove together with the rule in the field `place`.
+/// The hidden settings that belong to the kind of rule in the field `place`. They must be removed
+/// together with that rule.
 pub(super) fn hidden_settings(place: &str) -> Vec<&'static str> {
     let own = HIDDEN_SETTINGS.iter().filter(|(rule, _)| *rule == place);
     own.map(|(_, setting)| *setting).collect()
@@ -343,7 +344,8 @@ impl ActionContext<'_> {
         fields.any(|field| field.is_rule() && sent.is_set(field.place))
     }
 
-    /// The controls to show beside `inputs`: those that were sent, unless somebody else has since changed the rule.
+    /// The values of the rule's controls, such as time and days. They are the submitted ones,
+    /// unless somebody else has since changed the rule.
     pub(super) fn controls(&self, inputs: &[FormInput], sent: Option<&FormValues>) -> RuleControls {
         let rules = || inputs.iter().filter(|it| it.field.rule_mode().is_some());
         let is_current = |sent: &&FormValues| {

@@ -46,7 +46,7 @@ impl Day {
 /// Runs with the same time and outcome.
 struct Placed {
     at: Timestamp,
-    /// A position in [`STATES`].
+    /// The runs' outcome, as an index into [`STATES`].
     outcome: usize,
     count: u32,
     lateness_ms: u64,
@@ -78,7 +78,8 @@ pub(super) fn in_utc(days: &[ScheduleDay]) -> Vec<Day> {
     days.iter().filter_map(one).collect()
 }
 
-/// The days of `zone` that the counters cover from their start. `next` is the schedule's next due time.
+/// Regroups the daily counters from UTC days into the days of `zone`, leaving out a day that begins
+/// before the counters do. `next` is the schedule's next due time.
 pub(super) fn in_zone(
     days: &[ScheduleDay],
     zone: &str,
@@ -127,7 +128,8 @@ const fn minute_of_day(at: Timestamp) -> i64 {
     at.millis().div_euclid(MINUTE_MS).rem_euclid(24 * 60)
 }
 
-/// Gives a time to every run that was counted on a UTC day.
+/// Assigns a time to every run that a UTC day's counters include: its real time if the run is
+/// stored, and otherwise an estimate.
 fn place(day: &Day, runs: &[&Execution], usual: &BTreeSet<i64>, now: Timestamp) -> Vec<Placed> {
     let (mut placed, mut missing) = (Vec::new(), day.counts);
     for run in runs {

@@ -58,7 +58,8 @@ impl RecentRun {
         run
     }
 
-    /// A run on every host has no attempts of its own: it waits while each host runs a job of its batch.
+    /// For a run on every host, fills in whether it is running and its first failure, from the
+    /// hosts' jobs. Such a run has no attempts of its own.
     async fn add_hosts(&mut self, visitor: &RequestContext, tenant: &str, run: &Execution) {
         let batch = &run.execution_id;
         if run.finished_at.is_none() && runs_on_a_host(visitor, tenant, batch).await {

@@ -104,7 +104,8 @@ impl ScheduleRow {
         }
     }
 
-    /// Finds out whether a job is running. The badge says so unless it has something more important to say.
+    /// Finds out whether the schedule has a running job, and shows that in its badge unless the
+    /// badge shows something more important.
     async fn check_running(&mut self, visitor: &RequestContext, tenant: &str) {
         self.is_running = self.status.open.total > 0
             && match self.schedule.each {

@@ -120,7 +120,8 @@ fn is_allowed(machine: &Machine, place: &Path) -> bool {
         && (!machine.is_packaged() || place.starts_with(&machine.directory))
 }
 
-/// Whether `path` is absent, or already is what `entry` would make it.
+/// Whether `entry` can be restored at `path` without replacing anything: the path is absent, or
+/// already matches.
 fn is_free(path: &Path, entry: &Entry) -> bool {
     match (fs::symlink_metadata(path), entry) {
         (Err(_), _) => true,

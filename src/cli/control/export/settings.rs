@@ -26,7 +26,8 @@ type Found = BTreeMap<ResourceName, Map<String, Value>>;
 pub(super) struct SettingsExport<'a> {
     pub(super) client: &'a Client,
     pub(super) prefix: &'a str,
-    /// The managed resources by name: those of the exported collection, or else all.
+    /// The resources that manifests manage, by name. If one collection is exported, only its
+    /// resources.
     pub(super) managed: &'a BTreeMap<String, ResourceSpec>,
     pub(super) is_of_collection: bool,
     /// Whether the settings are written. Otherwise they are only named.
@@ -139,7 +140,8 @@ impl SettingsExport<'_> {
         Ok(found)
     }
 
-    /// Names the change feed if an export of the whole cluster omits it. No manifest can hold it.
+    /// Returns a warning if the whole cluster is exported and its change feed is on, because no
+    /// manifest can hold that setting.
     pub(super) async fn feed_note(&self) -> Result<Option<String>, Error> {
         let is_whole = self.prefix.is_empty() && !self.is_of_collection;
         let is_on = is_whole && self.get("/v1/feed".to_owned()).await?["enabled"] == true;
@@ -211,7 +213,8 @@ impl SettingsExport<'_> {
     }
 }
 
-/// The server hides a circuit breaker's webhook from a token that cannot read payloads, and leaves no sign of it.
+/// Whether a circuit breaker's notification may have a hidden webhook. The server omits it without
+/// a trace for a token that cannot read payloads.
 fn may_have_webhook(brake: &Value) -> bool {
     brake["notify"].is_object() && brake["notify"]["kind"].is_null()
 }

@@ -48,7 +48,8 @@ async fn cancel_all(
     summary: &mut Summary,
 ) -> Result<(), Failure> {
     let listed = members(key, client).await?;
-    // Retention can delete the dead letter that holds a sequence. Then only a waiting job's explanation names it.
+    // Find the dead letter that blocks the sequence. If retention has deleted it, only the first
+    // waiting job's explanation names it.
     let mut holder = match listed.first() {
         Some((first, ExecutionState::Waiting)) => {
             let gates = client.explain_execution(first).await?.value.gates;

@@ -19,7 +19,8 @@ pub(super) struct NameOrKey {
 }
 
 impl NameOrKey {
-    /// The schedule as a path names it. Only a key without its group needs a request.
+    /// Returns the schedule's name for a URL path: its id or `GROUP=KEY`. It asks the server only
+    /// to find the group of a key that was given without one.
     pub(super) async fn reference(
         &self,
         group: Option<&str>,
