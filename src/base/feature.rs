@@ -215,3 +215,5 @@ pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
 pub const RESTORE_RECORDS: Feature = Feature(8);
 /// A paused schedule remembers the bulk operation that paused it, so that a bulk resume can select by that.
 pub const BULK_PAUSES: Feature = Feature(8);
+/// Every node handles appends and snapshot chunks in their order of arrival, so the leader can have several in flight.
+pub const PIPELINED_REPLICATION: Feature = Feature(8);

@@ -179,8 +179,8 @@ impl<O> CommandQueues<O> {
     /// Whether to propose an entry now, with `under_way` entries already in flight. With none in flight, one command is
     /// enough. Otherwise waits until enough commands are queued, so that each Raft entry carries more under load.
     #[must_use]
-    pub fn should_propose(&self, under_way: usize, max: usize) -> bool {
-        if self.ready_len() == 0 || under_way >= max {
+    pub fn should_propose(&self, under_way: usize) -> bool {
+        if self.ready_len() == 0 {
             return false;
         }
         let enough = match under_way {
@@ -363,10 +363,10 @@ mod tests {
             queued.command.pacing = Some(PacingKey::Timers(TenantNo(n / 10)));
             command_queues.push_urgent(queued);
         }
-        assert!(!command_queues.should_propose(0, 4));
+        assert!(!command_queues.should_propose(0));
         command_queues.release_paced(Millis(0));
         command_queues.release_paced(Millis(0));
-        assert!(command_queues.should_propose(0, 4) && !command_queues.should_propose(1, 4));
+        assert!(command_queues.should_propose(0) && !command_queues.should_propose(1));
         command_queues.push_urgent(small(10));
         assert_eq!(origins(&command_queues.compose()), [0, 20, 1, 10]);
         command_queues.release_paced(Millis(0));
@@ -414,17 +414,16 @@ mod tests {
     #[test]
     fn entries_grow_with_the_load() {
         let mut command_queues = CommandQueues::default();
-        assert!(!command_queues.should_propose(0, 4));
+        assert!(!command_queues.should_propose(0));
         command_queues.push_urgent(small(1));
-        assert!(command_queues.should_propose(0, 4) && !command_queues.should_propose(1, 4));
+        assert!(command_queues.should_propose(0) && !command_queues.should_propose(1));
         for n in 1..SECOND_ENTRY_MIN as u32 {
             command_queues.push_urgent(small(n));
         }
-        assert!(command_queues.should_propose(1, 4) && !command_queues.should_propose(2, 4));
+        assert!(command_queues.should_propose(1) && !command_queues.should_propose(2));
         for n in 0..FURTHER_ENTRY_MIN as u32 {
             command_queues.push_urgent(small(n));
         }
-        assert!(command_queues.should_propose(3, 4));
-        assert!(!command_queues.should_propose(4, 4));
+        assert!(command_queues.should_propose(3));
     }
 }

@@ -4,7 +4,8 @@
 //! Invariants:
 //! 1. Each schedule has at most one command in flight.
 //! 2. At most [`ITEMS_IN_FLIGHT`] executions and [`SCHEDULES_IN_FLIGHT`] schedules are in flight, so that a backlog
-//!    cannot starve grants and API requests. Paced commands do not count, so they hold back only their own tenant.
+//!    cannot starve grants and API requests. Both limits [grow with the commit time](crate::window). Paced commands do
+//!    not count, so they hold back only their own tenant.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -90,9 +91,15 @@ pub struct FiringQueue {
     schedules: FairQueue<FiringCheck>,
     settling: VecDeque<FiringCheck>,
     busy: foldhash::HashMap<ScheduleKey, ScheduleInFlight>,
+    /// The factor for [`ITEMS_IN_FLIGHT`] and [`SCHEDULES_IN_FLIGHT`]. Zero counts as one.
+    scale: usize,
 }
 
 impl FiringQueue {
+    pub(crate) fn set_scale(&mut self, scale: usize) {
+        self.scale = scale;
+    }
+
     /// Queues a timer that has fired. Returns it as an error if its schedule id is invalid.
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
@@ -150,7 +157,7 @@ impl FiringQueue {
             self.batches_in_flight += 1;
             return Some(vec![timer]);
         }
-        if self.items.is_empty() || self.items_in_flight >= ITEMS_IN_FLIGHT {
+        if self.items.is_empty() || self.items_in_flight >= ITEMS_IN_FLIGHT * self.scale.max(1) {
             return None;
         }
         let items = self.items.take_except(DUE_ITEMS_MAX, is_paced);
@@ -197,7 +204,8 @@ impl FiringQueue {
             };
             tasks.push(task);
         }
-        let free_slots = (SCHEDULES_IN_FLIGHT + paced).saturating_sub(self.busy.len());
+        let limit = SCHEDULES_IN_FLIGHT * self.scale.max(1);
+        let free_slots = (limit + paced).saturating_sub(self.busy.len());
         let more = max.saturating_sub(tasks.len()).min(free_slots);
         let must_wait = |tenant| paced >= SCHEDULES_IN_FLIGHT && is_paced(tenant);
         for task in self.schedules.take_except(more, must_wait) {

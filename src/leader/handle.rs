@@ -69,7 +69,7 @@ pub struct LeaderSettings {
     pub claims_max: usize,
     /// Maximum number of queues that have metric series only because they have work.
     pub busy_queues_max: usize,
-    /// Maximum number of log entries in flight.
+    /// Maximum number of log entries in flight on a local network. It [grows with the commit time](crate::window).
     pub in_flight_max: usize,
     pub memory: MemoryLimit,
     /// How long before their due time the rows of a burst are prefetched.

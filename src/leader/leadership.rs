@@ -216,6 +216,7 @@ impl Leadership {
             self.watch();
             self.drain_inbox();
             self.handle_results();
+            self.scheduler.firing.set_scale(self.pipeline.scale());
             self.run_timers();
             self.claims.serve(&mut self.term);
             self.start_jobs();
@@ -393,11 +394,16 @@ impl Leadership {
         for at in timers.into_iter().flatten() {
             look(now + self.until(at));
         }
+        let batch_delay = self.term.commands.batch_delay.until();
         let others = [
             self.claims.next_deadline(),
             self.claims.next_load(),
-            self.pipeline.hold_until(),
-            self.term.commands.batch_delay.until(),
+            // Nothing is proposed before these waits end, so an earlier wake-up would only spin.
+            self.pipeline
+                .hold_until()
+                .or(batch_delay)
+                .or(self.pipeline.next_proposal(&self.term)),
+            batch_delay,
             self.term.commands.next_release(),
             self.operations.next_check(),
             self.replanning.next_check(),

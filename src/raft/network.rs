@@ -5,6 +5,10 @@
 //!    The sizes and deadlines of appends and chunks [follow the link's speed](super::link_speed).
 //! 2. Heartbeats, entries and snapshots never share a connection.
 
+mod appends;
+mod pipeline;
+mod snapshots;
+
 use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
@@ -15,17 +19,13 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{
-    Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
-};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeAddress;
-use super::damage::unreadable;
 use super::link_speed::LinkSpeeds;
 use super::message::{Reply, Request};
 use super::reachability::ReachabilityTracker;
@@ -36,17 +36,11 @@ use super::state_machine::{RaftSnapshot, SnapshotContents};
 use super::step_down::SendGate;
 use super::stop_hook::StopHandle;
 use super::transport::{ConnectionKind, PeerError, PeerTransport};
-use super::types::{
-    OpenraftVote, TypeConfig, encode_members, from_position, from_vote, to_position, to_record,
-    to_vote,
-};
+use super::types::{OpenraftVote, TypeConfig, from_position, from_vote, to_position, to_vote};
 use punctual_base::fault::Fault;
-use punctual_base::width::{to_u64, to_usize};
+use punctual_base::width::to_u64;
 
 type RpcFailure<R> = RPCError<TypeConfig<R>>;
-
-/// How long a new commit index is held back, so that it can be sent together with new entries.
-const COMMIT_LINGER: Duration = Duration::from_millis(1);
 
 /// Extra time for a vote, which can wait for several syncs of a slow disk. A pending vote delays no later election.
 const VOTE_SYNCS: Duration = Duration::from_secs(8);
@@ -63,6 +57,9 @@ impl HeartbeatStatus {
     }
 }
 
+/// Returns the cluster's feature level.
+type LevelSource = Arc<dyn Fn() -> u16 + Send + Sync>;
+
 /// Creates openraft's clients for other nodes.
 pub(super) struct NetworkFactory<R> {
     transport: Arc<dyn PeerTransport>,
@@ -73,6 +70,7 @@ pub(super) struct NetworkFactory<R> {
     beating: Arc<()>,
     pub(super) transfers: Arc<SnapshotTransfers>,
     pub(super) gate: Arc<SendGate>,
+    pub(super) level: LevelSource,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -91,6 +89,7 @@ impl<R> NetworkFactory<R> {
             beating: Arc::default(),
             transfers: Arc::default(),
             gate: Arc::default(),
+            level: Arc::new(|| 1),
             runtime: PhantomData,
         }
     }
@@ -111,6 +110,7 @@ impl<R> NetworkFactory<R> {
             stop: self.stop.clone(),
             transfers: Arc::clone(&self.transfers),
             gate: Arc::clone(&self.gate),
+            level: Arc::clone(&self.level),
             _beating: matches!(priority, ConnectionKind::Control)
                 .then(|| Arc::clone(&self.beating)),
             runtime: PhantomData,
@@ -146,6 +146,7 @@ pub(super) struct PeerClient<R> {
     stop: StopHandle,
     transfers: Arc<SnapshotTransfers>,
     gate: Arc<SendGate>,
+    level: LevelSource,
     _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
 }
@@ -183,12 +184,23 @@ impl<R: NodeRuntime> PeerClient<R> {
         request: &Request,
         within: Duration,
     ) -> Result<Reply, RpcFailure<R>> {
+        self.call_behind(0, priority, request, within).await
+    }
+
+    /// Sends a request while `ahead` bytes of earlier requests are still in flight on its connection.
+    async fn call_behind(
+        &self,
+        ahead: u64,
+        priority: ConnectionKind,
+        request: &Request,
+        within: Duration,
+    ) -> Result<Reply, RpcFailure<R>> {
         if self.gate.holds_back(self.to, request, &self.settings) {
             return Err(failure(&PeerError::Unreachable(
                 "this node cannot lead".into(),
             )));
         }
-        let answer = self.send(priority, request.encode(), within).await;
+        let answer = self.send(ahead, priority, request.encode(), within).await;
         self.reach.note(self.to, &answer);
         let bytes = answer.map_err(|e| failure(&e))?;
         let reply =
@@ -202,6 +214,7 @@ impl<R: NodeRuntime> PeerClient<R> {
     /// Sends a request. Entries and snapshots get the extra time that their link needs, and measure its speed.
     async fn send(
         &self,
+        ahead: u64,
         kind: ConnectionKind,
         request: Bytes,
         within: Duration,
@@ -213,8 +226,9 @@ impl<R: NodeRuntime> PeerClient<R> {
                 .call(to, address, kind, request, within)
                 .await;
         }
-        let (bytes, began) = (to_u64(request.len()), tokio::time::Instant::now());
-        let within = within + self.speeds.extension(to, bytes);
+        // The request waits for the earlier ones, both on the link and at the other node's disk.
+        let (bytes, began) = (ahead + to_u64(request.len()), tokio::time::Instant::now());
+        let within = within * if ahead > 0 { 2 } else { 1 } + self.speeds.extension(to, bytes);
         let answer = self
             .transport
             .call(to, address, kind, request, within)
@@ -250,99 +264,6 @@ impl<R: NodeRuntime> PeerClient<R> {
             other => Err(unexpected_reply(&other)),
         }
     }
-
-    /// Records damage in this node's snapshot, so that another node leads. Any other failed read stops the node.
-    fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, RpcFailure<R>> {
-        read.map_err(|fault| {
-            if !R::blocking(|| self.gate.note_failed_read(&fault)) {
-                self.stop.because(&unreadable(&fault));
-            }
-            RPCError::Network(NetworkError::from_string(fault))
-        })
-    }
-
-    /// Sends a snapshot chunk with retries. Without them, a large snapshot might never cross an unreliable link.
-    async fn send_chunk(&self, piece: &Request) -> Result<Reply, RpcFailure<R>> {
-        const RETRIES: u32 = 2;
-        let idle = self.settings.snapshot_idle();
-        for _ in 0..RETRIES {
-            match self.call(self.kind, piece, idle).await {
-                Err(RPCError::Network(_)) => {}
-                answer => return answer,
-            }
-        }
-        self.call(self.kind, piece, idle).await
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: OpenraftVote,
-        snapshot: RaftSnapshot,
-    ) -> Result<OpenraftVote, RpcFailure<R>> {
-        let SnapshotContents::Local(checkpoint) = snapshot.snapshot else {
-            let why = "a received snapshot cannot be forwarded to another node";
-            return Err(RPCError::Network(NetworkError::from_string(why)));
-        };
-        if let Some(why) = self.gate.withholds_snapshot(self.to) {
-            return Err(failure(&PeerError::Unreachable(why.into())));
-        }
-        let idle = self.settings.snapshot_idle();
-        // Verifying the snapshot reads all of it, so first check that the node is reachable.
-        let greeted = self.transport.check_peer(self.to, &self.address, idle);
-        greeted.await.map_err(|e| failure(&e))?;
-        let index = snapshot.meta.last_log_id.as_ref().map_or(0, |id| id.index);
-        let bytes = checkpoint.files().iter().map(|file| file.len).sum();
-        self.transfers.begin(self.to, index, bytes);
-        self.readable(R::blocking(|| checkpoint.verify()))?;
-        let members = &snapshot.meta.last_membership;
-        let begin = Request::SnapshotBegin {
-            vote: to_vote(&vote),
-            last: snapshot.meta.last_log_id.as_ref().map(to_position),
-            membership: members.log_id().as_ref().map(|id| {
-                (
-                    to_position(id),
-                    encode_members(members.membership()).to_vec(),
-                )
-            }),
-            files: checkpoint
-                .files()
-                .iter()
-                .map(|f| (f.name.clone(), f.len))
-                .collect(),
-        };
-        let session = match self.call(self.kind, &begin, idle).await? {
-            Reply::Session(session) => session,
-            Reply::Installed(vote) => return Ok(from_vote(&vote)),
-            other => return Err(unexpected_reply(&other)),
-        };
-        for (number, file) in checkpoint.files().iter().enumerate() {
-            let mut offset = 0u64;
-            while offset < file.len {
-                let piece = to_usize(self.speeds.piece_bytes(self.to));
-                let piece = piece.min(self.settings.snapshot_piece_bytes);
-                let bytes = R::blocking(|| checkpoint.read(&file.name, offset, piece));
-                let bytes = self.readable(bytes)?;
-                let sent = bytes.len() as u64;
-                let chunk = Request::SnapshotChunk {
-                    session,
-                    file: u32::try_from(number).unwrap_or(u32::MAX),
-                    offset,
-                    checksum: xxh3_64(&bytes),
-                    bytes: Bytes::from(bytes),
-                };
-                match self.send_chunk(&chunk).await? {
-                    Reply::Session(same) if same == session && sent > 0 => offset += sent,
-                    other => return Err(unexpected_reply(&other)),
-                }
-            }
-        }
-        let end = Request::SnapshotEnd { session };
-        let within = self.settings.snapshot_install();
-        match self.call(self.kind, &end, within).await? {
-            Reply::Installed(vote) => Ok(from_vote(&vote)),
-            other => Err(unexpected_reply(&other)),
-        }
-    }
 }
 
 impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
@@ -353,45 +274,13 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig<R>>, RpcFailure<R>> {
-        // If only the first entries fit, openraft takes the response as a partial success, and asks again for the rest.
-        let mut space = self.speeds.piece_bytes(self.to);
-        let (prev, mut last) = (rpc.prev_log_id, rpc.prev_log_id);
-        let mut records = Vec::with_capacity(rpc.entries.len());
-        for entry in rpc.entries {
-            let (id, record) = (entry.log_id, to_record(entry));
-            if record.weight() > space && !records.is_empty() {
-                break;
-            }
-            space = space.saturating_sub(record.weight());
-            last = Some(id);
-            records.push(record);
-        }
-        let request = Request::Append {
-            vote: to_vote(&rpc.vote),
-            prev: rpc.prev_log_id.as_ref().map(to_position),
-            commit: rpc.leader_commit.as_ref().map(to_position),
-            records,
-        };
-        let within = match self.kind {
-            // A missed deadline closes the connection, and so fails the votes and polls that share it.
-            ConnectionKind::Control => self.settings.vote_deadline(),
-            _ => self.settings.append_deadline(),
-        };
-        match (self.call(self.kind, &request, within).await?, prev) {
-            (Reply::Appended(None), _) => Ok(Ok(last)),
-            (Reply::Appended(Some(upto)), _) => Ok(Ok(upto.as_ref().map(from_position))),
-            (Reply::Conflict, Some(log_id)) => {
-                Ok(Err(AppendError::Conflict { log_id, hint: None }))
-            }
-            (Reply::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(from_vote(&vote)))),
-            (other, _) => Err(unexpected_reply(&other)),
-        }
+        self.prepare_append(rpc).send(self, 0).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<BoxStream<'s, Result<AppendResult<TypeConfig<R>>, RpcFailure<R>>>, RpcFailure<R>>,
@@ -399,8 +288,7 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
     {
-        let input = skip_empty_appends(input, |rpc| rpc.entries.is_empty());
-        stream_append_sequential(self, Box::pin(input), option)
+        Box::pin(std::future::ready(Ok(self.send_appends(input).boxed())))
     }
 
     async fn vote(
@@ -469,114 +357,7 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
     }
 }
 
-/// Drops an append that carries only a commit index if another append follows within [`COMMIT_LINGER`]. Under load,
-/// this halves the messages. A stream's last append, such as a heartbeat or probe, is sent immediately.
-fn skip_empty_appends<T>(
-    appends: impl Stream<Item = T> + Unpin,
-    is_empty: fn(&T) -> bool,
-) -> impl Stream<Item = T> {
-    futures::stream::unfold(appends.fuse(), move |mut appends| async move {
-        let mut append = appends.next().await?;
-        if is_empty(&append)
-            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_LINGER, appends.next()).await
-        {
-            append = next;
-        }
-        Some((append, appends))
-    })
-}
-
 /// Converts a fault into an error response for another node.
 pub(super) fn failed(fault: &Fault) -> Reply {
     Reply::Failed(fault.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::from_record;
-    use openraft_rt_tokio::TokioRuntime;
-    use punctual_store::log::{LogBody, LogRecord, LogVote, Position};
-    use tokio::time::{Instant, sleep_until};
-
-    /// A follower that accepts every append after a second.
-    struct AcceptingFollower;
-
-    impl PeerTransport for AcceptingFollower {
-        fn call(
-            &self,
-            _: u64,
-            _: &NodeAddress,
-            _: ConnectionKind,
-            _: Bytes,
-            _: Duration,
-        ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-            Box::pin(async {
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                Ok(Reply::Appended(None).encode())
-            })
-        }
-    }
-
-    fn vote(term: u64) -> LogVote {
-        LogVote {
-            term,
-            leader: 1,
-            committed: true,
-        }
-    }
-
-    fn client() -> PeerClient<TokioRuntime> {
-        let network = NetworkFactory::new(
-            Arc::new(AcceptingFollower),
-            RaftSettings::default(),
-            StopHandle::new(Arc::new(|fault: &Fault| panic!("{fault}"))),
-        );
-        let address = NodeAddress {
-            peer: "follower:1".into(),
-            api: String::new(),
-        };
-        network.client(2, &address, ConnectionKind::Log)
-    }
-
-    /// An append of entry `index` to an empty log.
-    fn append(term: u64, index: u64) -> AppendEntriesRequest<TypeConfig<TokioRuntime>> {
-        let position = Position {
-            term,
-            leader: 1,
-            index,
-        };
-        let body = LogBody::Blank;
-        AppendEntriesRequest {
-            vote: from_vote(&vote(term)),
-            prev_log_id: None,
-            leader_commit: None,
-            entries: vec![from_record(LogRecord { position, body }).unwrap()],
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn appends_are_sent_one_at_a_time() {
-        let (mut client, began) = (client(), Instant::now());
-        let appends = futures::stream::iter([append(5, 0), append(5, 0), append(5, 0)]);
-        let sent = client.stream_append(appends, RPCOption::new(Duration::from_secs(2)));
-        let times = sent.await.unwrap().map(|_| began.elapsed().as_secs());
-        assert_eq!(times.collect::<Vec<_>>().await, [1, 2, 3]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_commit_index_rides_with_the_next_entries_or_goes_a_moment_later() {
-        let began = Instant::now();
-        let made = [(0, "a"), (5, ""), (5, "b"), (10, ""), (20, "c"), (30, "")];
-        let made = futures::stream::iter(made).then(|(ms, entries)| async move {
-            sleep_until(began + Duration::from_millis(ms)).await;
-            entries
-        });
-        let sent = skip_empty_appends(Box::pin(made), |entries| entries.is_empty());
-        let sent: Vec<_> = sent
-            .map(|it| (began.elapsed().as_millis(), it))
-            .collect()
-            .await;
-        assert_eq!(sent, [(0, "a"), (5, "b"), (11, ""), (20, "c"), (30, "")]);
-    }
 }

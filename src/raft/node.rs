@@ -171,6 +171,8 @@ impl<R: NodeRuntime> RaftNode<R> {
             stop.clone(),
         );
         network.gate = Arc::clone(&gate);
+        let machine = Arc::clone(&parts.machine);
+        network.level = Arc::new(move || machine.feature_level());
         let log = LogAdapter::new(
             Arc::clone(&parts.log),
             Arc::clone(&parts.machine),

@@ -6,7 +6,9 @@
 //!    down.
 //! 3. A term far above this node's is accepted only from a committed member. A term that could overflow is never
 //!    accepted.
+//! 4. Appends reach Raft in their order of arrival, and snapshot chunks are written in theirs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,6 +18,8 @@ use futures::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::data_loss_check;
 use super::lost_entries;
@@ -49,24 +53,41 @@ const MEMBER_LEAP_MAX: u64 = 1 << 32;
 pub(super) struct PeerServer<R: NodeRuntime> {
     shared: Arc<SharedRaftState<R>>,
     incoming: Arc<SnapshotReceiver<R>>,
+    /// For each kind of connection, closes when the [`Turn`] of the latest request ends.
+    latest_turns: Mutex<BTreeMap<ConnectionKind, oneshot::Receiver<()>>>,
 }
+
+/// Each request runs in its own task. The next request of the same kind waits until this is dropped.
+type Turn = Option<oneshot::Sender<()>>;
 
 impl<R: NodeRuntime> PeerServer<R> {
     pub(super) fn new(shared: Arc<SharedRaftState<R>>, incoming: Arc<SnapshotReceiver<R>>) -> Self {
-        Self { shared, incoming }
+        Self {
+            shared,
+            incoming,
+            latest_turns: Mutex::default(),
+        }
+    }
+
+    /// Returns a new request's turn, and the end of the previous one. Only appends and snapshots need an order.
+    fn take_turn(&self, kind: ConnectionKind) -> (Turn, Option<oneshot::Receiver<()>>) {
+        if !matches!(kind, ConnectionKind::Log | ConnectionKind::Snapshot) {
+            return (None, None);
+        }
+        let (turn, ended) = oneshot::channel();
+        (Some(turn), self.latest_turns.lock().insert(kind, ended))
     }
 }
 
 impl<R: NodeRuntime> PeerHandler for PeerServer<R> {
-    fn handle(
-        &self,
-        from: u64,
-        _kind: ConnectionKind,
-        request: Bytes,
-    ) -> BoxFuture<'static, Bytes> {
+    fn handle(&self, from: u64, kind: ConnectionKind, request: Bytes) -> BoxFuture<'static, Bytes> {
         let shared = Arc::clone(&self.shared);
         let incoming = Arc::clone(&self.incoming);
+        let (turn, previous) = self.take_turn(kind);
         Box::pin(async move {
+            if let Some(previous) = previous {
+                let _ended = previous.await;
+            }
             let reply = match Request::decode(&request) {
                 Ok(request) if data_loss_check::must_wait(&shared, &request) => {
                     Reply::Failed("this node has just started and is still checking its data with the other nodes".into())
@@ -75,7 +96,7 @@ impl<R: NodeRuntime> PeerHandler for PeerServer<R> {
                     Reply::Failed("this node is damaged, and has asked to repair itself".into())
                 }
                 Ok(request) => match rejection_reason(&shared, from, &request) {
-                    None => respond(&shared, &incoming, from, request).await,
+                    None => respond(&shared, &incoming, from, request, turn).await,
                     Some(why) => {
                         tracing::warn!(from, "rejected a request from another node: {why}");
                         Reply::Failed(why.to_owned())
@@ -122,7 +143,15 @@ async fn respond<R: NodeRuntime>(
     incoming: &SnapshotReceiver<R>,
     from: u64,
     request: Request,
+    turn: Turn,
 ) -> Reply {
+    // No other request may keep its turn while it waits, as the end of a snapshot does for the installation.
+    let turn = turn.filter(|_| {
+        matches!(
+            request,
+            Request::Append { .. } | Request::SnapshotChunk { .. }
+        )
+    });
     // Rare branches are boxed, because every heartbeat's future is as large as the largest branch.
     match request {
         Request::Append {
@@ -131,7 +160,6 @@ async fn respond<R: NodeRuntime>(
             commit,
             records,
         } => {
-            let has_entries = !records.is_empty();
             let rpc = entries(records).map(|entries| AppendEntriesRequest::<TypeConfig<R>> {
                 vote: from_vote(&vote),
                 prev_log_id: prev.map(|p| from_position(&p)),
@@ -139,7 +167,7 @@ async fn respond<R: NodeRuntime>(
                 leader_commit: commit.map(|p| from_position(&p)),
             });
             match rpc {
-                Ok(rpc) => append(shared, from, rpc, has_entries).await,
+                Ok(rpc) => append(shared, from, rpc, turn).await,
                 Err(fault) => failed(&fault),
             }
         }
@@ -249,8 +277,9 @@ async fn append<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     from: u64,
     rpc: AppendEntriesRequest<TypeConfig<R>>,
-    has_entries: bool,
+    turn: Turn,
 ) -> Reply {
+    let has_entries = !rpc.entries.is_empty();
     if let Err(fault) = check_leader(shared, &rpc) {
         shared.stop.because(&fault);
         return failed(&fault);
@@ -261,7 +290,10 @@ async fn append<R: NodeRuntime>(
         let mut newest = shared.leaders.newest.lock();
         *newest = (to_vote(&rpc.vote).term, from).max(*newest);
     }
-    let reply = match shared.raft.append_entries(rpc).await {
+    // The first poll puts the append into Raft's queue, unless tokio makes the task yield.
+    let appending = tokio::task::coop::unconstrained(shared.raft.append_entries(rpc));
+    let (result, ()) = futures::future::join(appending, async { drop(turn) }).await;
+    let reply = match result {
         Ok(Ok(_)) => Reply::Appended(None),
         Ok(Err(AppendError::Conflict { .. })) => Reply::Conflict,
         Ok(Err(AppendError::HigherVote(vote))) => Reply::HigherVote(to_vote(&vote)),

@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //! 1. Only one transfer runs at a time. Accepting a new one discards the previous one.
-//! 2. Chunks arrive in order, each with a checksum. The latest chunk may be repeated. Anything else ends the transfer.
-//! 3. Only one chunk is in memory, and the rest is in the staging area. A transfer that is idle for too long is
-//!    discarded.
+//! 2. Chunks are written in order, and each has a checksum. A repeated chunk is ignored. One that comes too early is
+//!    rejected, so that the sender repeats it. Any other unexpected chunk ends the transfer.
+//! 3. Received chunks are in the staging area, not in memory. A transfer that is idle for too long is discarded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,7 +157,8 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
             return Reply::Failed("a piece of the snapshot is damaged".into());
         }
         match R::blocking(|| accept(transfer, file as usize, offset, bytes)) {
-            Ok(()) => Reply::Session(session),
+            Ok(true) => Reply::Session(session),
+            Ok(false) => Reply::Failed("an earlier piece of the snapshot is missing".into()),
             Err(fault) => {
                 *current = None;
                 failed(&fault)
@@ -210,18 +211,22 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
     }
 }
 
+/// Returns `false` if an earlier chunk is missing.
 fn accept(
     transfer: &mut IncomingSnapshot,
     file: usize,
     offset: u64,
     bytes: &Bytes,
-) -> Result<(), Fault> {
+) -> Result<bool, Fault> {
     let end = offset.saturating_add(bytes.len() as u64);
-    if (file, end) == (transfer.file, transfer.received) && !bytes.is_empty() {
-        // The sender repeated the last chunk because our response was lost.
-        return Ok(());
+    if (file, end) <= (transfer.file, transfer.received) && !bytes.is_empty() {
+        // The sender repeated a chunk because our response was lost.
+        return Ok(true);
     }
     skip_finished(transfer)?;
+    if (file, offset) > (transfer.file, transfer.received) {
+        return Ok(false);
+    }
     let Some((name, len)) = transfer.files.get(transfer.file) else {
         return Err(Fault::corrupt(
             "received more files than the snapshot lists",
@@ -235,7 +240,7 @@ fn accept(
     }
     transfer.staging.append(name, bytes)?;
     transfer.received = end;
-    Ok(())
+    Ok(true)
 }
 
 /// Advances past completely received files, creating any that are empty.

@@ -273,6 +273,10 @@ pub fn log_index_of(memory: &MemoryState) -> u64 {
 }
 
 impl ReplicatedStateMachine for Replica {
+    fn feature_level(&self) -> u16 {
+        self.published().level
+    }
+
     fn applied(&self) -> AppliedPosition {
         self.memory().as_applied()
     }

@@ -30,6 +30,11 @@ pub trait ReplicatedStateMachine: Send + Sync + 'static {
         true
     }
 
+    /// The cluster's feature level, according to this state.
+    fn feature_level(&self) -> u16 {
+        1
+    }
+
     /// Returns the last applied position, which is visible to readers but may not be durable yet.
     fn applied(&self) -> AppliedPosition;
 

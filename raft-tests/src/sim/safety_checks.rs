@@ -182,6 +182,10 @@ impl ObservedMachine {
 }
 
 impl ReplicatedStateMachine for ObservedMachine {
+    fn feature_level(&self) -> u16 {
+        self.inner.feature_level()
+    }
+
     fn has_state(&self) -> bool {
         self.inner.has_state()
     }

@@ -150,6 +150,10 @@ impl HashChainMachine {
 }
 
 impl ReplicatedStateMachine for HashChainMachine {
+    fn feature_level(&self) -> u16 {
+        punctual_base::record::level()
+    }
+
     fn applied(&self) -> AppliedPosition {
         read_applied(self.store.as_ref()).unwrap_or_default()
     }

@@ -447,6 +447,10 @@ impl CheckedReplica {
 }
 
 impl ReplicatedStateMachine for CheckedReplica {
+    fn feature_level(&self) -> u16 {
+        self.replica.feature_level()
+    }
+
     fn applied(&self) -> AppliedPosition {
         self.replica.applied()
     }

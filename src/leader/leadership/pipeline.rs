@@ -12,14 +12,25 @@ use tokio::time::Instant;
 use crate::command_queues::{QueuedCommand, WEIGHT_MAX};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::leadership::{STALL, elapsed_since};
+use crate::window::CommitTime;
 use punctual_model::command::codec::{self, Frame};
 use punctual_raft::{CommittedProposal, ProposeError};
+use punctual_state::cost::rows::UNIT_BYTES;
+
+/// A wide [window](crate::window) adds no entry while those in flight need this much memory.
+const WIDE_BYTES_MAX: usize = 4 << 20;
+/// With a wide window, a command waits at most this long for others to share its entry, instead of a whole commit.
+const WIDE_SPACING: Duration = Duration::from_millis(4);
 
 /// An entry that was proposed and is not applied yet.
 pub(super) struct Proposal {
     future: BoxFuture<'static, Result<CommittedProposal, ProposeError>>,
     pub(super) entry: Vec<QueuedCommand<CommandOrigin>>,
     since: Instant,
+    /// Whether no other entry was in flight when this one was proposed.
+    was_alone: bool,
+    /// The size of the entry, and of the large rows that its commands name.
+    bytes: usize,
 }
 
 pub(super) struct ProposalPipeline {
@@ -27,6 +38,7 @@ pub(super) struct ProposalPipeline {
     /// Nothing is proposed before this time, because the log was full.
     hold_until: Option<Instant>,
     last_commit: Instant,
+    commit_time: CommitTime,
 }
 
 impl ProposalPipeline {
@@ -35,6 +47,7 @@ impl ProposalPipeline {
             in_flight: VecDeque::new(),
             hold_until: None,
             last_commit: Instant::now(),
+            commit_time: CommitTime::default(),
         }
     }
 
@@ -52,22 +65,54 @@ impl ProposalPipeline {
             return;
         }
         self.hold_until = None;
-        let max = term.shared.settings.in_flight_max.max(1);
         while term.ended.is_none()
-            && term.commands.should_propose(self.in_flight.len(), max)
-            && !self.has_oversized_entry()
+            && self.has_space(term)
+            && (term.commands.should_propose(self.in_flight.len())
+                || self
+                    .next_proposal(term)
+                    .is_some_and(|at| at <= Instant::now()))
         {
             let entry = term.commands.compose();
             term.commands.release_paced(delay);
             let frames: Vec<&Frame> = entry.iter().map(|q| &q.command.frame).collect();
             let batch = codec::join(term.timestamp_of(&entry), term.number, &frames);
+            let paced = entry.iter().filter(|it| it.command.pacing.is_some());
+            let bytes = batch.len()
+                + paced
+                    .map(|it| it.command.weight * UNIT_BYTES)
+                    .sum::<usize>();
             let future = term.shared.consensus.propose(term.number, batch);
             self.in_flight.push_back(Proposal {
                 future,
                 entry,
                 since: Instant::now(),
+                was_alone: self.in_flight.is_empty(),
+                bytes,
             });
         }
+    }
+
+    /// The factor for the limits on work in flight.
+    pub(super) fn scale(&self) -> usize {
+        self.commit_time.scale()
+    }
+
+    /// Whether another entry may be in flight.
+    fn has_space(&self, term: &TermContext) -> bool {
+        let (count, base) = (
+            self.in_flight.len(),
+            term.shared.settings.in_flight_max.max(1),
+        );
+        let bytes = || self.in_flight.iter().map(|it| it.bytes).sum::<usize>();
+        (count < base || (count < base * self.scale() && bytes() < WIDE_BYTES_MAX))
+            && !self.has_oversized_entry()
+    }
+
+    /// When the queued commands are proposed however few they are, if that is before the next commit.
+    pub(super) fn next_proposal(&self, term: &TermContext) -> Option<Instant> {
+        let is_waiting = self.scale() > 1 && term.commands.ready_len() > 0 && self.has_space(term);
+        let newest = self.in_flight.back().filter(|_| is_waiting)?;
+        Some(newest.since + WIDE_SPACING)
     }
 
     /// Whether a command whose rows exceed a full entry is in flight. Nothing follows it until it is applied, because
@@ -91,7 +136,12 @@ impl ProposalPipeline {
         &mut self,
     ) -> Option<(Proposal, Result<CommittedProposal, ProposeError>)> {
         let result = self.poll_first()?;
-        Some((self.in_flight.pop_front()?, result))
+        let proposal = self.in_flight.pop_front()?;
+        if result.is_ok() {
+            self.commit_time
+                .record(proposal.since.elapsed(), proposal.was_alone);
+        }
+        Some((proposal, result))
     }
 
     fn poll_first(&mut self) -> Option<Result<CommittedProposal, ProposeError>> {

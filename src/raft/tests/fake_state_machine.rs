@@ -115,6 +115,10 @@ impl FakeStateMachine {
 }
 
 impl ReplicatedStateMachine for FakeStateMachine {
+    fn feature_level(&self) -> u16 {
+        punctual_base::record::level()
+    }
+
     fn applied(&self) -> AppliedPosition {
         read(self.store.as_ref()).unwrap_or_default().applied
     }

@@ -1,0 +1,65 @@
+//! Keeps several requests in flight on one connection, so that a distant node does not cost a round trip for each.
+//!
+//! Invariants:
+//! 1. Requests are sent in the order in which they were pushed, and their results are returned in that order.
+//! 2. Below [`PIPELINED_REPLICATION`], only one request is in flight. Older releases may handle them in any order.
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesOrdered, StreamExt};
+
+use super::PeerClient;
+use crate::transport::ConnectionKind;
+use punctual_base::feature::PIPELINED_REPLICATION;
+
+/// Maximum number of requests in flight. The receiver stops reading at twice this number.
+const REQUESTS_MAX: usize = 32;
+/// No request is added while this many bytes are in flight.
+const BYTES_MAX: u64 = 8 << 20;
+
+pub(super) struct Pipeline<'a, T> {
+    requests: FuturesOrdered<BoxFuture<'a, (u64, T)>>,
+    bytes: u64,
+}
+
+impl<'a, T> Pipeline<'a, T> {
+    pub(super) fn new() -> Self {
+        Self {
+            requests: FuturesOrdered::new(),
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// The size of the requests in flight. It is 0 only if there are none.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether `client` may send another request. A slow link gets few bytes, because heartbeats wait behind them.
+    pub(super) fn has_space<R>(&self, client: &PeerClient<R>) -> bool {
+        self.is_empty()
+            || (client.kind != ConnectionKind::Control
+                && self.requests.len() < REQUESTS_MAX
+                && self.bytes < BYTES_MAX.min(client.speeds.piece_bytes(client.to) / 2)
+                && PIPELINED_REPLICATION.is_in((client.level)()))
+    }
+
+    /// Adds a request of this size. [`Self::next`] sends it.
+    pub(super) fn push(&mut self, bytes: u64, request: impl Future<Output = T> + Send + 'a) {
+        let bytes = bytes.max(1);
+        self.bytes += bytes;
+        // If tokio made this request yield before it is sent, the next one could overtake it.
+        let request = tokio::task::coop::unconstrained(async move { (bytes, request.await) });
+        self.requests.push_back(Box::pin(request));
+    }
+
+    /// Waits for the result of the oldest request.
+    pub(super) async fn next(&mut self) -> Option<T> {
+        let (bytes, result) = self.requests.next().await?;
+        self.bytes -= bytes;
+        Some(result)
+    }
+}
