@@ -121,7 +121,7 @@ impl Scope<'_> {
                 activity.has_more_schedules = true;
                 break;
             }
-            // A group's schedules would leave no room for the others.
+            // Leave out the schedules in groups, because one large group would fill the whole list.
             let scope = (*no, ScheduleScope::Ungrouped);
             let page = listing.schedules_in(scope, "", None, PageLimits::of(left), |_, _| true)?;
             left = left.saturating_sub(page.items.len());

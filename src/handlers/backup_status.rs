@@ -138,7 +138,7 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
     }
     let cluster = &state.cluster;
     let due = api.backup_schedule.get().and_then(|it| it.due_at(cluster));
-    // The first backup is due at once.
+    // `Timestamp::MIN` means that the first backup is due at once. Show it as the current time.
     let due = due.map(|at| {
         if at == Timestamp::MIN {
             cluster.corrections.shown(now)

@@ -197,7 +197,7 @@ fn reads() -> Vec<Route> {
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    // The large body is gone before the first `await`, which keeps it out of the future.
+    // This block drops the large request body before the first `await`, so the future stays small.
     let (tenant, purpose, warnings, prepared) = {
         let mut body: wire::SubmitExecution = call.body()?;
         let tenant = call.tenant()?;
@@ -256,7 +256,8 @@ fn submit_reply(
         .replayed(done.is_replayed))
 }
 
-/// Shows an execution as a write created it. Returns `None` for a dry run, and if the caller cannot read it.
+/// Builds the response to a write that created an execution, showing the execution as it was at
+/// creation. Returns `None` for a dry run, or if the caller cannot read the execution.
 fn created_reply(
     api: &Api,
     call: &Call,
@@ -267,7 +268,8 @@ fn created_reply(
     if call.dry_run.is_some() {
         return Ok(None);
     }
-    // A new entry has just brought the replicated clock up to date.
+    // Only a repeated request needs the leader's clock. A new request has just written a log entry,
+    // which brought the replicated clock up to date.
     let now = done.is_replayed.then(|| api.leader.now());
     let reader = api.replica.read();
     let number = tenant_no(&reader, tenant)?;

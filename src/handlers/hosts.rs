@@ -107,7 +107,8 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
     .into()
 }
 
-/// The requests of the tenant's workers that are alive, by host. Only the leader knows any.
+/// The contact records (latest requests) of the tenant's live workers, grouped by host name. Only
+/// the leader has any.
 fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
     let (workers, now) = (api.leader.recent_workers(), api.leader.now());
     let memory = api.replica.memory();
@@ -117,7 +118,8 @@ fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
         let tenants = worker.filter.tenants.as_ref();
         let labelled = host::name_in(&worker.filter.labels)
             .filter(|_| tenants.is_none_or(|all| no.is_some_and(|no| all.contains(no))));
-        // The labels of a worker that has been busy since the election are unknown, but its job is in its host's queue.
+        // A worker that has not claimed since the election has not sent its labels to this leader.
+        // Take its host name from the queue of a job that it is running.
         let keys = memory
             .leases_by_worker
             .get(&worker.worker)
@@ -137,7 +139,8 @@ fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
     all
 }
 
-/// Whether `name` was invited for `tenant`. This outlasts its token, which is revoked before the host is retired.
+/// Whether the host `name` was invited for `tenant`. This stays true after the host's token is
+/// revoked, which happens before the host is retired.
 fn is_invited(api: &Api, call: &Call, tenant: &TenantId, name: &str) -> bool {
     let state = api.replica.published();
     state.invited_hosts.iter().any(|(queue, served)| {

@@ -28,7 +28,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 const LIFE: Millis = Millis::secs(3_600);
-/// A colleague may read the link only the next morning.
+/// The longest time for which a person's invitation link is valid. The person may not read it until
+/// the next morning.
 const LINK_LIFE: Millis = Millis::days(1);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -98,7 +99,8 @@ fn issuer(api: &Api) -> SecretHash {
     hash(&format!("{cluster} {}", authority_fingerprint(api)))
 }
 
-/// Empty in a cluster without an authority of its own, which can only invite people.
+/// The fingerprint of the cluster's certificate authority. Empty if the cluster has no authority of
+/// its own; it can then invite people, but no machines.
 fn authority_fingerprint(api: &Api) -> &str {
     api.inviter.get().map_or("", |it| &it.fingerprint)
 }

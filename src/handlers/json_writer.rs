@@ -1,5 +1,6 @@
-//! Serialises the responses that every job causes. Field names are half of their bytes, so they are copied without the
-//! search for characters to escape. `serde_json` writes every string and number.
+//! A faster JSON serialiser for the most frequent responses: those to submissions, claims and
+//! reports. Field names make up half of their bytes, so it copies names without checking for
+//! characters to escape. `serde_json` still writes every string and number.
 //!
 //! Invariant: the bytes are those of [`serde_json::to_vec`]. In this crate's tests, every response is compared with it.
 
@@ -20,7 +21,8 @@ pub(crate) const LEASE_BYTES: usize = 640;
 /// The usual size of the result of a report or of a batch's item.
 pub(crate) const RESULT_BYTES: usize = 256;
 
-/// Returns the same as [`Reply::json`]. `capacity` is the expected size.
+/// Builds the same response as [`Reply::json`], but faster. `capacity` is the expected size of the
+/// body in bytes.
 pub(crate) fn reply(
     status: u16,
     value: &impl Serialize,
@@ -46,7 +48,8 @@ pub(crate) fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Res
 /// Writes one value.
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
-    /// Whether a string is JSON text already. `serde_json` passes a raw value as a struct with one such field.
+    /// Whether a string is already JSON text, and is copied as it is. `serde_json` passes a raw
+    /// value as a struct with one such field.
     is_raw: bool,
     /// The brackets that end the array or object being written.
     end: &'static [u8],
@@ -243,7 +246,7 @@ impl SerializeMap for Writer<'_> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
         let start = self.out.len();
         key.serialize(Writer::new(self.out))?;
-        // A number as a key needs quotes too.
+        // JSON keys must be strings, so put quotes around a numeric key.
         if self.out.get(start) != Some(&b'"') {
             self.out.insert(start, b'"');
             self.out.push(b'"');

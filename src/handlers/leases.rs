@@ -143,7 +143,8 @@ fn reports() -> Vec<Route> {
     ]
 }
 
-/// Checks that the token may use the claim's queues, and keeps it from speaking for another host.
+/// Checks that the token may use the claim's queues. Also stops an invited host's worker from
+/// posing as another host through its `host` label.
 fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
     let queues = &claim.queues;
     for queue in queues {

@@ -204,7 +204,7 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     let mut omitted: u64 = memory.usage.values().map(|it| it.schedules).sum();
     drop(memory);
     let mut schedules_left = SCHEDULES_MAX;
-    // Schedules with a group come last, because a single group would take all series.
+    // Schedules in groups come last, because one large group could use up `SCHEDULES_MAX`.
     let mut scopes = Vec::from_iter(tenants.iter().map(|it| (it, None)));
     for (tenant, no) in &tenants {
         if scopes.len() < tenants.len() + SCHEDULES_MAX {
@@ -261,7 +261,8 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let busy = api.leader.busy_queues();
     let omitted = Value::Whole(width::to_u64(busy.omitted.len()));
     all.push(NodeMetric::BusyQueuesOmitted.sample(&[], omitted));
-    // The shared series stay even while every further queue has its own.
+    // Always export the `_other` series if there are more than `QUEUES_MAX` queues, even while all
+    // the extra queues are busy and have series of their own.
     if queues.len() > QUEUES_MAX {
         open.extend(STATES.map(|state| ((OTHER, state), 0)));
         waits.insert(OTHER, 0);

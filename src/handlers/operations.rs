@@ -200,7 +200,8 @@ fn survey(
     let mut warnings = owners.warnings(api, spec);
     warnings.extend(risks.finish());
     warnings.extend(pauses.warning(spec));
-    // The warnings about jitter already name the collections.
+    // Skip this warning for a jitter change, whose own warnings already name the collections that
+    // manage the schedules.
     if managed > 0 && spec.jitter().is_none() {
         warnings.push(wire::Warning {
             code: "managed_by_manifest".to_owned(),
@@ -209,7 +210,8 @@ fn survey(
             ),
         });
     }
-    // An operation takes the newest id first. Dead letters that hold a sequence return to its front, but others rejoin it.
+    // A bulk replay takes the newest dead letter first. Dead letters whose sequence has continued
+    // rejoin it at the end, so their order can be reversed.
     let members = search.continuing_members();
     if spec.action == OperationAction::Replay && members > 1 {
         warnings.push(wire::Warning {

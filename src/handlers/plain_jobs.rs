@@ -1,7 +1,9 @@
-//! Writes the responses about plain jobs straight from their rows, without the types of `wire` and their copied texts.
-//! A job is plain if it has none of the rarer features, such as a batch or a dependency.
+//! A fast path that writes JSON responses directly from stored rows, without first copying them
+//! into `wire` types. It handles only plain jobs: those that use no rarer feature, such as a batch
+//! or a dependency.
 //!
-//! Invariant: the bytes are those that the types of `wire` give. In this crate's tests, the callers compare the two.
+//! Invariant: the bytes are the same as serialising the `wire` types would give. In this crate's
+//! tests, the callers compare the two.
 
 use std::cell::RefCell;
 
@@ -30,11 +32,13 @@ use punctual_wire::{Instant, Json};
 type Policies = (RetryPolicy, Timeouts, Vec<u8>);
 
 thread_local! {
-    /// The policies that this thread wrote last. Most jobs have the same ones.
+    /// A cache of the retry policy and timeouts that this thread serialised last. Most jobs have
+    /// the same ones.
     static LAST_POLICIES: RefCell<Option<Policies>> = const { RefCell::new(None) };
 }
 
-/// JSON text. Each method copies `before`, which has the field's name and all constant text up to it, and adds a value.
+/// A buffer for JSON output. Its methods append the literal text `before`, such as `,"queue":`, and
+/// then a value.
 struct Text(Vec<u8>);
 
 impl Text {
@@ -54,7 +58,7 @@ impl Text {
         value.map_or(Ok(()), |value| self.put(before, &value))
     }
 
-    /// Adds a time on the replicated clock.
+    /// Appends a timestamp, which is given on the replicated clock.
     #[inline]
     fn time(&mut self, before: &str, at: Timestamp) {
         self.raw(before);
@@ -120,8 +124,8 @@ fn is_plain_and_new(row: &Execution) -> bool {
         && (row.attempts_started | row.lease_losses | row.releases | row.spared) == 0
 }
 
-/// Writes an execution without its payload, or returns `None` unless it is plain and has not started. Such an execution
-/// has nothing that some callers must not see.
+/// Writes the JSON of a plain execution that has not started, without its payload. Returns `None`
+/// for any other execution. The result has no field that must be hidden from some callers.
 pub(crate) fn new_execution(
     memory: &MemoryState,
     now: Timestamp,

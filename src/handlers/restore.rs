@@ -72,7 +72,9 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let listing = Listing {
             restored_at: restore.restored_at,
             restored_index: restore.log_index,
-            // The cluster's time lags while it does not trust the clock, but the same times would be skipped.
+            // The cluster's time can be earlier than the restore while the leader does not trust
+            // its clock. List the runs missed up to the restore anyway, because continuing would
+            // skip them too.
             now: api.leader.now().max(restore.restored_at),
             limit: width::to_usize(limit),
         };
@@ -123,7 +125,9 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .replayed(done.is_replayed))
 }
 
-/// Rejects an exception that matches nothing, because a misspelt name would run or skip the wrong work.
+/// Validates a request to continue a restored cluster, and converts it to a [`RestoreChoice`].
+/// Unknown names in `except_schedules` and `except_queues` are rejected, because a typo would run
+/// or skip the wrong work.
 fn choice_of(api: &Api, call: &Call, body: &ContinueRestore) -> Result<RestoreChoice, Error> {
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;

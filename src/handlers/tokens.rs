@@ -253,7 +253,8 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
-/// The name to store as a new token's creator. During an upgrade it cannot be stored, but tokens must still be created.
+/// The name to store as a new token's creator. `None` until the cluster's feature level can store
+/// it, so that tokens can still be created during an upgrade.
 pub(super) fn creator(api: &Api, rights: &CallerPermissions) -> Option<TokenId> {
     let is_stored = api.replica.memory().cluster.has(feature::TOKEN_RECORDS);
     let token = rights.token.as_ref().filter(|_| is_stored)?;
@@ -421,7 +422,7 @@ pub(super) async fn issue(
         hash: hash(&secret),
         until: None,
     };
-    // A person signs in by link, and must have no standing secret.
+    // A person's token gets no secret, because people sign in only through invitation links.
     let has_secret = !spec.is_person;
     if has_secret {
         spec.secrets.insert(0, fresh);

@@ -21,7 +21,7 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::CreateToken;
 
-/// Returns the name of the person that `body` describes, whom it creates if necessary.
+/// Finds the person that `body` describes, or creates them, and returns their name.
 pub(super) async fn find_or_create(
     api: &Arc<Api>,
     call: &Call,
@@ -75,7 +75,8 @@ pub(super) async fn find_or_create(
     Ok(name)
 }
 
-/// Whether `existing` has the `requested` permissions, and for no longer than requested.
+/// Whether the `existing` token has exactly the `requested` permissions, and expires no later than
+/// requested.
 fn is_as_requested(existing: &TokenSpec, requested: &TokenSpec) -> bool {
     let ends_in_time = requested
         .expires_at
@@ -93,7 +94,8 @@ fn permissions(person: &TokenSpec) -> TokenSpec {
     }
 }
 
-/// Derives a token with the secret `device` from `person`. A browser's session ends by itself; a laptop's token does not.
+/// Creates a token for one of `person`'s devices; `device` is the hash of its secret. A browser
+/// session (`is_session`) expires after [`SESSION_LIFE`], a laptop's token only with `person`.
 pub(super) async fn add_device(
     api: &Arc<Api>,
     call: &Call,
@@ -101,7 +103,7 @@ pub(super) async fn add_device(
     device: SecretHash,
     is_session: bool,
 ) -> Result<(), Error> {
-    // An interrupted attempt may have created it.
+    // An earlier, interrupted request may already have created the device's token.
     if api.rights_of(&device).is_some() {
         return Ok(());
     }

@@ -41,7 +41,7 @@ struct Redemption<'a> {
     text: InvitationText,
     /// The hash of the machine's new token.
     machine: SecretHash,
-    /// Whether a person's token is for a browser.
+    /// Whether an invited person is signing in with a browser, and so gets a session that expires.
     is_session: bool,
 }
 
@@ -97,7 +97,8 @@ pub(super) async fn redeem(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
 
 fn add_inherited(api: &Api, settings: &mut wire::JoinSettings) {
     let own = Arc::clone(&api.settings.own.lock());
-    // A leader that lacks the cluster's schedule must not pass that fault on.
+    // If the cluster expects backups but this leader has no backup schedule, give the new node
+    // another member's backup settings.
     let lacks_schedule =
         !own.backup.as_ref().is_some_and(|it| it.has_schedule) && are_expected(api);
     let of_another = lacks_schedule.then(|| api.settings.backup_of_another_member(api));
@@ -224,7 +225,8 @@ impl Redemption<'_> {
     /// Creates the machine's token, and returns its node id if it is a node. A repeat continues after the last write.
     async fn grant(&self) -> Result<Option<u64>, Error> {
         let _one_node_id_at_a_time = self.api.locks.hold("invitations".to_owned()).await;
-        // A rotation must either end the invitation, or see the new session.
+        // Lock out a rotation of the person's token. Otherwise the rotation could miss the session
+        // that is created here, and leave it valid.
         let person = self.find()?.1.person;
         let _no_rotation = match &person {
             Some(person) => Some(lock_children(self.api, person).await),

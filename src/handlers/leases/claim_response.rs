@@ -28,7 +28,8 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
     granted.iter().map(|granted| of(&granted.execution)).sum()
 }
 
-/// Builds the response to a claim that reported on `items`. `is_completed` says that its new leases have ended already.
+/// Builds the response to a claim. `items` are the leases whose results the claim reported. If
+/// `is_completed`, the newly granted leases have already ended, and are shown as expired.
 pub(super) fn of_outcome(
     api: &Api,
     claimed: &ClaimOutcome,

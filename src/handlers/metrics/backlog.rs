@@ -34,7 +34,8 @@ pub(super) fn slots_wanted(memory: &MemoryState, no: QueueNo, now: Timestamp) ->
     wanted.min(limit).max(running)
 }
 
-/// For each queue, since when the next member of a sequence has waited for its turn.
+/// For each queue, the time since which the longest-waiting job has been next in its sequence and
+/// due, but blocked by the job before it.
 pub(super) fn oldest_in_sequences(
     replica: &Replica,
     now: Timestamp,

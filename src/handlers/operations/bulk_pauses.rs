@@ -1,4 +1,5 @@
-//! Checks a bulk resume, so that it ends one bulk pause and leaves the pauses that users made themselves.
+//! Checks a bulk resume of schedules. It helps users to undo one bulk pause without also resuming
+//! the schedules that were paused individually.
 
 use punctual_api::Api;
 use punctual_api::request::Call;
@@ -10,7 +11,8 @@ use punctual_validate::field_errors::ValidationErrors;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::Warning;
 
-/// Validates the bulk pause that a resume names, and warns if it may still pause more.
+/// For a resume that filters by `operation`, checks that this operation is a bulk pause in the same
+/// tenant. Warns if it has not finished, because it may still pause more schedules.
 pub(super) fn check(
     api: &Api,
     call: &Call,
@@ -27,7 +29,7 @@ pub(super) fn check(
         let detail = "resuming only the schedules that one operation paused needs feature level 8; finish the upgrade of every node";
         return Err(Error::new(Code::UpgradeUnfinished, detail));
     }
-    // Schedules keep their mark after the operation has been forgotten.
+    // An unknown operation is no error: schedules keep its id after its row has been deleted.
     let row = memory.operations.get(&id);
     let Some(row) = row.filter(|it| super::shown(&memory, &call.rights, it).is_some()) else {
         return Ok(None);
@@ -47,7 +49,8 @@ pub(super) fn check(
     }))
 }
 
-/// Who paused the schedules that an operation matches.
+/// Records how an operation's matching schedules were paused: the latest bulk pause among them, and
+/// how many were paused individually.
 #[derive(Default)]
 pub(super) struct MatchedPauses {
     latest: Option<OperationId>,

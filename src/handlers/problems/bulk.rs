@@ -21,7 +21,8 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::{AcknowledgeProblems, AcknowledgedProblems};
 
-/// Keeps a large request from delaying other writes.
+/// Maximum number of acknowledgements that are submitted at a time, so that a large request does
+/// not delay other writes.
 const COMMANDS_AT_ONCE: usize = 100;
 
 pub(super) fn route() -> Route {
@@ -43,7 +44,7 @@ pub(super) fn route() -> Route {
     .errors(&[Code::TenantNotFound])
 }
 
-/// Returns the minimum age.
+/// Validates the request's filter, and returns its `older_than` duration, if any.
 fn validate(body: &AcknowledgeProblems) -> Result<Option<Millis>, Error> {
     let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let age = body
@@ -60,7 +61,8 @@ fn validate(body: &AcknowledgeProblems) -> Result<Option<Millis>, Error> {
     Ok(age)
 }
 
-/// Finds the parts of each matching problem by its id, and counts the matching problems that were not read.
+/// Finds the problems that match the filter, grouped by id, because one problem can have a part in
+/// several tenants. Also returns the number of further matches that were not read.
 fn matching(
     api: &Api,
     rights: &CallerPermissions,
@@ -71,7 +73,8 @@ fn matching(
     if let Some(name) = &body.tenant {
         keep_only_tenant(&mut finder, name)?;
     }
-    // A queue that does not exist matches nothing. An error would tell a team's token which queues other teams have.
+    // An unknown queue name matches nothing. Returning an error would reveal to a restricted token
+    // which queues exist.
     let number = |name: &str| api.replica.memory().queue_numbers.get(name).copied();
     let (queue, now) = (body.queue.as_deref().map(number), finder.now);
     let is_match = |own: Option<QueueNo>, cause: &str, since: Option<Timestamp>| {
@@ -141,7 +144,8 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             done?;
         }
     }
-    // Only the last command has the idempotency key, so that a retry finishes the work.
+    // Only the last command carries the idempotency key. If the request fails before that command,
+    // a retry acknowledges the remaining problems.
     let command = acknowledgement(last).into();
     let done = api.submit_or_fail(&call, &purpose, command).await?;
     Ok(Reply::json(200, &result)?.at_index(done.index))

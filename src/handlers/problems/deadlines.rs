@@ -1,4 +1,5 @@
-//! Reports deadlines in responses and as a metric.
+//! Reports upcoming expiries, such as those of tokens and certificates, in responses and as a
+//! metric.
 
 use std::collections::BTreeMap;
 

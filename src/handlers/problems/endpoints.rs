@@ -170,7 +170,8 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Err(problem_not_found(id))
 }
 
-/// Finds each tenant's part of the problem in the request's path.
+/// Finds the problem whose id is in the request's path. A problem that spans tenants has one entry
+/// for each tenant.
 pub(super) async fn parts_of_problem(
     api: &Arc<Api>,
     call: &Call,

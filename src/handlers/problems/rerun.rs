@@ -1,4 +1,5 @@
-//! Handles `POST /v1/problems/{problem}:rerun`, which lists a problem's lost work and starts the operations that repeat it.
+//! Handles `POST /v1/problems/{problem}:rerun`. It lists the runs and jobs that failed or were
+//! missed because of a problem, and starts bulk operations that run them again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::{LostRun, RerunProblem, RerunResult};
 use punctual_wire::{Instant, Warning};
 
-/// Maximum number of pages that a request counts for one operation.
+/// Maximum number of search pages that are read to count the work of one operation.
 const PAGES_COUNTED: usize = 50;
 
 pub(super) fn route() -> Route {
@@ -50,7 +51,7 @@ pub(super) fn route() -> Route {
         .errors(&[Code::ProblemNotFound, Code::QuotaExceeded, Code::DiskReserve, Code::UpgradeUnfinished])
 }
 
-/// The lost work that one operation repeats.
+/// The failed or missed work that one bulk operation will run again.
 struct Part {
     tenant: (TenantNo, TenantId),
     selection: Selection,
@@ -61,7 +62,8 @@ struct Part {
 struct Survey {
     parts: Vec<Part>,
     result: RerunResult,
-    /// The number of jobs whose sequences have continued without them.
+    /// The number of jobs that will run out of order, because their sequences have continued
+    /// without them.
     overtaken: u64,
 }
 
@@ -126,7 +128,8 @@ impl Survey {
         for _ in 0..PAGES_COUNTED {
             let page = search.page(&cursor, PageLimits::of(RERUN_LISTED.longest()))?;
             for work in page.items {
-                // The search can reach a schedule through several lists.
+                // Count each run once, although the search can find its schedule in several
+                // indexes.
                 if seen.insert((
                     work.schedule.clone(),
                     work.execution.clone(),
@@ -194,7 +197,9 @@ impl Survey {
     }
 }
 
-/// A token for some queues gets one operation for each of them, because an operation's filter is its only limit.
+/// Limits the selection `whole` to the jobs that the caller may replay. A token that is restricted
+/// to some queues gets one selection for each of them, because a running operation is limited only
+/// by its filter, and not by the token.
 fn within_rights(
     api: &Api,
     rights: &CallerPermissions,
@@ -262,7 +267,8 @@ async fn rerun(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.write_context(&call, body.reason)?;
     let earlier = earlier_reruns(&api, &call);
     let problems = parts_of_problem(&api, &call).await?;
-    // A problem that a rerun has ended is no error, so that the request can be repeated.
+    // If an earlier rerun has already resolved the problem, do not return "not found". This makes
+    // the request safe to repeat.
     if problems.is_empty() && earlier.is_empty() {
         return Err(problem_not_found(call.part("problem")));
     }
@@ -306,13 +312,15 @@ async fn rerun(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 result.operations.push(open.id.to_string());
                 continue;
             }
-            // It has paused itself after failures, or it does less. The new operation covers the rest of its work.
+            // An earlier rerun is unfinished, but is paused or selects different work. Abort it;
+            // the new operation takes over its remaining work.
             Some(open) => {
                 drop(control_operation(&api, &call, open.id, Steer::Abort, &unkeyed).await?)
             }
             None => {}
         }
-        // Each tenant's last command has the idempotency key, so that a retry finishes the work.
+        // Only each tenant's last command carries the idempotency key, so a retry after a partial
+        // failure still starts the remaining operations.
         let is_last = parts.peek().is_none_or(|next| next.tenant != part.tenant);
         let wanted = OperationSpec {
             selection: part.selection,

@@ -38,7 +38,8 @@ pub(super) fn warning(api: &Api, rights: &CallerPermissions) -> Option<Warning> 
     })
 }
 
-/// The tokens from the backup. Sessions and derived tokens end with their parent, and a restore ends all invitations.
+/// The tokens that came from the backup, which an admin should review. Sessions and derived tokens
+/// are left out because they end with their parent, and invitations because a restore ends them.
 fn to_review<'a>(state: &'a MemoryState, restore: &'a Restore) -> impl Iterator<Item = &'a Token> {
     let own = state.cluster.restore_token_name();
     let all = state.tokens.values().map(Arc::as_ref);
@@ -50,7 +51,7 @@ fn to_review<'a>(state: &'a MemoryState, restore: &'a Restore) -> impl Iterator<
     })
 }
 
-/// Names the most powerful first.
+/// Lists the tokens' names for the warning: admins first, then operators, then the rest.
 fn names(mut tokens: Vec<&Token>) -> String {
     tokens
         .sort_by_key(|it| [Role::Admin, Role::Operator].map(|role| !it.spec.roles.contains(&role)));

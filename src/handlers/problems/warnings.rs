@@ -11,7 +11,7 @@ use punctual_problems::facts::{Access, Viewer};
 use punctual_state::problems::{ProblemRow, has_recommended_rules};
 use punctual_wire::Warning;
 
-/// Maximum number of queues that a warning names, and of tenants that get each other warning.
+/// Maximum number of queues or tenants that are named for one kind of warning.
 const NAMED_MAX: usize = 10;
 
 /// The warnings that the caller may see, for one tenant or all. Blocks on the store.
@@ -39,7 +39,8 @@ pub(crate) fn warnings(
     all
 }
 
-/// Names the tenants that have too many paused schedules for the search for forgotten pauses.
+/// Warns about tenants that have more than [`EXAMINED_MAX`] paused schedules, because the check for
+/// forgotten pauses does not read them all.
 fn unexamined_pauses(api: &Api, rights: &CallerPermissions, only: Option<&str>) -> Option<Warning> {
     let tenants = {
         let memory = api.replica.memory();
@@ -79,7 +80,8 @@ fn tenants_with_host_runs(api: &Api, rights: &CallerPermissions) -> Vec<TenantId
         .collect()
 }
 
-/// Names the queues that have work but no metric series. A token with limits hears only of queues in which it has work.
+/// Warns about busy queues that have no metric series of their own. A restricted token sees only
+/// the queues that hold jobs which it can access.
 fn omitted_queues(api: &Api, rights: &CallerPermissions) -> Option<Warning> {
     let (mut busy, memory) = (api.leader.busy_queues(), api.replica.memory());
     busy.omitted.retain(|no| {

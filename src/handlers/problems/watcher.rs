@@ -90,10 +90,12 @@ async fn run_round(api: &Arc<Api>) -> Duration {
     let commands = api.long_read(review).await;
     let took = began.elapsed();
     match commands {
-        // The messages would be sent after the hold, when they are outdated.
+        // Create no alerts while the cluster is held after a restore. They would be delivered only
+        // after the hold, when they are outdated.
         Ok(_) if api.replica.memory().cluster.is_held() => {}
         Ok(commands) => {
-            // The next round repeats a command that fails. But a message that was not created must not count as heard.
+            // After a command fails, skip the commands that record what channels have been told,
+            // because its message may not exist. The next round tries again.
             let mut has_failed = false;
             for command in commands {
                 if has_failed && !command.heard.is_empty() {
@@ -236,7 +238,8 @@ fn in_commands<T: Clone>(
     items.chunks(ITEMS_PER_COMMAND).map(command).collect()
 }
 
-/// Returns numbers of unacknowledged problems, each with its tenant and cause.
+/// Counts the unacknowledged problems. Each entry is `([tenant, cause], count)`, and a pair can
+/// occur more than once.
 fn count_problems(api: &Api) -> Result<Vec<([String; 2], u64)>, Error> {
     let rights = CallerPermissions::everything();
     let mut finder = super::finder(api, &rights);

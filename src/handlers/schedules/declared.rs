@@ -117,7 +117,7 @@ pub(crate) struct MatchedOwners(BTreeSet<(Owner, QueueNo)>);
 
 impl MatchedOwners {
     pub(crate) fn add(&mut self, row: &Schedule) {
-        // One more shows that the list is incomplete.
+        // Collect one owner more than `OWNERS_MAX`, to detect that the list is incomplete.
         if self.0.len() <= OWNERS_MAX {
             self.0.extend(owner_of(row).map(|owner| (owner, row.queue)));
         }

@@ -13,7 +13,8 @@ use punctual_validate::convert::schedule::spec_out;
 use punctual_validate::newer_fields::{lost_by_write_back, setting_removed};
 use punctual_wire::Warning;
 
-/// The schedule and its queue before and after the write that stored a `generation`; by default, the newest.
+/// Returns a schedule before and after the edit that created `generation`, each with its queue's
+/// name. Without `generation`, it uses the latest edit.
 pub(super) fn versions(
     api: &Api,
     call: &Call,
@@ -42,7 +43,8 @@ pub(super) fn definition(row: &Schedule, queue: &str) -> Value {
     value
 }
 
-/// The warning about the settings that were removed because the write-back `json` lacks them.
+/// Warns if an edit removed settings because an older client read the schedule and wrote it back
+/// without them. `json` is the request's body.
 pub(super) fn removal_warning(
     api: &Api,
     call: &Call,
@@ -58,7 +60,7 @@ pub(super) fn removal_warning(
     let [before, after] = [&old, &new].map(|row| definition(row, &queue));
     let fix = format!("restore generation {}", old.generation);
     let warning = setting_removed(&lacking, [&before, &after], &fix)?;
-    // An older client may not show the warning to anyone.
+    // Log the warning too, because an older client may not display it.
     if call.dry_run.is_none() {
         tracing::warn!(%tenant, schedule = %id, "{}", warning.detail);
     }

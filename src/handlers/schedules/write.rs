@@ -149,7 +149,8 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
     written_reply(&done, &shown)
 }
 
-/// Adds the warnings that only a write that creates or changes the schedule gets. Every read has the others.
+/// If the write created or changed the schedule, adds the warnings about that change, such as
+/// `past_time`. `shown` already has the warnings that every read returns.
 fn add_warnings(
     api: &Api,
     call: &Call,
@@ -303,8 +304,9 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }
 
-/// Marks the items that get warnings even if they are no edits. Reading each new schedule again would slow down a large
-/// import, so there only the first with each rule is marked, and those whose time may be long past.
+/// Chooses which items of a batch are checked for warnings even if they are new or unchanged. Each
+/// check reads the schedule again, which would slow down a large import. So a large batch checks
+/// only the first item with each rule, and one-time schedules whose time may be long past.
 fn worth_checking(items: &[v1::Schedule], creates_old: bool, now: Timestamp) -> Vec<bool> {
     let is_old = |at: &String| {
         !at.parse::<wire::Instant>()
@@ -323,7 +325,8 @@ fn worth_checking(items: &[v1::Schedule], creates_old: bool, now: Timestamp) -> 
     marks.collect()
 }
 
-/// The warnings about the schedules that a batch has changed, and about the other stored ones that `checked` marks.
+/// Collects the warnings for a batch: about every updated schedule, and about the created or
+/// unchanged ones whose entry in `checked` is true.
 fn item_warnings(
     api: &Api,
     batch: &BatchContext<'_>,
@@ -344,7 +347,8 @@ fn item_warnings(
         };
         let ids = (&batch.tenant, &id);
         let all = of_saved(api, call, ids, has_changed).into_iter().flatten();
-        // A library finds the warnings of each call by the name at their start, so these are never merged.
+        // Warnings about a change are never merged across schedules, because client libraries match
+        // them to their schedule by the name at the start of the text.
         let (mut found, of_rule): (Vec<_>, Vec<_>) = all.partition(is_about_change);
         shared.push((id.to_string(), of_rule));
         if is_edit {

@@ -87,7 +87,8 @@ async fn a_queue_has_series_while_it_has_work_and_no_count_is_lost() {
             Some(counts.map(|(_, count)| count).sum()),
             Some(f64::from(done))
         );
-        // A rise in an existing series would repeat an alert.
+        // An existing `finished_total` counter must not rise here, because that would trigger an
+        // alert a second time.
         for (name, count) in idle
             .iter()
             .filter(|(name, _)| name.contains("finished_total"))

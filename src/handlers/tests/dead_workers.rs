@@ -35,7 +35,7 @@ async fn summary(admin: &TestUser, id: &str) -> String {
     admin.get(&format!("{EXECUTIONS}/{id}:explain")).await["summary"].to_string()
 }
 
-/// The states of the worker and its host, and whether `status` misses a worker.
+/// Returns the worker's state, its host's state, and whether a `no_worker` problem is listed.
 async fn states(admin: &TestUser) -> Value {
     let (workers, hosts) = (
         admin.get("/v1/workers").await,

@@ -1,4 +1,5 @@
-//! Tests what happens to the next item once a list is full. `tests/limits.txt` names the test of every such limit.
+//! Tests what happens when one more item is added to a list that is at its limit.
+//! `tests/limits.txt` names the test of every such limit.
 
 mod problems;
 mod summaries;

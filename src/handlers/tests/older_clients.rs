@@ -9,7 +9,8 @@ use crate::testing::TestNode;
 use crate::testing::user::{JOBS, TestUser};
 use punctual_validate::newer_fields::{IfMissing, NEWER_FIELDS};
 
-/// The releases before 0.4.0. Their clients may reset fields that were added before the rule existed.
+/// The commits of the releases before 0.4.0. They predate [`NEWER_FIELDS`], so their clients may
+/// reset the fields that they do not know.
 const EARLY_RELEASES: [&str; 3] = ["736b044", "05482e69", "deb716f9"];
 
 fn command_schedule() -> Value {
@@ -103,7 +104,8 @@ async fn every_new_writable_field_has_a_rule() {
         if file.exists() && !EARLY_RELEASES.iter().any(|it| release.ends_with(it)) {
             let known = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
             let known = writable_fields(&known);
-            // The rule of a new object covers its members.
+            // If a whole object is new, only the object needs a row in `NEWER_FIELDS`, and not each
+            // of its fields.
             let has_known_parent = |field: &&String| {
                 let parent = field
                     .trim_end_matches(|c| c != '/')
@@ -114,7 +116,8 @@ async fn every_new_writable_field_has_a_rule() {
         }
     }
     assert!(unknown.contains("putSchedule/command/success_codes"));
-    // Every write keeps the key, which `schedule_groups` tests.
+    // `schedule_key` needs no row, because no write removes it. The module `schedule_groups` tests
+    // that.
     assert!(unknown.remove("putSchedule/schedule_key"));
     for row in NEWER_FIELDS {
         for pointer in row.pointers {

@@ -98,7 +98,7 @@ impl Site {
         Self(TestNode::over(cluster, AuthMode::Off))
     }
 
-    /// Restores the present state twelve hours later, held.
+    /// Restores a backup of the current state twelve hours later, into a cluster that starts held.
     async fn held(&self) -> Self {
         self.restored(Millis::hours(12), true).await
     }
@@ -135,7 +135,7 @@ impl Site {
     }
 }
 
-/// Has a daily schedule, and a job in each unfinished state.
+/// Creates a node with a daily schedule and four jobs: retrying, running, ready and delayed.
 async fn busy_site() -> Site {
     let site = Site::new();
     site.daily("invoices").await;

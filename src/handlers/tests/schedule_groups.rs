@@ -21,7 +21,8 @@ fn keyed(group: &str, key: &str) -> Value {
            "payload": {"user": key}, "rule": {"cron": "0 8 * * MON", "time_zone": "Europe/Berlin"}})
 }
 
-/// Enough schedules to be created with shared commands, in alternating time zones.
+/// Builds `count` keyed schedules in `group`, in alternating time zones. A batch with enough of
+/// them creates several schedules in each command.
 fn users(group: &str, count: usize) -> Vec<Value> {
     let user = |n: usize| {
         let mut item = keyed(group, &format!("user:{n}"));

@@ -106,7 +106,8 @@ async fn a_batch_needs_no_ids_and_may_only_delete() {
             .must(200);
         response.body["items"].take().as_array().unwrap().clone()
     };
-    // So many are created together, and the others are then written individually.
+    // Twenty small items are enough for bulk creation. The two items after them take the path for
+    // single writes.
     let mut items = Vec::from_iter((0..20).map(|n| keyed(&n.to_string())));
     items.extend([
         with(keyed("large"), "payload", json!("x".repeat(50_000))),

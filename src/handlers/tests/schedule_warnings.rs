@@ -139,7 +139,7 @@ fn codes(response: &Value) -> Vec<String> {
             .flatten()
             .map(|it| it["code"].as_str().unwrap().to_owned()),
     );
-    // This one is about open runs, and every read has it.
+    // Ignore `outdated_run`, which is about open runs and appears on every read.
     codes.retain(|it| it != "outdated_run");
     codes.sort();
     codes

@@ -59,7 +59,8 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .map(|it| find(&api, &call, it.as_str()));
         let parent_end = parent.transpose()?.and_then(|it| it.spec.expires_at);
         let end = now.plus(life).min(parent_end.unwrap_or(Timestamp::MAX));
-        // A later expiry must not prolong the old secret, and an earlier one must also end the derived tokens.
+        // The old secret and its derived tokens must outlive neither the previous expiry nor the
+        // new one.
         old_end = old_end.min(end).min(spec.expires_at.unwrap_or(end));
         spec.expires_at = Some(end);
     }

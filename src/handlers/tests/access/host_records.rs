@@ -29,7 +29,8 @@ async fn joined(admin: &TestUser, host: &str) -> TestUser {
     worker(admin, &queue).await
 }
 
-/// Returns the leases, once the leader has had time to record the host.
+/// Claims jobs as a worker on `host`, waits for the leader to record that host, and returns the
+/// leases.
 async fn claim(user: &TestUser, queue: &str, host: &str) -> Value {
     let body =
         json!({"worker_id": host, "queues": [queue], "wait_ms": 500, "labels": {"host": host}});

@@ -26,7 +26,8 @@ use punctual_model::command::admin::RecordBackup;
 
 const SCENARIO: &str = include_str!("scenario.txt");
 const CORRECTION: i64 = 10 * 24 * super::HOUR;
-/// The days on which the nodes start. Times from before a correction are shown as the clock showed them, so they differ.
+/// The dates on which the three nodes start. Times from before a correction are shown as the wrong
+/// clock read them, so these dates differ between the nodes.
 const FIRST_DAYS: [&str; 3] = ["2026-02-19", "2026-03-01", "2026-03-11"];
 
 /// The values of each parameter in a path. A value in braces stands for the latest generated id.
@@ -52,7 +53,7 @@ const NAMES: &[(&str, &str)] = &[
     ("tenant", "default"),
 ];
 
-/// The routes whose times this test does not see.
+/// The routes that can return timestamps, but that this test cannot check. Each has its reason.
 const UNSEEN: &[&str] = &[
     // Its jobs never have times, because a scan does not store them.
     "listUnmanagedJobs",
@@ -92,7 +93,8 @@ impl Run {
         let node = TestNode::over(cluster, AuthMode::Required);
         invitations::add_authority(&node);
         let root = node.first_token().await;
-        // An unused cluster adopts a new time without a correction.
+        // Create a schedule first, because an empty cluster adopts a new time without recording a
+        // correction.
         let (path, yearly) = (
             format!("{TENANT}/schedules/first"),
             r#"{"rule":{"cron":"0 0 1 1 *"}}"#,
@@ -160,10 +162,11 @@ impl Run {
         api.leader.submit(vec![record]).await.unwrap();
     }
 
-    /// Enters a single sign-on route after the identity is verified, because that needs an identity provider.
+    /// Calls a single sign-on route, but skips the identity check, which would need an identity
+    /// provider.
     async fn sign_in(&mut self, path: &str) {
         let (sent, grant) = (request("POST", path, b"{}", &[]), sso::grant(Role::Viewer));
-        // The dispatcher, which this call skips, installs the corrections around every handler.
+        // This call bypasses the dispatcher, so it must install the clock corrections itself.
         let response = {
             let corrections = self.node.api.leader.corrections();
             let mut session = pin!(sso::sign_in(&self.node, sent, grant, Vec::new(), 1));
@@ -308,7 +311,8 @@ fn has_time<'a>(document: &'a Value, part: &'a Value, visited: &mut BTreeSet<&'a
     }
 }
 
-/// The routes that can return a timestamp, but never succeeded in this run. A read must also have returned one.
+/// The routes that this run failed to cover: they can return a timestamp, but never succeeded. A
+/// `GET` route counts as covered only if it also returned a timestamp.
 fn unseen_routes(run: &Run) -> BTreeSet<&'static str> {
     let document: Value = serde_json::from_slice(crate::openapi::of_node(&run.node.api)).unwrap();
     let routes = run.node.api.routes().iter().filter(|route| {

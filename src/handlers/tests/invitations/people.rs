@@ -158,7 +158,7 @@ async fn revoking_or_rotating_a_person_ends_the_sessions_and_open_links() {
         let ended = ask(&node, &root, method, target, body).await;
         assert_eq!(ended.body["secret"].as_str().unwrap_or_default(), "");
         ended.must(status);
-        // Inviting the same name again revives nothing.
+        // Inviting the same person again must not make the old links and sessions valid again.
         sign_in(&node, &invite(&node, &root, &ada()).await, 4)
             .await
             .must(200);

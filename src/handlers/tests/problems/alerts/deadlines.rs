@@ -1,4 +1,4 @@
-//! Tests who gets notice of a deadline, and how the notice ends.
+//! Tests who is warned of an upcoming expiry, such as a token's, and when that warning ends.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,7 +6,8 @@ use super::{CLOSED, NONE, Site, rarely};
 use crate::testing::each;
 use crate::tests::two_nodes::reference;
 
-/// More than the finder examines of one set.
+/// The number of schedules in the test's group. It is more than the problem finder samples from
+/// schedules with the same error.
 const USERS: usize = 25;
 const DAY: u64 = 24 * 60;
 
@@ -143,7 +144,7 @@ async fn retries_failures_and_pauses_with_one_error_are_one_problem() {
     site.operate("replay", json!({})).await;
     assert_eq!(site.end_all(|_| None).await, USERS);
     assert_eq!(site.messages().await, [CLOSED]);
-    // The user's own pause stays, and is never a forgotten one.
+    // A schedule that its user paused stays paused, and is never reported as a forgotten pause.
     site.follow(&["problems", "recommended"]).await;
     site.pass(8 * DAY).await;
     site.end_all(|_| None).await;
@@ -245,7 +246,8 @@ async fn other_causes_are_one_problem_too() {
         site.pass(DAY + 30).await;
         site.pass(6).await;
         let mut counts = site.counts().await;
-        // Nothing delivers the alarms' own messages here.
+        // Ignore the `no_worker` problem of the `notify` messages, which no worker delivers in this
+        // test.
         counts.retain(|it| fields["notify"].is_null() || !it.starts_with("no_worker"));
         assert_eq!(counts, [wanted], "{fields}");
     }

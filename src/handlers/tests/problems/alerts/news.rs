@@ -81,7 +81,7 @@ async fn old_problems_do_not_hide_a_new_failure_and_take_one_digest() {
     assert_eq!(site.idle(1, 0).await.len(), 256 + 2);
     site.pass(100 * 24 * 60).await;
     assert_eq!(site.titles().await, ["260 problems are still open"]);
-    // A new leader has no observations.
+    // Simulate a new leader, which starts without in-memory observations.
     *site.node.api.problems.observations.lock() = Default::default();
     assert_eq!(site.idle(2, 6).await, NONE);
 
@@ -96,7 +96,8 @@ async fn old_problems_do_not_hide_a_new_failure_and_take_one_digest() {
     assert_eq!((site.heard_rows(), site.causes().await.len()), (262, 100));
 
     site.send("PUT notify", json!({})).await;
-    // Without a subscription, a step of the clock starts no round.
+    // With no channel subscribed, advancing the clock does not check for problems, so run the
+    // watcher directly.
     let watch = crate::watch_problems(std::sync::Arc::clone(&site.node.api));
     let _two_rounds = tokio::time::timeout(std::time::Duration::from_secs(12), watch).await;
     assert_eq!(site.messages().await, NONE);

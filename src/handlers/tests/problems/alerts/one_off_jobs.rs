@@ -190,7 +190,8 @@ async fn jobs_that_are_given_back_for_a_day_are_one_problem_under_the_recommende
 #[tokio::test(start_paused = true)]
 async fn a_history_without_old_dead_letters_is_searched_only_once() {
     let site = Site::with(rarely()).await;
-    // The leader declares the dead letters grouped only once there is a history.
+    // Finish one job first, because the leader sets `dead_letters_grouped` only once the history is
+    // not empty.
     site.submit(1).await;
     site.work_off().await;
     site.pass(1).await;
