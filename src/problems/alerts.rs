@@ -34,10 +34,11 @@ use punctual_wire::ConcernObject as About;
 
 /// Problems by id.
 type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
-/// When each alert was closed, or was last seen open after it came back.
+/// For detecting alerts that keep closing and reopening: when each alert was closed, or was last
+/// seen open after it had reopened.
 type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
 
-/// The stored rows that the rules read only when they need them.
+/// Reads stored rows on demand for the alert rules.
 trait Rows {
     /// The state of a message's delivery, unless it has finished.
     fn delivery(&self, tenant: TenantNo, id: &ExecutionId)
@@ -65,7 +66,7 @@ impl Rows for Replica {
     }
 }
 
-/// One round of decisions about one channel.
+/// The inputs for deciding which messages one channel gets in this round.
 struct Review<'a> {
     rows: &'a dyn Rows,
     now: Timestamp,
@@ -76,12 +77,13 @@ struct Review<'a> {
     channel: &'a Follower,
     settings: &'a Notify,
     problems: Problems<'a>,
-    /// The ids of further problems of failed jobs. They need no message in this round, so they were only counted.
+    /// The ids and job counts of the failed-job problems that are not in `problems`. They need no
+    /// message in this round, so their details were not read.
     counted: &'a BTreeMap<String, u64>,
     growths: &'a Growths,
 }
 
-/// The result of a search for problems, as far as alerts depend on it.
+/// The result of a search for problems, which is the input of the alert rules.
 pub struct AlertReview<'a> {
     pub finder: &'a Finder<'a>,
     pub problems: &'a [FoundProblem],
@@ -94,7 +96,8 @@ pub struct AlertReview<'a> {
 #[derive(Debug, Default)]
 pub struct Decisions {
     pub alerts: Vec<AlertChange>,
-    /// Store these only after `alerts`, so that a crash repeats a message instead of losing it.
+    /// Records of what each channel has been told. Store them only after `alerts`, so that a crash
+    /// repeats a message instead of losing it.
     pub heard: Vec<HeardChange>,
 }
 
@@ -204,7 +207,8 @@ impl AlertReview<'_> {
                 .chain(counted)
             {
                 let key = (channel.tenant, id.to_owned());
-                // A new leader starts from the count that the channel was told.
+                // A new leader has no earlier samples, so it measures growth from the count in the
+                // channel's last alert.
                 let told = channel.alerts.get(id).map_or(count, |it| it.topic.count);
                 let mut growth = known.get(&key).copied().unwrap_or(Growth::new(told, now));
                 growth.sample(count, now);
@@ -214,7 +218,8 @@ impl AlertReview<'_> {
         all
     }
 
-    /// Sorts the problems by who may hear of them.
+    /// Groups the problems by the tenant whose channels may be told of them. A provider's problem
+    /// also goes to every tenant that has jobs at that provider.
     fn by_tenant(&self) -> BTreeMap<TenantNo, Problems<'_>> {
         let mut sorted = BTreeMap::<_, Problems<'_>>::new();
         for problem in self.problems {

@@ -1,4 +1,6 @@
-//! Defines a case: one job's part of a problem. A problem can gain cases that its first message did not describe.
+//! Defines a case: one affected job within a problem. A problem can gain cases after its first
+//! alert. A channel remembers the cases that it was told of as marks, which are hashes of job names
+//! and errors.
 //!
 //! Invariant: channels store the hashes that this file computes. A change makes them report known jobs once more.
 
@@ -20,19 +22,21 @@ pub(crate) struct Case {
     pub(crate) job: u64,
     /// The hash of its error. `None` if the problem's cause explains the case, as a pause does.
     pub(crate) error: Option<u64>,
-    /// Cases that failed in the same way have the same hash, even in different problems.
+    /// A hash of the cause, error and HTTP target. It is equal for cases that failed in the same
+    /// way, even in different problems.
     pub(crate) fault: u64,
     pub(crate) name: String,
     /// Describes the case in one line.
     pub(crate) line: String,
     pub(crate) queue: Option<QueueNo>,
-    /// When it began; the latest possible time if that is unknown.
+    /// When the case began; `Timestamp::MAX` if that is unknown.
     pub(crate) since: Timestamp,
-    /// Whether it is pending or muted.
+    /// Whether the case is not to be reported now, because it is pending or muted.
     pub(crate) is_held: bool,
-    /// For a one-off job, the hash of its kind. The channel then needs no case for the kind alone.
+    /// For a one-off job, the hash of its kind. Reporting this case also marks the kind as
+    /// reported.
     kind: Option<u64>,
-    /// Whether it is the one-off job that describes its problem.
+    /// Whether this is the problem's latest one-off job, which the problem's own alert describes.
     is_latest: bool,
 }
 
@@ -46,10 +50,12 @@ pub(crate) struct FailedJob {
     pub(crate) ended_at: Timestamp,
 }
 
-/// Marks a one-off job by its program or kind, and by the part of its error that can differ within its problem.
+/// Hashes a one-off job's program or kind together with the status codes in its error. If the
+/// problem mixes unrelated errors, it uses the error's whole pattern instead of the codes.
 fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool, level: u16) -> u64 {
     let variant = match has_mixed_errors {
-        // The program is unknown once the dead letter has expired. That must not look like another job.
+        // The name is only the generic command kind if the dead letter has expired and its program
+        // is unknown. Ignore the error then, so that the job is not reported as a new one.
         _ if name == command_job::KIND => String::new(),
         true => stored_error::pattern(error, level),
         false => stored_error::statuses(error, level),
@@ -61,7 +67,8 @@ fn job_mark(name: &str) -> u64 {
     fingerprint(&format!("job {name}"))
 }
 
-/// Tells the errors of a problem's jobs apart. For a job that cannot start, the error is what its workers lack.
+/// Hashes a problem's error, ignoring details such as ids. For a job that cannot start, it hashes
+/// what is missing: a worker, a kind or a label.
 fn error_mark(problem: &FoundProblem) -> Option<u64> {
     let it = &problem.description;
     let error = match &it.symptom {
@@ -85,7 +92,7 @@ fn error_mark(problem: &FoundProblem) -> Option<u64> {
     Some(fingerprint(&format!("error {error}")))
 }
 
-/// The marks of the kinds of one-off jobs that the row `name` counts.
+/// Hashes each kind of one-off job that the [`FailedJobs`] row `name` counts.
 pub(crate) fn marks_of<'a>(name: &str, jobs: &'a FailedJobs) -> impl Iterator<Item = u64> + 'a {
     let has_kinds = !counts_runs(name);
     let kinds = jobs.earlier_kinds.iter().chain([&jobs.job]);
@@ -93,7 +100,7 @@ pub(crate) fn marks_of<'a>(name: &str, jobs: &'a FailedJobs) -> impl Iterator<It
 }
 
 impl Case {
-    /// The case that describes `problem`.
+    /// Builds one case from the job and error in `problem`'s own description.
     pub(crate) fn of(problem: &FoundProblem) -> Self {
         let shown = &problem.shown;
         let name = shown.schedules.first().or(problem.job.as_ref());
@@ -114,7 +121,8 @@ impl Case {
         }
     }
 
-    /// A case that is news until the channel has heard of `name`, whatever its error is.
+    /// Renames the case, and identifies it by `name` alone. A channel is then told of it once, even
+    /// if its error changes.
     pub(crate) fn named(self, name: &str) -> Self {
         Self {
             job: job_mark(name),
@@ -132,7 +140,7 @@ impl Case {
         }
     }
 
-    /// The case of the one-off job that describes `problem`.
+    /// Builds the case of the one-off job in `problem`'s description.
     pub(crate) fn of_one_off(problem: &FoundProblem, kind: &str, has_mixed_errors: bool) -> Self {
         let name = problem.job.as_deref().unwrap_or(kind);
         let mark = one_off_mark(
@@ -150,7 +158,7 @@ impl Case {
         }
     }
 
-    /// Describes `job` as if it were the only one in `problem`.
+    /// Builds the case of `job`, as if it were the only job in `problem`.
     fn of_failed_job(problem: &FoundProblem, job: FailedJob, has_mixed_errors: bool) -> Self {
         let mut own = problem.clone();
         if let Symptom::FailedJobs { count, .. } = &mut own.description.symptom {
@@ -178,7 +186,8 @@ impl Case {
         };
         let mut first = Self::of_failed_job(problem, latest.clone(), is_mixed);
         first.is_latest = true;
-        // Former schedules were reported while they existed.
+        // This row counts runs of schedules that no longer exist. They were reported at the time,
+        // so they are not news.
         if counts_runs(name) {
             first.error = None;
             first.line = text::first_line(problem, "");
@@ -209,7 +218,8 @@ impl Case {
         let mut all = Vec::from_iter(earlier);
         let recent = recent.into_iter();
         all.extend(recent.map(|job| Self::of_failed_job(problem, job, is_mixed)));
-        // All programs share the kind of a command, so their count is not that of the latest one.
+        // Use the problem's line, with its total count, only if all its jobs have one kind. Command
+        // jobs share a kind but can run different programs, so the total would mislead.
         if all.is_empty() && jobs.job != command_job::KIND {
             first.line = text::first_line(problem, "");
         }
@@ -222,7 +232,7 @@ impl Case {
         let name = format!("{} on {}", problem.shown.name, host.name);
         let mut own = problem.clone();
         own.description.failed_host = Some(host);
-        // The count is that of the whole schedule.
+        // The problem counts the failures of the whole schedule, but this case is about one host.
         if let Symptom::Failed { count } = &mut own.description.symptom {
             *count = 1;
         }
@@ -239,7 +249,8 @@ impl Case {
         let is_described = move |case: &&Self| match &problem.description.symptom {
             _ if case.error.is_none() || problem.may_name_other_tenants => true,
             Symptom::FailedJobs { .. } => case.is_latest,
-            // The first message names no more than one kind, but it counts all the jobs.
+            // An alert about retrying jobs names at most one kind but counts all the jobs, so it
+            // covers every case.
             Symptom::RetryingJobs { .. } => true,
             Symptom::System(SystemSymptom::Managed(group)) => group.names.contains(&case.name),
             _ => case.error == error,

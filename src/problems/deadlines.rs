@@ -1,5 +1,5 @@
-//! Finds the things that stop working on a known date. `status`, the console, the metric, warnings and problems all
-//! take their notice from here.
+//! Finds the things that stop working on a known date, such as tokens and holiday calendars.
+//! `status`, the console, the metric, warnings and problems all use this module.
 //!
 //! Invariant: apart from a certificate's, a deadline follows from the replicated state, so it survives a change of leader.
 
@@ -15,7 +15,8 @@ use punctual_state::replica::Replica;
 
 /// A deadline is announced this long in advance.
 pub const NOTICE: Millis = Millis::days(14);
-/// Dates that span less than this are single exceptions, such as an office move, and not a list that needs extending.
+/// A calendar gets a deadline only if its dates span at least this long. A shorter list holds
+/// one-off exceptions, such as an office move, and needs no extending.
 const LIST_SPAN: Millis = Millis::days(60);
 const YEAR: Millis = Millis::days(365);
 
@@ -31,13 +32,14 @@ pub enum Expiring {
     ZoneData(String),
 }
 
-/// A deadline whose notice has begun.
+/// An expiry, such as a token's, that is less than two weeks away or has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadline {
     pub of: Expiring,
-    /// The tenant of a calendar, where that is needed. The other things belong to the cluster.
+    /// The tenant that owns the calendar, where the caller needs it. Other deadlines belong to the
+    /// whole cluster.
     pub tenant: Option<(TenantNo, TenantId)>,
-    /// In calendar time, like every `now` in this module.
+    /// When the deadline is, in calendar time like every `now` in this module.
     pub at: Timestamp,
     pub has_passed: bool,
 }
@@ -73,7 +75,8 @@ impl Deadline {
         Self::if_near(Expiring::Token(token.id.clone()), end, log_time.shown())
     }
 
-    /// A list of dates ends with its last day, in UTC.
+    /// The deadline of a calendar whose list of dates is running out: the end of its last date, in
+    /// UTC.
     #[must_use]
     pub fn of_calendar(id: &CalendarId, spec: &CalendarSpec, now: Timestamp) -> Option<Self> {
         let lists = [&spec.exclude_dates, &spec.include_dates];
@@ -84,7 +87,8 @@ impl Deadline {
         Self::if_near(Expiring::Calendar(id.clone(), *last), end, now)
     }
 
-    /// A release's name has only its year, so this is the first time at which it is certainly a year old.
+    /// The deadline of a time zone release: a year after its activation, or when its name shows
+    /// that it is over a year old, whichever is earlier. For `2025b`, the latter is 1 January 2027.
     fn of_zone_data(release: &str, activated: Option<Timestamp>, now: Timestamp) -> Option<Self> {
         let by_name = iana_version(release).map(|(year, _)| midnight(i64::from(year) + 2, 1, 1));
         let by_use = activated.map(|at| at.plus(YEAR));

@@ -89,9 +89,10 @@ pub struct Finding {
     pub is_consequence: bool,
     /// It concerns a run that is still open although a later one has succeeded.
     is_overtaken: bool,
-    /// The run that it has cost, if a rerun is about such runs.
+    /// The run that failed or was missed, if a rerun applies to this kind of finding.
     pub(crate) lost: Option<Box<Lost>>,
-    /// It concerns an open run with an earlier definition, which a rerun replaces.
+    /// Whether the finding is about an open run that uses an earlier definition of its schedule. A
+    /// rerun replaces such a run.
     pub(crate) is_outdated: bool,
 }
 

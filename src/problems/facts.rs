@@ -120,7 +120,7 @@ pub struct ManagedGroup {
     pub count: usize,
     /// The names of the first few.
     pub names: Vec<String>,
-    /// The names of all of them.
+    /// The names of all resources or plans in the group.
     pub members: Vec<String>,
     /// For a plan that is only partly applied, its collection.
     pub unfinished_in: Option<String>,

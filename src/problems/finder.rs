@@ -79,9 +79,11 @@ pub struct Finder<'a> {
     /// The tenants to examine.
     pub tenants: BTreeMap<TenantNo, TenantId>,
     pub described: Described<'a>,
-    /// The problems that `described` has left out.
+    /// For each tenant, the problems that were only counted, because `described` did not select
+    /// them.
     pub counted: BTreeMap<TenantNo, OnlyCounted>,
-    /// The tenants whose channels get news. That needs the cases of each problem, and samples beyond [`EXAMINED_MAX`].
+    /// The tenants whose channels get news messages. For these, the finder also collects each
+    /// problem's cases, and samples the failures beyond [`EXAMINED_MAX`].
     pub tenants_with_news: BTreeSet<TenantNo>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
@@ -243,7 +245,8 @@ impl<'a> Finder<'a> {
         problem.shown.pending |= self.is_recent(key, span);
     }
 
-    /// Whether the leader has seen `key` for less than `span`. The first call starts that time.
+    /// Whether the leader first saw the condition `key` less than `span` ago. The first call with a
+    /// key starts its timer.
     fn is_recent(&mut self, key: (TenantNo, String), span: Millis) -> bool {
         let first_seen = self.facts.first_seen.get(&key).copied();
         self.timed.insert(key);
@@ -329,7 +332,8 @@ impl<'a> Finder<'a> {
             || (tenant == NO_TENANT && !self.tenants_with_news.is_empty())
     }
 
-    /// Makes a case of each managed resource or plan. One that joins the problem must last as long as the first had to.
+    /// Adds a case for each managed resource or plan in the problem. A new one is reported only
+    /// after it has been in the problem for `span`.
     fn add_members(&mut self, problem: &mut FoundProblem, span: Millis) {
         let Symptom::System(SystemSymptom::Managed(group)) = &problem.description.symptom else {
             return;

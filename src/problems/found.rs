@@ -23,14 +23,16 @@ pub(crate) enum Counted {
     Schedules,
 }
 
-/// What the examined schedules and jobs of a problem say about a rerun.
+/// Summarises what a rerun of a problem would do, judging by the schedules and jobs that were
+/// examined.
 #[derive(Clone, Debug, Default)]
 pub struct LostWork {
     /// Whether a rerun would repeat a run, replace an outdated one, or resume a schedule that paused itself.
     pub(crate) has_runs: bool,
     pub(crate) has_outdated: bool,
     pub(crate) has_paused: bool,
-    /// The latest failure that was counted but not examined. A rerun that began later has repeated all that it can.
+    /// The time of the latest failure that was counted but not examined. A rerun that began after
+    /// it has already covered those failures.
     pub(crate) unread_at: Option<Timestamp>,
     /// When the latest one-off job expired for lack of a worker, if a rerun can repeat it.
     pub(crate) expired_at: Option<Timestamp>,
@@ -146,7 +148,9 @@ impl FoundProblem {
         )
     }
 
-    /// Stands for the problems that exceed a channel's limit of open alerts: `unsent`, and `failed` more with that cause.
+    /// Builds the one summary problem that a channel gets when it has reached its limit of open
+    /// alerts. It counts the `unsent` problems by cause, plus `failed` more with the cause
+    /// `failed`.
     pub(crate) fn summary(tenant: TenantNo, unsent: &[&Self], failed: usize) -> Self {
         let mut counts = BTreeMap::new();
         if failed > 0 {
@@ -208,7 +212,8 @@ impl FoundProblem {
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
         }
-        // The oldest run may be left out of a rerun, while others still need one.
+        // If this part's run cannot be repeated but the other part's can, use the other's advice,
+        // so that the merged problem still recommends a rerun.
         if self.next_step.leaves_run() && other.lost.has_runs && !other.next_step.leaves_run() {
             self.next_step = other.next_step;
         }

@@ -19,23 +19,24 @@ pub enum NextStep {
     },
     /// Repeat failed one-off jobs, or look at them with the object's usual command and discard them.
     RerunOrDiscard(Option<Concern>),
-    /// The step ends the problem, so one-off jobs that have expired must be repeated before it.
+    /// Repeat the expired one-off jobs first, and then take the inner step. That step resolves the
+    /// problem, after which they could no longer be rerun.
     RerunExpired(Box<Self>),
     /// A rerun of the problem is under way.
     WaitForRerun(OperationId),
-    /// A rerun would leave the schedule's lost run out.
+    /// The schedule's missed run needs no rerun, or cannot have one, for this reason.
     LeaveRun(LeftOut),
     /// Below feature level 8, repeat a run that has the present definition.
     ReplayRun {
         run: ExecutionId,
         force: bool,
     },
-    /// Below feature level 8, no command repeats exactly the lost work.
+    /// Repeat the work manually. Below feature level 8, no command repeats exactly the missed work.
     RepeatByHand,
     WaitForRetries,
-    /// No schedule of the group has a run that a rerun would repeat.
+    /// Wait, because no schedule of the group has a run that a rerun would repeat.
     WaitForGroup,
-    /// The step for one of many schedules.
+    /// The inner step applies to one of many schedules, and is shown as an example.
     ForExample(Box<Self>),
     IfStillNeeded(Box<Self>),
     WaitOr(Box<Self>),
@@ -44,7 +45,7 @@ pub enum NextStep {
     /// End the backoff of a run, because a later one has succeeded.
     RetryOvertaken(ExecutionId),
     ResumeSchedule(ScheduleId),
-    /// The run has an earlier definition. The step replaces it.
+    /// Take the inner step to replace a run that uses an earlier definition of its schedule.
     ReplaceOutdated(Box<Self>),
     WaitForRun(ScheduleId, ExecutionId),
     WaitForChain(ScheduleId),
@@ -55,7 +56,8 @@ pub enum NextStep {
     CheckQueueOrTimeout,
     SpeedUp(ScheduleId),
     ResumeOrAcknowledge(ScheduleId),
-    /// Kubernetes was responsible for the run, so a trigger would repeat its work.
+    /// Suspend the Kubernetes CronJob. Kubernetes was responsible for this run, so triggering it
+    /// here would do the work twice.
     SuspendCronJob,
     CreateChannel(String),
     TestChannel(String),
@@ -73,7 +75,8 @@ pub enum NextStep {
     RunFewerJobs(Box<Self>),
     CheckLostWorker(WorkerId),
     CancelIfStuck(ExecutionId),
-    /// A cancelled job without a schedule is no problem, so no later advice recalls it.
+    /// Submit the job again after cancelling it. This must be said now, because a cancelled one-off
+    /// job is not listed as a problem.
     SubmitAgain,
     ShowRun(ExecutionId),
     ExplainRun(ExecutionId),
@@ -85,13 +88,14 @@ pub enum NextStep {
     },
     /// Replay the dead letter that holds a sequence.
     ReplayHolder(ExecutionId),
-    /// End the holds of dead letters that retention has removed.
+    /// Discard these dead letters, which retention has already removed, so that the sequences they
+    /// hold continue.
     DiscardHolders(Vec<ExecutionId>),
     Resubmit,
     FixLargest,
     ListProblems,
     CorrectCrontab,
-    /// Look at the work of a held cluster.
+    /// Review the work that a restored cluster would start when its hold ends.
     ShowRestore,
     UpdateZoneData,
     FreeDisk,
@@ -101,7 +105,7 @@ pub enum NextStep {
     },
     FreeMemory(Part),
     ReplaceCertificate,
-    /// Move a deadline.
+    /// Renew the thing that is about to expire, such as a token or a calendar's dates.
     Renew(Expiring),
     SetPeerAddress,
     StopOneCopy,

@@ -1,4 +1,5 @@
-//! Finds the lost work of one problem, a page at a time. The API lists that work, and the leader repeats it.
+//! Finds the lost work of one problem, a page at a time: the runs and jobs that failed or were
+//! missed because of it. The API lists that work, and the leader repeats it.
 //!
 //! Invariants:
 //! 1. Work that has been repeated is not found again, so a page can be searched twice.
@@ -275,7 +276,8 @@ impl Search<'_> {
         Ok(all)
     }
 
-    /// Drops a run that this rerun has created. For a problem of one host, it leaves the run's other hosts out.
+    /// Returns `None` if this rerun itself created the lost run. Otherwise it returns `lost`,
+    /// limited to the affected host if the problem is about one host.
     fn unless_own_run(
         &self,
         diagnosis: &Diagnosis<'_>,
@@ -356,7 +358,8 @@ impl Search<'_> {
         }))
     }
 
-    /// `name` is that of the hold's row in the problem index.
+    /// Finds the dead letter that holds a sequence. `name` is the name of the hold's row in the
+    /// problem index.
     fn holder(&self, name: &str, selector: &JobSelector) -> Result<Vec<FoundWork>, Fault> {
         let (reader, tenant) = (self.replica.read(), self.tenant.0);
         let hold = reader.problem_row::<punctual_model::sequence::Hold>(
@@ -382,7 +385,8 @@ impl Search<'_> {
         let StoredExecution::Final(done) = found else {
             return false;
         };
-        // A replay that has failed again must wait for the next rerun, also if the clock has not moved since.
+        // Take only jobs that failed before this rerun began. Also exclude the rerun's own replays,
+        // which can fail with the same timestamp.
         let is_earlier = |rerun: &Operation| {
             done.finished_at <= rerun.created_at && done.execution.operation != Some(rerun.id)
         };

@@ -105,7 +105,7 @@ pub enum Symptom {
         example: ExecutionId,
         symptom: Box<Self>,
     },
-    /// Workers keep giving one-off jobs back. They began with `example`, `age` ago.
+    /// Workers keep giving one-off jobs back. The first such job was `example`, `age` ago.
     PostponedJobs {
         kind: String,
         queue: String,
@@ -267,7 +267,7 @@ pub enum SettingsOwner {
 pub enum Awaited {
     Worker(Workers, Lack),
     Slot(Workers),
-    /// The earlier members of the sequence with this key.
+    /// The job waits for the earlier members of the sequence with this key.
     Turn(String),
     Limit(Scope),
     ZeroLimit(Scope),

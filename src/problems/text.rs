@@ -28,7 +28,8 @@ use crate::{FoundProblem, Scope, Subject, Symptom};
 use punctual_model::problem::ProblemCause;
 use punctual_wire::ConcernObject as About;
 
-/// Ten names that are derived from keys would leave an alert no room for the cause.
+/// Maximum length of a list of names in a problem's text, in bytes. Ids that are derived from
+/// schedule keys are long, and ten of them would leave an alert no space for the cause.
 const NAMES_BYTES: usize = 400;
 pub(crate) const LIST_OF_PROBLEMS: &str = "the list of problems";
 

@@ -59,8 +59,8 @@ pub enum Availability {
 }
 
 impl Availability {
-    /// Whether a worker is at work for the job, even if the job must wait for its turn. A worker that finishes its jobs
-    /// before a restart counts too.
+    /// Whether an active worker can run the job, now or after its current jobs. A draining worker
+    /// that is still finishing its jobs counts too.
     #[must_use]
     pub fn is_served(self) -> bool {
         self >= Self::Draining { is_busy: true }
@@ -190,7 +190,8 @@ pub fn serves(worker: &KnownWorker, queue: &str, state: &MemoryState) -> bool {
     leases(worker, state).any(|lease| Some(&lease.queue) == no)
 }
 
-/// If the worker of a long lease is missing, returns the time of its last renewal, or of a later election.
+/// If a lease's worker promised heartbeats but has sent none for [`SILENT_AFTER`], returns the time
+/// of its last renewal, or of the election if that was later.
 #[must_use]
 pub fn silent_since(state: &MemoryState, lease: &Lease, now: Timestamp) -> Option<Timestamp> {
     let is_promised = lease.request_id.as_ref()?.starts_with(HEARTBEAT_PREFIX);
@@ -200,7 +201,7 @@ pub fn silent_since(state: &MemoryState, lease: &Lease, now: Timestamp) -> Optio
     (is_promised && now.since(since) >= SILENT_AFTER).then_some(since)
 }
 
-/// A worker's requests to the leader.
+/// What the leader knows about a worker's latest requests, which shows whether the worker is alive.
 #[derive(Clone, Copy, Debug)]
 pub struct Contact {
     pub last_seen_at: Timestamp,
@@ -349,7 +350,7 @@ impl ConnectedWorkers {
         self.of_queue(queue).filter(move |it| allows(it, tenant))
     }
 
-    /// Whether a worker is at work for `job`, which is in `queue`.
+    /// Whether an active worker of `queue` can run `job`, now or after its current jobs.
     pub(crate) fn has_worker(
         &self,
         queue: &QueueId,
@@ -357,7 +358,7 @@ impl ConnectedWorkers {
         state: &MemoryState,
         now: Timestamp,
     ) -> bool {
-        // Stop at the first, because this is asked for thousands of jobs.
+        // Stop at the first suitable worker, because this runs for thousands of jobs.
         self.of_queue(queue)
             .any(|it| availability([it], job, state, now).is_served())
     }

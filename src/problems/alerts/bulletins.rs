@@ -1,6 +1,8 @@
-//! Builds the messages that cover several problems: news and the daily digest.
+//! Builds the messages that cover several problems: news (failures that no alert has described) and
+//! the daily digest.
 //!
-//! Invariant: however many cases a queue has, they take a limited number of lines, and queues take turns.
+//! Invariant: each queue's failures take a limited number of lines, and the queues' lines are
+//! interleaved, so one queue cannot fill a message.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +17,10 @@ use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_model::alert::{AlertAction, AlertMessage, AlertTopic, DIGEST, NEWS};
 
-/// An error in more queues than this, or a job with more errors than this, is a flood. A flood takes one line.
+/// If one error occurs in more queues than this, or one job has more different errors than this,
+/// their lines are merged into one.
 const SIMILAR_LINES_MAX: usize = 20;
-/// A queue with more lines than this is a flood too.
+/// If a queue has more lines than this, they are merged too.
 const QUEUE_LINES_MAX: usize = 100;
 const SEPARATOR: &str = " | ";
 
@@ -27,12 +30,13 @@ pub(super) struct Item<'a> {
     pub(super) case: &'a Case,
 }
 
-/// Similar cases.
+/// One line of a message, which stands for one or more similar failures.
 pub(super) struct Line<'a> {
-    /// The newest of them, which describes them all.
+    /// The newest failure. Its text describes the whole line.
     first: Item<'a>,
     others: Vec<Item<'a>>,
-    /// Whether it is unlike the other lines of its queue. Such a line goes first, and does not join their flood.
+    /// Whether the line differs from most lines of its queue. A rare line is listed first, and is
+    /// not merged with the common ones.
     is_rare: bool,
 }
 
@@ -87,7 +91,8 @@ fn mark_rare(lines: &mut [Line<'_>]) {
     }
 }
 
-/// Groups the cases into lines, in the order in which they get room in a message.
+/// Merges similar cases into lines, and sorts the lines by priority, because a message may not hold
+/// them all.
 pub(super) fn lines(mut items: Vec<Item<'_>>) -> Vec<Line<'_>> {
     items.sort_by_key(|it| Reverse(it.case.since));
     let line = |first| Line {
@@ -150,13 +155,15 @@ fn topic(name: String, cause: &str, count: usize) -> AlertTopic {
 }
 
 impl Review<'_> {
-    /// The next message with news, and the cases in it. The other lines wait for the message after that.
+    /// Builds the next news message, and returns it with the cases that it covers. Lines that do
+    /// not fit wait for a later message.
     pub(super) fn news_message<'a>(
         &self,
         lines: &[Line<'a>],
     ) -> Option<(AlertMessage, Vec<Item<'a>>)> {
         let mut shown = fitting(lines);
-        // The title has the rarest error, which a flood would otherwise drown.
+        // Put the least frequent error first, and so into the title. It would be easy to miss among
+        // the frequent ones.
         shown.sort_by_key(|(line, _)| line.others.len());
         let Item { problem, case } = shown.first()?.0.first;
         let told = shown
@@ -165,7 +172,8 @@ impl Review<'_> {
         let told = Vec::from_iter(told.copied());
         let topic = topic(case.name.clone(), NEWS, told.len());
         let message = match told.len() {
-            // A problem that comes alone gets its usual text, next step and log.
+            // If the news is about a single problem, send that problem's usual message, with its
+            // next step and log.
             1 if problem.cases.len() == 1 && case.line == text::first_line(problem, "") => {
                 AlertMessage {
                     topic,
@@ -189,7 +197,8 @@ impl Review<'_> {
         Ok(action.map(|it| (DIGEST.to_owned(), it)))
     }
 
-    /// `None` if no alert would have had a reminder.
+    /// Builds the digest of all open, unacknowledged problems. Returns `None` if no alert is old
+    /// enough to need a reminder.
     fn digest_message(&self) -> Option<AlertMessage> {
         let open = self.problems.values().copied();
         let open = Vec::from_iter(

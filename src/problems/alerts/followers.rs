@@ -21,7 +21,7 @@ use punctual_state::replica::Replica;
 use punctual_validate::convert::channel::channel_definition_out;
 use punctual_wire::ChannelType;
 
-/// Memory of an open alert.
+/// The estimated memory that one open alert takes, in bytes.
 const ALERT_BYTES: u64 = 768;
 /// A channel may have this many open alerts, however little memory there is.
 const ALERTS_MIN: usize = 4;
@@ -30,19 +30,20 @@ const ALERTS_MIN: usize = 4;
 pub(super) struct Follower {
     pub(super) tenant: TenantNo,
     pub(super) id: ChannelId,
-    /// `None` if it no longer follows problems.
+    /// The notification settings; `None` if the channel no longer follows problems.
     pub(super) settings: Option<Notify>,
     /// The open alerts by problem id.
     pub(super) alerts: BTreeMap<String, OpenAlert>,
     /// The latest news and the latest digest.
     pub(super) bulletins: BTreeMap<String, OpenAlert>,
-    /// The problems that it has heard of, by id.
+    /// The problems that the channel has been told of, by id.
     pub(super) heard: BTreeMap<String, HeardProblem>,
     pub(super) alerts_max: usize,
     pub(super) is_failing: bool,
     pub(super) log_lines: Option<u32>,
     pub(super) has_digest: bool,
-    /// When its oldest alert about a hung job was sent. Dead letters from after that can keep the alert open.
+    /// When the channel's oldest open alert about a hung job was sent. A later dead letter may be
+    /// that same job, and then keeps the alert open.
     pub(super) hung_since: Option<Timestamp>,
 }
 
@@ -82,16 +83,18 @@ impl Follower {
 /// The channels that may need messages now. A muted channel catches up later.
 pub struct Followers {
     by_tenant: BTreeMap<TenantNo, Vec<Follower>>,
-    /// The tenants with a channel that may need a message about any problem: it has a free alert, or its digest is due.
+    /// The tenants for which every problem must be read in full, because a channel can still open
+    /// another alert, or its digest is due.
     need_all: BTreeSet<TenantNo>,
     has_news: bool,
     now: Timestamp,
-    /// Deletes what channels had heard before they were deleted or unsubscribed.
+    /// Deletions of the [`HeardProblem`] rows of channels that were deleted or have unsubscribed.
     pub(super) unwanted: Vec<HeardChange>,
 }
 
 impl Followers {
-    /// `indexed` are the tenants that have rows in the problem index. Blocks on the store.
+    /// Reads the channels that follow problems, and what each has been told. `indexed` are the
+    /// tenants that have rows in the problem index. Blocks on the store.
     pub fn read(replica: &Replica, indexed: &[TenantNo], now: Timestamp) -> Result<Self, Fault> {
         let (keys, limits, has_news) = {
             let state = replica.memory();

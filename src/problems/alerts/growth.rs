@@ -1,5 +1,6 @@
-//! Notices when a problem that a channel knows becomes an outage, because its count multiplies. Schedule groups have the
-//! same rule, and store their counts.
+//! Detects a surge: a known problem whose number of affected jobs or schedules multiplies, which
+//! suggests a new outage. Schedule groups use the same rule, but keep their counts in the stored
+//! state.
 
 use std::collections::BTreeMap;
 

@@ -48,7 +48,8 @@ impl Review<'_> {
         }
     }
 
-    /// The log lines that a title may quote, which are no more than the channel may receive.
+    /// Reads the end of the failed job's log, from which the alert's title may quote. It reads no
+    /// more lines than the channel's `log_lines` allows.
     fn log_of(&self, problem: &FoundProblem) -> Option<String> {
         let job = match &problem.description.failed_host {
             Some(host) => host.job.clone(),

@@ -1,4 +1,5 @@
-//! Tells a channel what its alerts leave out.
+//! Sends news: one message about the failures that a channel's alerts have not described, such as a
+//! new error in a problem that is already open.
 //!
 //! A case is news if the channel has not heard of its problem, or has heard of neither its job nor its error in that
 //! problem. A schedule with a problem of its own is also news if its error changes. What a channel has heard is stored,
@@ -19,9 +20,11 @@ use punctual_model::alert::{AlertAction, HeardProblem, NEWS};
 
 /// Minimum time between two messages with news.
 const NEWS_EVERY: Millis = Millis::minutes(5);
-/// A channel hears of this many errors of one failing schedule, because some errors differ in every run.
+/// Maximum number of different errors that are reported for one failing schedule. Some errors
+/// differ in every run, and would otherwise cause a message each time.
 const ERRORS_MAX: usize = 5;
-/// A problem of one-off jobs or of one schedule keeps up to this many marks, including those of cases that it no longer has.
+/// For a problem of one-off jobs or of one schedule, a channel also remembers the hashes of past
+/// jobs and errors. They are dropped once it has more hashes than this.
 const FORMER_MARKS_MAX: usize = 256;
 
 /// The rows to store or delete, by problem id.
@@ -40,7 +43,8 @@ fn unheard_cases<'a>(problem: &'a FoundProblem, heard: Option<&Marks>) -> Vec<&'
     let Some(marks) = heard else {
         return cases.collect();
     };
-    // The first error of a hung or late run only ends the fault that its alert described.
+    // Report a schedule's new error only if the channel already knows an earlier one. The first
+    // error of a hung or late run is just the end of the incident that the alert reported.
     let tells_errors = is_of_schedule(problem) && {
         let jobs = BTreeSet::from_iter(problem.cases.iter().map(|it| it.job));
         (1..ERRORS_MAX).contains(&marks.difference(&jobs).count())
@@ -63,7 +67,8 @@ fn sent_now(actions: &Actions) -> BTreeSet<&str> {
 }
 
 impl Review<'_> {
-    /// Adds the news to `actions`, which hold this round's other messages.
+    /// Adds a news message to `actions` if one is due; `actions` already holds this round's alerts.
+    /// Returns the changes to the record of what the channel has been told.
     pub(super) fn news(&self, actions: &mut Actions) -> Result<HeardChanges, Fault> {
         let channel = self.channel;
         let latest = channel.bulletins.get(NEWS);
@@ -84,7 +89,8 @@ impl Review<'_> {
                 actions.push((NEWS.to_owned(), AlertAction::Retry));
                 false
             }
-            // A newer message would end the retries of one that has not arrived.
+            // Wait until the previous news has been delivered, because a newer message would end
+            // its retries.
             Some(it) => {
                 self.now.since(it.sent_at) >= NEWS_EVERY
                     && !it.is_undelivered
@@ -101,7 +107,8 @@ impl Review<'_> {
                 marks.extend(case.marks());
             }
         }
-        // An alert outlasts its problem while the problem's state is unknown.
+        // Keep a problem's row while its alert is open. The problem may be missing from the list
+        // only because its state is unknown.
         let is_over = |id: &&String| {
             !heard.contains_key(id.as_str())
                 && !self.counted.contains_key(*id)
@@ -117,8 +124,9 @@ impl Review<'_> {
         Ok(changes)
     }
 
-    /// Whether a new summary has just counted the cases, and alerts have named their errors. Sending the rest of a flood at
-    /// once would make a different failure wait for five minutes.
+    /// Whether the news can be postponed, because a summary alert has just counted these cases and
+    /// other alerts have named their errors. Sending it now would make news of a different failure
+    /// wait for [`NEWS_EVERY`].
     fn can_wait(&self, items: &[Item<'_>], actions: &Actions) -> bool {
         let (channel, sent) = (self.channel, sent_now(actions));
         let sent_at = |id: &str| match sent.contains(id) {
@@ -161,12 +169,14 @@ impl Review<'_> {
             return None;
         }
         let Some(stored) = self.channel.heard.get(id) else {
-            // An alert has no row if it was opened below feature level 7.
+            // An alert that was opened below feature level 7 has no `HeardProblem` row. Treat its
+            // cases as known, like those of an acknowledged problem.
             let is_known = has_alert || problem.shown.acknowledged_by.is_some();
             return is_known.then(|| all_marks(problem));
         };
-        // A job that has left a problem is news if it returns. But one-off jobs and a schedule's errors leave only because
-        // later ones replace them.
+        // Usually, forget the jobs that have left the problem, so that they are reported if they
+        // fail again. One-off jobs and a schedule's errors drop out only because newer ones replace
+        // them, so keep remembering those.
         let keeps_former = (matches!(problem.subject, Subject::FailedJobs(..))
             || is_of_schedule(problem))
             && stored.marks.len() <= FORMER_MARKS_MAX;
@@ -176,7 +186,8 @@ impl Review<'_> {
         })
     }
 
-    /// Nothing records which cases a lost message had, so everything that only the news can have told becomes news again.
+    /// After a news message was lost, resets the channel's record to what its alerts described. The
+    /// cases in the lost message are not stored, so all earlier news is reported again.
     fn forget_news(&self) -> HeardChanges {
         let forgotten = self.channel.heard.keys().filter_map(|id| {
             if !self.channel.alerts.contains_key(id) {

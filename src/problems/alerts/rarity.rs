@@ -1,6 +1,8 @@
-//! Tells a lone failure from a flood whose errors all differ, as those that contain a user's name do.
+//! Finds the unusual lines among many similar error lines, even if the similar ones all differ in a
+//! detail such as a user's name.
 //!
-//! The lines of a flood share most of their words. A line's *shape* is the set of its words that many lines have.
+//! Similar lines share most of their words. A line's *shape* is the set of its words that also
+//! occur in many other lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 

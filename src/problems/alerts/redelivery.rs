@@ -31,7 +31,8 @@ impl Review<'_> {
 
     /// How to end an alert. Even if its latest message did not arrive, an earlier one may have.
     pub(super) const fn closing(&self, alert: &OpenAlert) -> AlertAction {
-        // Without retries, a channel that still fails would only turn the recovery into a dead letter.
+        // Below the feature level that retries deliveries, a recovery message to a failing channel
+        // would only become a dead letter, so send none.
         match alert.is_undelivered && self.channel.is_failing && !self.has_retries() {
             true => AlertAction::Forget,
             false => AlertAction::Close,

@@ -16,7 +16,8 @@ use punctual_wire::ConcernObject as About;
 pub(super) const REMIND_EVERY: Millis = Millis::days(1);
 /// An open alert is repeated at most this often because its problem got worse.
 const UPDATE_EVERY: Millis = Millis::hours(1);
-/// Jobs and schedules that join a problem this soon after its alert belong to the outage that the alert has reported.
+/// Jobs and schedules that join a problem within this time after its alert count as the same
+/// outage, and cause no second alert.
 const SAME_WAVE: Millis = Millis::minutes(5);
 /// A reminder waits up to this long for a running job, whose outcome may change or end the problem.
 const REMINDER_GRACE: Millis = Millis::hours(2);
@@ -112,7 +113,8 @@ impl Review<'_> {
         let shown = &problem.shown;
         let surged_at = problem.group.as_ref().and_then(|it| it.surged_at);
         let surged_at = surged_at.or_else(|| self.growth(&shown.id)?.surged_at);
-        // One alert covers a whole queue, host, schedule group or kind of resource, so it must not hide a new outage.
+        // Alert again if the problem gets worse. One alert covers a whole queue, host, schedule
+        // group or kind of resource, so it could otherwise hide a new outage.
         let was_served = matches!(
             ProblemCause::from_word(&alert.topic.cause),
             Some(ProblemCause::Backlog | ProblemCause::Limit)
@@ -129,7 +131,7 @@ impl Review<'_> {
         let awaits_outcome = self.settings.wants(NoticeEvent::Recommended)
             && matches!(problem.next_step, NextStep::WaitForRun(..))
             && self.now < alert.sent_at.plus(REMIND_EVERY).plus(REMINDER_GRACE);
-        // A token's notice turns into an outage.
+        // Alert again if the last message warned that a token would expire, and it now has.
         let has_expired = problem.cause() == Some(ProblemCause::Token)
             && matches!(&problem.description.symptom, Symptom::System(SystemSymptom::Deadline(it))
                 if it.has_passed && alert.sent_at.shown() < it.at);
@@ -146,7 +148,8 @@ impl Review<'_> {
         use ProblemCause::{Behind, Certificate, Compaction, Disk, Host, Memory, TooMany};
         let tenant = self.channel.tenant;
         let cause = ProblemCause::from_word(&alert.topic.cause);
-        // Without a recent scan, the state of a provider's jobs is unknown.
+        // Keep the alert open if its problem may only be hidden: the list is incomplete, or a
+        // provider has a problem, so the state of its jobs is unknown.
         let hides = |it: &&FoundProblem| {
             it.cause() == Some(TooMany)
                 || (it.shown.object == About::Provider && is_of_resources(tenant, id, alert))

@@ -100,7 +100,8 @@ impl Channel {
         }
     }
 
-    /// A channel without a free alert, which has heard of the returned problems.
+    /// Creates a channel that cannot open any more alerts. Also returns the problems that it has
+    /// already been told of.
     fn full() -> (Self, Vec<FoundProblem>) {
         let (mut channel, all) = (Self::new(0, &[]), vec![failed("old", 1, "stale")]);
         assert_eq!(channel.causes(0, &all), ["too_many", "news"]);

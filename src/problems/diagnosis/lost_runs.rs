@@ -1,4 +1,5 @@
-//! Decides which of a schedule's runs a rerun repeats. Advice and the rerun itself both ask here, so they agree.
+//! Decides which of a schedule's failed, missed or outdated runs a rerun repeats. A problem's
+//! advice and the rerun itself both use this module, so they agree.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +52,8 @@ impl LeftOut {
     }
 }
 
-/// A run that a problem has cost a schedule, or that cannot succeed with its earlier definition.
+/// A run that a rerun may repeat: it failed or was missed, or it is still open but uses an earlier
+/// definition of its schedule.
 #[derive(Clone, Debug)]
 pub(crate) struct Lost {
     pub(crate) nominal_at: Option<Timestamp>,
@@ -72,7 +74,8 @@ fn nominal_time(run: &Execution) -> Option<Timestamp> {
     run.occurrence.as_ref()?.nominal_at
 }
 
-/// The reasons to leave out every run of the schedule for `nominal_at`.
+/// The reason not to repeat the run for `nominal_at`, if a user has paused the schedule or moved
+/// its one-time run to another time.
 fn user_choice(
     row: &Schedule,
     status: &ScheduleStatus,
@@ -106,8 +109,9 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// Decides what a rerun does about `miss`, on `host` or else on the hosts without a problem of their own. Also returns
-    /// the advice that says so.
+    /// Decides whether and how a rerun repeats the run `miss`, and returns that with the matching
+    /// advice. With `host`, it decides only for that host; otherwise, for all hosts that have no
+    /// problem of their own.
     pub(super) fn lost_run(
         &self,
         row: &Schedule,
@@ -139,7 +143,8 @@ impl Diagnosis<'_> {
             let Some(open) = self.reader.open_execution(row.tenant, id)? else {
                 continue;
             };
-            // A run that somebody has triggered since is taken for a repeat, because its success ends the problem.
+            // A run that was triggered manually after the miss counts as a repeat, because its
+            // success resolves the problem.
             let is_repeat = match nominal_time(&open) {
                 None => open.created_at >= miss.due_at.shifted(status.offset),
                 at => at == nominal_at,
@@ -154,7 +159,8 @@ impl Diagnosis<'_> {
             }
         }
         let is_chained = row.spec.rule.parents().is_some();
-        // Only the run itself knows a trigger's overrides, its parents and the hosts that succeeded.
+        // Some repeats need the original run's row. Only that row has a trigger's overrides, the
+        // parent runs and the hosts that succeeded.
         let needs_run = host.is_some()
             || (miss.execution.is_some()
                 && (nominal_at.is_none() || is_chained || row.spec.each.is_some()));
@@ -198,8 +204,9 @@ impl Diagnosis<'_> {
         Ok((lost, step))
     }
 
-    /// If `miss` is a trigger with its own payload, finds the scheduled run that was lost before it. Such a trigger is
-    /// another job, so its success would end the problem without doing that run's work.
+    /// If `miss` is a manually triggered run with its own payload, finds the scheduled run that
+    /// failed before it. Repeating only the triggered run would resolve the problem, but leave the
+    /// scheduled work undone.
     fn scheduled_before_other_job(
         &self,
         row: &Schedule,

@@ -39,7 +39,8 @@ fn unrepaired(status: &ScheduleStatus) -> Vec<Miss> {
         .collect()
 }
 
-/// Offers the next run instead of the step `again`, if the schedule has one.
+/// Puts "wait for the next run, or" before the advice `again`, if the schedule has a next run and
+/// `again` recommends repeating the missed one.
 fn catch_up(status: &ScheduleStatus, again: NextStep) -> NextStep {
     match status.next.is_some() && !again.leaves_run() {
         true => NextStep::WaitOr(Box::new(again)),
@@ -78,7 +79,7 @@ impl Diagnosis<'_> {
         for miss in unrepaired(status) {
             let (lost, again) = self.lost_run(row, status, &miss, None)?;
             let mut found = self.missed(row, status, &miss, again.clone());
-            // These skips follow from the schedule's own settings.
+            // Offer no rerun for a time that the schedule's own overlap policy or calendar skipped.
             if !matches!(miss.cause, MissCause::Overlap | MissCause::Calendar) {
                 if matches!(again, NextStep::WaitForChain(_)) {
                     found.next_step = again;

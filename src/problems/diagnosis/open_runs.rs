@@ -94,7 +94,8 @@ impl Diagnosis<'_> {
         if !own.is_waiting {
             own.description.command = self.command_of(row);
         }
-        // A run that a pause or a limit holds, or whose worker is silent, needs other help first.
+        // Do not report a run as outdated if a pause or a limit blocks it, or if its worker is
+        // silent. That must be fixed first.
         let is_stopped = match own.is_waiting {
             true => own.cause != ProblemCause::NoWorker,
             false => own.cause == ProblemCause::NoWorker,

@@ -1,5 +1,5 @@
-//! Decides which problem a schedule's finding belongs to. The list of problems, reruns and the removal of completed
-//! schedules all ask here.
+//! Decides which problem a schedule's finding belongs to. The list of problems, reruns and the
+//! removal of completed schedules all use this module.
 
 use super::{Diagnosis, Finding, SharedCause};
 use crate::symptom::Title;
@@ -75,7 +75,8 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// The subject that replaces a schedule's own if it has a group.
+    /// For a schedule in a group, returns the subject of the group's problem, under which the
+    /// finding is reported. `None` if there is no group, or the finding already has a shared cause.
     pub(crate) fn group_subject(
         &self,
         row: &Schedule,
@@ -98,8 +99,9 @@ impl Diagnosis<'_> {
         }))
     }
 
-    /// Names the target of a failing HTTP job. A target that accepts no connections is one cause for all its schedules,
-    /// except those of a group, each of which may call another host.
+    /// Adds the target server to the finding of a failing HTTP job. If the server accepts no
+    /// connections, all schedules that call it share one problem. Schedules in a group stay in the
+    /// group's problem, because each may call a different server.
     pub(crate) fn with_target(
         &self,
         row: &Schedule,

@@ -23,7 +23,7 @@ impl Finder<'_> {
         let mut problem =
             FoundProblem::of_system(NO_TENANT, Subject::Node(None, cause), cause, symptom);
         problem.next_step = next_step;
-        // An acknowledgement of one reason does not hide another.
+        // Each reason is a separate incident, so acknowledging one does not hide another.
         problem.incident = match &facts.missing_backup {
             None => problem.shown.count.to_string(),
             Some(MissingBackup::NoSchedule(_)) => "unscheduled".to_owned(),
@@ -32,7 +32,8 @@ impl Finder<'_> {
             Some(MissingBackup::OnRemovedNode { node, .. }) => format!("removed-{node}"),
         };
         if facts.missing_backup.is_some() {
-            // It can be part of a rolling restart, or of the first start after a restore.
+            // Report a missing backup only if it lasts. It can be missing briefly during a rolling
+            // restart, or at the first start after a restore.
             self.must_last(&mut problem, LASTING);
         }
         self.add(problem);

@@ -1,5 +1,5 @@
-//! Samples the part of the problem index that is too long to examine, so that a flood cannot hide another failure from a
-//! channel.
+//! Samples the rows of the problem index that are beyond the limit of examined rows. Otherwise
+//! thousands of similar failures could keep a different one from being reported.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

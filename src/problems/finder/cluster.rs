@@ -72,7 +72,7 @@ impl Finder<'_> {
         for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
             self.damage(name, &facts.nodes);
         }
-        // Several nodes usually meet the same copy.
+        // Several nodes usually detect the same other copy of the cluster, so report it only once.
         let mut warnings = facts.nodes.iter().flat_map(|it| &it.warnings);
         if let Some((cause, text)) = warnings.find(|it| it.0 == ProblemCause::OtherCopy) {
             self.add_of_cluster(None, *cause, SystemSymptom::NodeWarning(text.clone()));
@@ -92,7 +92,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Every caller sees the hold, because it stops every tenant's jobs.
+    /// Adds the problem that the cluster is held after a restore. Every caller sees it, because the
+    /// hold stops every tenant's jobs.
     pub(super) fn restore_hold(&mut self) {
         let (since, is_paused) = {
             let cluster = &self.replica.memory().cluster;
@@ -156,7 +157,8 @@ impl Finder<'_> {
         for (cause, text) in warnings.filter(|it| it.0 != ProblemCause::OtherCopy) {
             self.add_of_cluster(Some(node), *cause, SystemSymptom::NodeWarning(text.clone()));
         }
-        // Each entry that the node stores changes the key, and so restarts the time.
+        // The key contains the node's log index, so the timer restarts whenever the node stores an
+        // entry.
         let position = format!("log of {node} at {:?}", facts.replicated_index);
         let stands_still = entries > 0 && !self.is_recent((NO_TENANT, position), LASTING);
         if let Some(fault) = facts.fault {
@@ -180,7 +182,8 @@ impl Finder<'_> {
         }
     }
 
-    /// A repair stays a problem, which only the node's next damage reopens once it is acknowledged.
+    /// Adds a problem if the node whose `node_id` is `name` is damaged or has repaired itself. A
+    /// repair stays listed; once acknowledged, it reopens only if the node is damaged again.
     fn damage(&mut self, name: u64, members: &[NodeFacts]) {
         let repairs = self.replica.memory().cluster.repairs.clone();
         let repaired = repairs.iter().find(|it| it.name == name).map(|it| it.node);

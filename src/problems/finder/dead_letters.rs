@@ -69,7 +69,8 @@ impl Finder<'_> {
         recent: Vec<FailedJob>,
         kept_groups: Option<&BTreeSet<u64>>,
     ) -> Result<Option<FoundProblem>, Fault> {
-        // A row from below feature level 7 has no time, so looking for its expired job would search the whole history.
+        // Rows written below feature level 7 lack `last_at`, so looking up an expired job would
+        // search the whole history. Skip the lookup if its error group has no dead letters left.
         let group = jobs.error_group.filter(|_| jobs.last_at.is_none());
         let is_gone = kept_groups
             .zip(group)
@@ -102,7 +103,8 @@ impl Finder<'_> {
             if self.needs_cases(tenant) {
                 problem.cases = Case::of_failed_jobs(problem, (name, jobs), recent);
             }
-            // The dead letters describe the problem, even if more jobs are about to fail in the same way.
+            // If jobs that are still retrying have the same problem, replace that entry with this
+            // one about the dead letters, and keep its cases.
             let retrying = self.found.remove(&(tenant, problem.shown.id.clone()));
             problem
                 .cases
@@ -178,7 +180,8 @@ impl Finder<'_> {
         drop(memory);
         let listing = ListReader::of(self.replica);
         for tenant in Vec::from_iter(self.tenants.keys().copied().take(UNTRACKED_MAX)) {
-            // A search takes a seek in every period of the history, even for an idle tenant.
+            // Skip tenants that are known to be fully indexed. The search costs one seek in every
+            // period of the history, even for an idle tenant.
             let (mut groups, is_whole) = match self.facts.fully_indexed.contains(&tenant) {
                 true => (Vec::new(), true),
                 false => listing.dead_groups(tenant)?,

@@ -22,7 +22,8 @@ impl Finder<'_> {
                 it.wants(NoticeEvent::Recommended) && it.wants(NoticeEvent::ClusterProblems)
             })
         };
-        // Data that is older than the binary's is a problem already.
+        // Time zone data that is older than the binary's is already reported as a problem, so it
+        // needs no deadline too.
         let is_outdated = self
             .found
             .contains_key(&(NO_TENANT, Subject::ZoneData.id()));

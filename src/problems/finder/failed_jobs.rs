@@ -1,7 +1,7 @@
-//! Chooses which counts of failed jobs are described. These problems stay until somebody acknowledges them, so a tenant can
-//! have thousands.
+//! Chooses which problems of failed one-off jobs are read in full, and which are only counted.
+//! These problems stay until somebody acknowledges them, so a tenant can have thousands.
 //!
-//! Invariant: a count that is not chosen costs one row of a scan, and no other read.
+//! Invariant: a problem that is only counted costs one row of a scan, and no other read.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,16 +25,17 @@ pub struct CountedJobs<'a> {
     pub jobs: &'a FailedJobs,
 }
 
-/// The problems of such dead letters that the caller needs in full.
+/// Selects which problems of failed one-off jobs are read in full. The others are only counted.
 #[derive(Clone, Copy)]
 pub enum Described<'a> {
     /// This many for each tenant, in the order of the list.
     First(usize),
-    /// Those that pass the test, up to [`EXAMINED_MAX`] for each tenant.
+    /// The problems for which the function returns `true`, up to [`EXAMINED_MAX`] for each tenant.
     Matching(&'a dyn Fn(&CountedJobs<'_>) -> bool),
 }
 
-/// A tenant's problems that were not described. All have the cause `failed`, and none is acknowledged.
+/// A tenant's problems that were counted, but not read in full. All have the cause `failed`, and
+/// none is acknowledged.
 #[derive(Debug, Default)]
 pub struct OnlyCounted {
     pub count: u64,
@@ -64,7 +65,8 @@ impl Finder<'_> {
         let mut first = BTreeMap::<((Reverse<u64>, Timestamp), String), FailedJobs>::new();
         let mut seen_queues = BTreeMap::new();
         let visit = |name: &str, jobs: FailedJobs| {
-            // These rows are few, and some of them are no problem any more.
+            // Always read these rows in full: those without an error group, of provider steps, or
+            // with retrying jobs. They are few, and some are no longer a problem.
             if jobs.error_group.is_none()
                 || jobs.job == punctual_base::system::STEP
                 || retrying.contains(name)

@@ -1,6 +1,7 @@
 //! Makes one problem of the schedules in a schedule group that have the same fault.
 //!
-//! Invariant: only a few schedules of each stored set are read. They stand for the rest, which the state machine counts.
+//! Invariant: the state machine sorts a group's failing schedules into sets with the same
+//! condition, and counts them. Only a few schedules of each set are read here, as a sample.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,11 +33,11 @@ pub(super) struct SampledSet {
     hits: BTreeMap<(String, &'static str), u64>,
 }
 
-/// What a group's problem knows besides the schedule that describes it.
+/// The details that a problem has only if it is about a schedule group.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupPart {
     pub(crate) name: Kind,
-    /// The keys or, without one, the ids of some schedules.
+    /// Some affected schedules, named by their key, or by their id if they have no key.
     pub(crate) examples: BTreeSet<String>,
     /// The number of schedules by cause.
     causes: BTreeMap<&'static str, u64>,
@@ -103,18 +104,21 @@ fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
         _ if retrying > 0 && can_rerun => NextStep::FixRetrying,
         _ if retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
         _ if failed > 0 => NextStep::WaitForGroup,
-        // A rerun covers the whole group.
+        // Keep the advice to rerun as it is, and not as an example, because a rerun covers the
+        // whole group.
         own if lost.has_runs && can_rerun => own,
         own => NextStep::ForExample(Box::new(own)),
     };
-    // The examples change all the time, and must not look like news.
+    // Use one case for the whole group. The sampled schedules keep changing, and each would
+    // otherwise be reported as news.
     if !problem.cases.is_empty() {
         problem.cases = vec![Case::of_group(problem, &group.name)];
     }
 }
 
 impl Finder<'_> {
-    /// Marks the longest-standing schedules of each set for examination.
+    /// Chooses a sample to examine from each set of a group's failing schedules: those that have
+    /// been in the set longest.
     pub(super) fn suspect_groups(&mut self, tenant: TenantNo) -> Result<(), Fault> {
         let mut sets = Vec::new();
         let visit = |name: &str, row: GroupProblems| {
@@ -163,14 +167,16 @@ impl Finder<'_> {
         }
     }
 
-    /// Notes that an examined schedule has `problem`, so that the rest of its set may have it too.
+    /// Records that a sampled schedule has `problem`. [`Self::complete_groups`] extrapolates from
+    /// these counts to the rest of its set.
     pub(super) fn note_hit(
         &mut self,
         status: &ScheduleStatus,
         problem: &FoundProblem,
         found: &Finding,
     ) {
-        // Waiting and running jobs are found and counted without their sets.
+        // Do not extrapolate from waiting or running jobs, because another search already counts
+        // them all.
         let is_counted = problem.shown.count == 0
             || found.is_waiting
             || matches!(found.description.symptom, Symptom::LostContact { .. });
@@ -180,7 +186,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Adds the schedules that were not examined to the problems of those that were.
+    /// Adds the schedules that were not sampled to each group problem's count, in proportion to the
+    /// sampled schedules that have the problem.
     pub(super) fn complete_groups(&mut self) {
         for ((tenant, ..), set) in std::mem::take(&mut self.sets) {
             let rest = set.stored.count.saturating_sub(set.examined);

@@ -9,7 +9,8 @@ use punctual_model::execution::ExecutionState;
 use punctual_state::problems::error_line;
 use punctual_state::reader::StateReader;
 
-/// Returns no cases for any other finding.
+/// Returns one case for each failed host, if the finding is about a failed run on every host.
+/// Otherwise it returns none.
 pub(super) fn host_cases(
     reader: &StateReader<'_>,
     problem: &FoundProblem,

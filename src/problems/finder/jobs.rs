@@ -368,7 +368,8 @@ impl Finder<'_> {
     ) -> Result<(), Fault> {
         let (tenant, mut own) = (row.tenant, found.clone());
         let in_group = self.diagnosis(reader).group_subject(row, status, found)?;
-        // A user who has turned a reminder off must not keep the group's problem open.
+        // Ignore a grouped schedule that its user has paused, so that it does not keep the group's
+        // problem open.
         if in_group.is_some() && is_paused_by_user(status) {
             return Ok(());
         }
@@ -383,7 +384,8 @@ impl Finder<'_> {
         if let Some(SharedCause::Parent(parent)) = &found.shared {
             let root = self.diagnosis(reader).chain_root(row, parent)?;
             if matches!(root.subject, Subject::Group { .. }) {
-                // That problem counts only the group's own schedules.
+                // This schedule only runs after a member of the group. Do not count it, because a
+                // group's problem counts only the group's own schedules.
                 problem.shown.count = 0;
             }
             // What is tolerated for the parent is tolerated for the runs that it costs the child.

@@ -11,7 +11,8 @@ use punctual_state::reader::StateReader;
 use punctual_state::reader::lists::ListReader;
 
 impl Finder<'_> {
-    /// Users cannot edit these jobs, so the next step for one that fails or waits is to check its provider.
+    /// If the problem is about one of Punctual's own provider jobs, changes its advice to checking
+    /// the provider. Users cannot edit these jobs.
     pub(super) fn blame_provider(
         &self,
         reader: &StateReader<'_>,
@@ -27,7 +28,8 @@ impl Finder<'_> {
             return;
         };
         problem.next_step = NextStep::CheckProvider(provider.to_owned());
-        // A step gives its lease back while it waits for the provider, which leaves only this word as its error.
+        // A step releases its lease while it waits for the provider. That records "released" as its
+        // error, which is not worth showing.
         if problem.description.error == AttemptOutcome::Released.as_str() {
             problem.description.error.clear();
         }
@@ -55,7 +57,8 @@ impl Finder<'_> {
                 ListReader::of(self.replica).are_steps_made_good(tenant, provider, failed)?
             }
             Some(None) => false,
-            // The queue is deleted with its provider.
+            // The queue no longer exists, so its provider was deleted and the failures no longer
+            // matter.
             None => true,
         };
         if is_made_good && can_delete {

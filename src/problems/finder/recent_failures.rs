@@ -1,4 +1,6 @@
-//! Reads the latest dead letters, because one stored count can mix programs and status codes, and remembers only the latest.
+//! Reads the latest dead letters of one-off jobs. A [`FailedJobs`] row can count jobs with
+//! different programs and status codes but describes only the latest, so the others would go
+//! unreported.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +19,15 @@ use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{ExecutionSearch, ListReader, PageLimits};
 use punctual_validate::convert::command_job::summary;
 
-/// Much longer than the wait for the next news.
+/// How far back dead letters are read. This is much longer than the interval between news messages,
+/// so that none is missed.
 const RECENT: Millis = Millis::hours(1);
 /// Maximum number of queues that are searched in a tenant, and of dead letters that are read for each.
 const QUEUES_MAX: usize = 10;
 const READ_MAX: usize = 1_000;
 
-/// Whether the row `name` may hide a recent failure behind its latest one.
+/// Whether the row `name` may count a recent failure besides the latest one, which is the only one
+/// that it describes.
 pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp) -> bool {
     jobs.count > 1
         && jobs.error_group.is_some()
@@ -42,7 +46,7 @@ impl RecentFailures {
         let key = (jobs.queue, jobs.error_group, target);
         let own = (!counts_runs(name)).then(|| self.0.remove(&key));
         let mut all = own.flatten().unwrap_or_default();
-        // Earlier ones were acknowledged.
+        // Jobs that ended before `since` have already been acknowledged.
         all.retain(|it| it.ended_at >= jobs.since);
         all
     }
@@ -82,7 +86,8 @@ impl Finder<'_> {
         for (_, row) in rows.into_iter().take(QUEUES_MAX) {
             let name = self.replica.memory().queue_name(row.queue).cloned();
             let name = name.as_ref().map_or("", |it| it.as_str());
-            // The group only selects the parts of the history that hold this queue's dead letters.
+            // `group` only narrows the search to the parts of the history that hold this queue's
+            // dead letters.
             let search = ExecutionSearch {
                 group: row.error_group,
                 finished_from: Some(from),

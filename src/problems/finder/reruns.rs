@@ -1,4 +1,5 @@
-//! Adapts a problem's advice to the rerun that it has had, so that nobody is told to start the same one again.
+//! Changes a problem's advice if a rerun of it has already been started, so that nobody is told to
+//! start the same one again.
 
 use std::collections::BTreeMap;
 

@@ -25,9 +25,10 @@ struct HeldSequence {
     hold: Hold,
 }
 
-/// The holds of one queue's dead letters.
+/// A summary of the sequences that one queue's dead letters hold up.
 struct Holds {
-    /// It describes them all, because retention removes its dead letter last.
+    /// The most recently held sequence. It describes the problem, because retention keeps its dead
+    /// letter longest.
     newest: HeldSequence,
     /// Some of the other dead letters, each with the time at which it ended.
     others: Vec<(ExecutionId, Timestamp)>,
@@ -88,7 +89,8 @@ impl Finder<'_> {
         Ok(())
     }
 
-    /// Returns `None` if the caller may not see the dead letters.
+    /// Builds the problem about one queue's held sequences. Returns `None` if the caller may not
+    /// see the dead letters.
     fn describe_holds(
         &self,
         tenant: TenantNo,

@@ -170,7 +170,8 @@ impl Advice<'_> {
             .edit(|part| part.shows_details = true)
     }
 
-    /// Problem ids are unique in the cluster, so the command names no tenant. An older CLI prints this text too.
+    /// Appends the command `problem rerun ID`. It needs no tenant, because problem ids are unique
+    /// in the cluster. The text names the required CLI version, because older CLIs print it too.
     fn rerun(&mut self, resumes: bool) -> &mut Self {
         let (id, flag) = (self.problem, if resumes { " --resume" } else { "" });
         self.command(
@@ -187,7 +188,8 @@ impl Advice<'_> {
 
     fn inspect(&mut self, object: &Concern) -> &mut Self {
         let mut words = object.suggested_command();
-        // The command names only tenants other than `default`, and only if its object belongs to one.
+        // `suggested_command` omits the tenant `default`. Add it here if the command takes a
+        // tenant, which is the case if another tenant would change the command.
         let elsewhere = Concern {
             tenant: Some(String::new()),
             ..object.clone()

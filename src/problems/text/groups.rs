@@ -4,10 +4,11 @@ use crate::finder::GroupPart;
 use punctual_base::excerpt::shorten;
 use punctual_model::problem::ProblemCause;
 
-/// A key can have 512 bytes, and must leave room for the error.
+/// Maximum number of characters of a schedule key that a message shows. A key can have 512 bytes,
+/// which would leave no space for the error.
 const KEY_CHARACTERS: usize = 60;
 
-/// Keys are any text, so they are quoted.
+/// Shortens a schedule key and puts it in quotes, because a key can be any text.
 pub(super) fn quoted(key: &str) -> String {
     format!("{:?}", shorten(key, KEY_CHARACTERS))
 }
@@ -23,7 +24,7 @@ pub(super) fn who(group: &GroupPart, count: u64, has_examples: bool) -> String {
     }
 }
 
-/// The words that follow the schedules, of which `paused` have paused themselves and `retrying` have a run left to try.
+/// The rest of the sentence after [`who`], such as "failed (2 now paused, 1 still retrying)".
 pub(super) fn predicate(cause: ProblemCause, paused: u64, retrying: u64) -> String {
     use ProblemCause as C;
     let what = match cause {
