@@ -148,7 +148,8 @@ impl Apply for AdvanceRetention {
 }
 
 /// Deletes the row that maps a client-chosen id to its finished execution, if that execution has expired from the
-/// history. The row stays while the id holds a sequence, so that only a reused id pays for that check in a submission.
+/// history. The row stays while that execution holds a sequence. A submission then needs to look
+/// for such a hold only if its id has a row.
 pub(super) fn delete_expired_pointer(
     context: &mut Context<'_>,
     tenant: TenantNo,

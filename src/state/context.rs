@@ -97,7 +97,7 @@ impl<'a> Context<'a> {
             log_index: token,
             caller: Caller::default(),
             operation: None,
-            // A job that ends has two effects.
+            // Reserve two effects for each item, which is what a finishing job produces.
             effects: Vec::with_capacity(2 * items),
             granted: foldhash::HashSet::default(),
             events: Vec::new(),

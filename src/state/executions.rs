@@ -340,7 +340,8 @@ impl Apply for DeleteExecution {
                 let held = sequences::held_by(context, &done.execution)?;
                 (self.dead_only, held)
             }
-            // A hold outlasts its dead letter's retention, and there must still be a way to end it.
+            // Retention may have removed the dead letter while it still holds a sequence. Deleting
+            // its id must release that sequence anyway.
             Err(refusal) => {
                 let held = sequences::held_by_id(&context.txn, tenant, &self.id)?;
                 (true, Some(held.ok_or(refusal)?))

@@ -254,7 +254,8 @@ fn release_keys(
             true => None,
             false => context.get(Family::Keys, &key)?,
         };
-        // A series of debounced submissions belongs to the newer execution.
+        // `series_began` belongs to the newer of the key's two executions, so keep it only if the
+        // older one is finishing.
         let series_began = holder
             .as_ref()
             .filter(|row| row.execution == execution.id)

@@ -158,7 +158,8 @@ fn cancel_for_trigger(
     let mut rest = status.clone();
     let cancelled = Vec::from_iter(rest.open.extract_if(.., |id| trigger.cancels.contains(id)));
     rest.buffered.retain(|id| !cancelled.contains(id));
-    // If only waiting runs remain, the oldest starts.
+    // Predict the state after the cancellations: if only waiting runs remain, the oldest of them
+    // will start.
     if !rest.open.is_empty() && rest.open.len() == rest.buffered.len() {
         rest.buffered.remove(0);
     }
@@ -170,7 +171,8 @@ fn cancel_for_trigger(
         Some(schedule.queue),
         leaving.transpose()?.as_ref(),
     )?;
-    // The newest go first, or they would start in place of the stopped ones.
+    // Cancel the newest run first. Otherwise cancelling an older run would start a waiting one that
+    // is about to be cancelled too.
     for id in cancelled.into_iter().rev() {
         let cancel = CancelExecution {
             tenant: trigger.tenant.clone(),

@@ -352,7 +352,8 @@ impl GrantCondition {
             && !state.cluster.is_held()
     }
 
-    // A call costs more than most checks, and every job passes all of them twice.
+    // Always inlined: the function call would cost more than most of these checks, and every job
+    // goes through all of them twice.
     #[inline(always)]
     fn check_setting<'a>(
         self,

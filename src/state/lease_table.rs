@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! 1. Only [`LeaseTable::unordered`] shows the table's order, which differs between nodes.
-//! 2. Of the leases on one execution id, `first` has that of the lowest tenant. So equal sets of leases give equal tables.
+//! 2. If several tenants have a lease on the same execution id, `first` holds the one with the
+//!    lowest tenant number. So equal sets of leases give equal tables.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::hash_map::Entry;
@@ -19,7 +20,8 @@ const KEPT_CAPACITY: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTable {
-    /// By id alone, because workers' requests do not name the tenant. The hasher has a random key.
+    /// The leases by execution id alone, because workers' requests do not name the tenant. The
+    /// hasher is randomly seeded.
     first: foldhash::HashMap<ExecutionId, Arc<Lease>>,
     /// The other leases, in the rare case that several tenants have chosen the same id.
     namesakes: BTreeMap<LeaseKey, Arc<Lease>>,

@@ -39,7 +39,8 @@ pub(super) fn admit(
     let subject = GrantSubject::of(execution);
     let (state, now) = (&*context.state, context.now);
     match grant_conditions::first_blocking(GrantCondition::ALL, state, now, subject, 0) {
-        // The rates come last, so no other condition blocks if one of them does.
+        // Rate limits are checked last, so if one of them is the first to block, all other
+        // conditions are met.
         Some((condition, _)) if !condition.is_rate() => Err(rejection_for(condition)),
         _ => admit_rates(context, execution),
     }

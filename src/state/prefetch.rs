@@ -32,8 +32,9 @@ pub(super) fn fetch(
     }
 }
 
-/// Fetches the rows that give the next member of each sequence its turn. Each row names the next, so this takes three
-/// reads for the whole entry, instead of three for each job.
+/// Prefetches the rows that are needed to start the next job in the sequence of each execution in
+/// `ending`. Each row names the next one, so this takes three batched reads for the whole log
+/// entry, instead of three reads for each job.
 fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault> {
     let mut sequences = LiveKeys::new();
     for key in ending {
@@ -126,9 +127,11 @@ impl PrefetchKeys<'_> {
         }
     }
 
-    /// Notes that the execution under `lease` will end. Its own row must be added too.
+    /// Notes that the execution under `lease` will end, so that the next job in its sequence is
+    /// prefetched. The caller must also add the execution's own row.
     pub(super) fn ending(&mut self, lease: &Lease) {
-        // The next member usually waits in the same queue. Where nothing waits, ordinary jobs pay for no further look-up.
+        // The next job of a sequence usually waits in the same queue. Skip the lookup if nothing
+        // waits there, so that it costs ordinary jobs nothing.
         let counts = self.state.counts.get(&(lease.queue, lease.tenant));
         if counts.is_some_and(|counts| counts.waiting > 0) {
             let key = keys::inline::execution(lease.tenant, &lease.execution);

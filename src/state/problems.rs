@@ -217,10 +217,11 @@ pub(crate) fn note_end(
         }
         _ => MissCause::Cancelled,
     };
-    // The run may have finished before the restore, so nothing may advise a rerun.
+    // A run that is cancelled during the hold after a restore was skipped on purpose. It may have
+    // finished after the backup was taken, so do not advise a rerun.
     let is_skipped = cause == MissCause::Cancelled && context.state.cluster.is_held();
     if is_skipped && miss_of_outcome(status).is_some() {
-        // Excusing the run would hide the earlier failure.
+        // Keep the earlier failure on record. Recording this skipped run would hide it.
         return Ok(());
     }
     let mut miss = Miss {
@@ -363,12 +364,14 @@ pub(crate) fn execution_key(execution: &Execution) -> Vec<u8> {
     keys::problem(execution.tenant, kind, execution.id.as_str())
 }
 
-/// Whether an execution that must run again or later can become a problem.
+/// Whether a retried or postponed execution belongs in the problem index, because it may become a
+/// problem.
 fn needs_watching(context: &Context<'_>, execution: &Execution, is_delayed: bool) -> bool {
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let is_wanted = match execution.occurrence {
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
-        // Other tenants' polling jobs must not fill the index, which would be a problem itself.
+        // Index a one-off job that is often given back only if its tenant uses the recommended
+        // alert rules. Jobs that poll in this way could otherwise fill the index.
         None => {
             failures >= REPEATED
                 || (given_back::given_back_since(execution).is_some()

@@ -321,7 +321,8 @@ impl<'a> StateReader<'a> {
                     })?;
                 let Some((priority, at, _)) = head else { break };
                 oldest = Some(oldest.map_or(at, |oldest| oldest.min(at)));
-                // The key holds 9 minus the priority, so this skips to the next lower one.
+                // Seek to the next lower priority. Keys store `9 - priority`, so its byte is
+                // `10 - priority`.
                 range.from = [prefix.as_slice(), &[10 - priority]].concat();
             }
         }

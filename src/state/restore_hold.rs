@@ -1,4 +1,5 @@
-//! Ends the hold of a restored cluster: records an admin's choice, and applies it to the restored work in limited steps.
+//! Ends the hold of a restored cluster. It records an admin's choice to run or skip the restored
+//! work, and applies that choice in steps of limited size.
 //!
 //! Invariants:
 //! 1. The hold lasts until the last step, so no skipped job can start. The position is stored, so a new leader continues.
@@ -38,7 +39,8 @@ pub const STEP_ROWS: u32 = 200;
 const DEPENDENCIES_MAX: usize = 1_000;
 /// The reason that skipped jobs and operations show.
 const SKIPPED: &str = "skipped after a restore";
-/// The rows to visit, in order. Batches and chained runs are skipped only if none of their jobs is left.
+/// The key tags of the rows that are visited, in order. Executions come first, because a batch or
+/// chained run is skipped only if none of its jobs is left.
 const TAGS: [u8; 3] = [keys::EXECUTION, keys::BATCH, keys::JOIN];
 
 /// Whether a bulk operation is from before the log index `restored_index`, and would continue by itself.
@@ -141,7 +143,7 @@ impl Apply for StepRestore {
     }
 }
 
-/// Applies a choice to single objects.
+/// Applies the admin's choice (run or skip) to each restored job, batch, operation and plan.
 struct Pass<'a> {
     restore: &'a mut Restore,
     choice: &'a RestoreChoice,
@@ -172,7 +174,8 @@ impl Pass<'_> {
             let _never_refused = SteerOperation { operation, to }.try_apply(context)?;
         }
         for mut plan in open {
-            // Unlike a rejection, this lets the author make the same plan again.
+            // Expire the plan instead of rejecting it, so that its author can create the same plan
+            // again.
             plan.expires_at = context.now;
             plans::store(context, &plan, "plan.skip")?;
         }
@@ -221,7 +224,8 @@ impl Pass<'_> {
     }
 
     fn is_restored(&self, job: &Execution) -> bool {
-        // A run gets a new revision when its schedule moves to another queue.
+        // Recognise a scheduled run by its id too, because its revision changes if its schedule
+        // moves to another queue.
         let is_old_run =
             job.occurrence.is_some() && !job.chosen_id && self.is_restored_id(job.tenant, &job.id);
         is_old_run || Restore::precedes(job.revision, self.restore.log_index)
@@ -231,14 +235,15 @@ impl Pass<'_> {
         job.state == ExecutionState::Waiting && job.due_at > self.restore.restored_at
     }
 
-    /// Whether `job` waits, directly or not, for a kept job that was not yet due. It then cannot have run before the
-    /// restore, unlike a job that waits for an overdue one.
+    /// Whether `job` depends, directly or indirectly, on a job that is kept and was not yet due at
+    /// the restore. If so, `job` cannot have run before the restore.
     fn waits_for_kept_job(
         &mut self,
         context: &Context<'_>,
         job: &Execution,
     ) -> Result<bool, Fault> {
-        // With `run`, only exceptions are skipped, and the admin has named those.
+        // With the action `run`, only the jobs that the admin listed as exceptions are skipped, so
+        // their dependencies do not matter.
         if !self.choice.is_skip && !self.choice.keeps_future_jobs {
             return Ok(false);
         }
@@ -266,7 +271,8 @@ impl Pass<'_> {
     }
 
     fn skips(&self, context: &Context<'_>, job: &Execution) -> Result<bool, Fault> {
-        // A provider's step belongs to a change that is already committed, and checks the external job itself.
+        // Never skip a provider's step: its change is already committed, and it checks the external
+        // job's state itself.
         if !self.is_restored(job)
             || job.template.kind.as_str() == system::STEP
             || (self.is_future(job) && self.choice.keeps_future_jobs)

@@ -42,7 +42,8 @@ impl NewMember {
         }
     }
 
-    /// Returns `None` if `ended` was not a member.
+    /// Describes how a replay of `ended` joins the same sequence. Returns `None` if `ended` was not
+    /// in a sequence.
     pub(super) fn replaying(
         context: &Context<'_>,
         ended: &Execution,
@@ -58,7 +59,8 @@ impl NewMember {
     }
 }
 
-/// Whether the request's previous item in this sequence was rejected.
+/// Whether the previous item of the same request and sequence was rejected. This item must then be
+/// rejected too, or it would overtake that one.
 pub(super) fn follows_gap(
     context: &Context<'_>,
     tenant: TenantNo,

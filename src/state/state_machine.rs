@@ -25,7 +25,8 @@ pub struct AppliedPosition {
 
 /// A replicated state machine. Calls come from one task, in log order; each may block on the disk.
 pub trait ReplicatedStateMachine: Send + Sync + 'static {
-    /// `false` if this only stands in for a damaged state, so that the node can vote.
+    /// Whether this state machine has real state. `false` for the placeholder that lets a node with
+    /// damaged state still vote.
     fn has_state(&self) -> bool {
         true
     }

@@ -103,7 +103,8 @@ impl Apply for RecordBackup {
         if cluster.expects_uploads() || (is_upload && cluster.has(feature::EXPECTED_UPLOADS)) {
             cluster.uploads_expected = Some(true);
         }
-        // A backup that was already running may lack writes that preceded the request.
+        // Only a backup that started after the request fulfils it. An earlier one may lack writes
+        // from before the request.
         (cluster.backup_requested_at).take_if(|at| *at <= self.attempt.started_at);
         match self.attempt.error {
             Some(_) => cluster.failed_backup = Some(self.attempt.clone()),

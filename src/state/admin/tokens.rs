@@ -108,7 +108,8 @@ fn check_token(
     within(Quota::Tokens, TOKENS_MAX as u64, live().count() as u64)
 }
 
-/// Deletes expired tokens. While there is space, those with a deadline stay, so that their notice outlasts the expiry.
+/// Deletes expired tokens. A token whose expiry is still being reported stays, unless the number of
+/// tokens has reached its limit.
 fn forget_expired(context: &mut Context<'_>) {
     let now = context.now;
     let may_keep = context.has(feature::TOKEN_RECORDS) && context.state.tokens.len() < TOKENS_MAX;

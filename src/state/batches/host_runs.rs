@@ -116,7 +116,7 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         names.extend(known.filter(takes_job).map(|host| host.name));
     }
     if let Some(former) = repeated_by_rerun(context, &run)? {
-        // A host that has joined since has lost nothing.
+        // Rerun only on the hosts of the original run. A host that joined later missed nothing.
         for name in std::mem::take(&mut names) {
             let member = keys::member(run.tenant, &former.id, &name);
             names.extend(context.txn.get(Family::Live, &member)?.map(|_| name));
@@ -127,7 +127,8 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         None => succeeded_before(context, &run)?,
         Some(_) => BTreeMap::new(),
     };
-    // The failures that a rerun only takes over must not stop its own hosts.
+    // A rerun copies the failures of the hosts that it leaves out. Raise `max_failures` by their
+    // number, so that they do not stop the hosts that do run.
     let is_failed = |it: &&Member| it.end == Some(ExecutionState::DeadLettered);
     let kept_failures = succeeded.values().filter(is_failed).count();
     if let Some(limit) = batch
@@ -160,7 +161,8 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     Ok(())
 }
 
-/// The hosts' batch of the run that a problem's rerun repeats as `run`. `None` if that run had no hosts.
+/// If a problem's rerun created `run`, returns the batch of host jobs of the original run. `None`
+/// otherwise, or if the original run had no hosts.
 fn repeated_by_rerun(context: &Context<'_>, run: &Execution) -> Result<Option<JobBatch>, Fault> {
     let operation = run
         .operation

@@ -1,5 +1,5 @@
-//! Lists the optional settings of resources: those that have their own endpoint, and that a manifest manages only while
-//! its `spec` has their field.
+//! Lists the optional settings of resources, such as a queue's circuit breaker. Each has its own
+//! endpoint, and a manifest manages it only while the manifest's `spec` contains its field.
 
 use std::collections::BTreeMap;
 

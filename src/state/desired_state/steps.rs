@@ -106,8 +106,9 @@ pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
         .unwrap_or(0)
 }
 
-/// Whether `job` has a write of this owner that `row` does not know, because a restore has undone it. An operation that
-/// began after that write is meant to replace it.
+/// Whether this owner has written the external `job` more recently than `row` records, which
+/// happens after a restore from an older backup. Returns `false` if the current operation began
+/// after that write, because it is then meant to replace it.
 #[must_use]
 pub fn is_newer(row: &Reconciliation, job: &ObservedJob) -> bool {
     let (site, operation) = (row.subject(), &row.operation);

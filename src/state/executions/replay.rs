@@ -115,8 +115,9 @@ pub(crate) fn schedule_of(
     Ok(found.filter(|(schedule, _)| schedule.incarnation == occurrence.incarnation))
 }
 
-/// The replay of a schedule group follows the repair of its schedules, so it takes their present queue and job. A
-/// triggered run may have had a payload of its own, and stays as it was.
+/// For a bulk replay of a schedule group, returns `dead` with its schedule's current queue and job,
+/// because such a replay usually follows a fix of the schedules. Returns `None` for other replays,
+/// and for a triggered run, which may have had its own payload.
 fn as_now_defined(
     context: &Context<'_>,
     dead: &Execution,
@@ -171,7 +172,8 @@ fn may_run_again(
         return Ok(Err(Refusal::QueueNotFound));
     };
     let allowed = context.check_queue_use(queue, dead.tenant);
-    // The members that wait in a held sequence may have filled the quotas, and only this replay lets them run.
+    // Skip the quota check for a replay that releases a held sequence. The waiting members may have
+    // filled the quota, and they cannot run without this replay.
     if ends_hold {
         return Ok(allowed);
     }

@@ -76,7 +76,8 @@ fn repeat(
         None => None,
     };
     check_quota(context, tenant, Some(schedule.queue), None)?;
-    // A chained schedule's skipped time has no run that names its parents' runs, so a join must look them up.
+    // If a chained schedule skipped this time, no earlier run names the parent runs. Create a join,
+    // which looks them up.
     let is_chained = lost.is_none() && schedule.spec.rule.parents().is_some();
     if let Some(at) = missed.nominal_at.filter(|_| is_chained) {
         backfill::wait_in_join(context, schedule, (at, BackfillOptions::default()))?;
@@ -147,7 +148,7 @@ fn replace(
     cancel::stop(context, old, CancelMode::Request)?;
     let target = context.execution_name(tenant, id);
     context.audit(tenant, "execution.cancel", target)?;
-    // The schedules that run after this one were following the old run.
+    // Make the downstream schedules wait for the replacement instead of the cancelled run.
     let replacement = overlap::row(context, tenant, &created)?;
     chains::note_start(context, &replacement)?;
     Ok(submitted(Written::Created, tenant, created))
@@ -155,7 +156,8 @@ fn replace(
 
 type NewRun = (NewExecution, Option<Box<Links>>);
 
-/// Describes the run that repeats `former`, or the scheduled time if there is no such run.
+/// Builds the new run that repeats `former`. Without `former`, it builds a run for the scheduled
+/// time `nominal_at`.
 fn new_run(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -163,7 +165,7 @@ fn new_run(
     former: Option<&Execution>,
 ) -> Result<NewRun, Fault> {
     let mut template = schedule.spec.template.clone();
-    // As in other bulk operations, regular jobs run first.
+    // Lower the priority, as other bulk operations do, so that regular jobs run first.
     template.priority = template.priority.saturating_sub(1);
     if let Some(run) = former.filter(|_| nominal_at.is_none()) {
         keep_overrides(context, schedule, run, &mut template)?;
@@ -282,8 +284,9 @@ fn open(
     Ok(id)
 }
 
-/// Makes the schedules downstream, which skipped the time `at` because of a parent, wait for their parents again. After
-/// a parent's failure they do that anyway, but only for a limited time, and never after a parent's skip.
+/// Makes the downstream schedules that skipped the time `at` because of a parent wait for their
+/// parents again, so that they follow the rerun. By themselves, they wait only for a limited time
+/// after a parent fails, and not at all after a parent is skipped.
 fn continue_chain(
     context: &mut Context<'_>,
     parent: &Schedule,

@@ -126,7 +126,8 @@ impl Apply for SubmitExecution {
     }
 }
 
-/// If the submission has a `max_wait` and replaces an execution, returns when the first of their series was submitted.
+/// For a debounced submission with `max_wait` that replaces an execution, returns the time of the
+/// first submission in that chain of replacements. `max_wait` counts from then.
 fn series_began(
     context: &Context<'_>,
     command: &SubmitExecution,

@@ -15,7 +15,8 @@ use punctual_store::{Family, keys};
 
 /// The messages that found no channel are counted under this prefix and the channel's name.
 const MISSING_CHANNEL: &str = "channel:";
-/// Maximum number of earlier kinds that one count remembers. A further kind is known only while its job is the latest.
+/// Maximum number of job kinds in a row's `earlier_kinds`. Beyond that, a kind is known only while
+/// its job is the row's latest.
 const EARLIER_KINDS_MAX: usize = 64;
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
@@ -33,7 +34,8 @@ pub fn target_in(name: &str) -> Option<&str> {
     name.split_once(' ').map(|(_, target)| target)
 }
 
-/// Whether the row `name` counts the runs of former schedules.
+/// Whether the [`FailedJobs`] row `name` counts runs of schedules that no longer exist, instead of
+/// one-off jobs.
 #[must_use]
 pub fn counts_runs(name: &str) -> bool {
     name.split('-').nth(1) == Some("1")
@@ -163,8 +165,9 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
-/// Whether somebody has acknowledged the problem of a completed schedule. This does not know the problems that schedules
-/// share, so from feature level 8 the leader decides instead.
+/// Whether somebody has acknowledged the problem of a completed schedule. It misses problems that
+/// several schedules share, so from feature level 8 the leader puts the answer into the command
+/// instead.
 pub(crate) fn is_acknowledged(
     context: &Context<'_>,
     schedule: &Schedule,

@@ -1,10 +1,12 @@
-//! Recognises a job without a schedule that workers keep giving back. That spends no attempt, so it never fails.
+//! Detects one-off jobs that workers keep giving back. Giving a job back uses up no attempt, so
+//! such a job never fails.
 
 use crate::retries::is_release;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{Attempt, Execution};
 
-/// Some applications poll by giving a job back, so the limit is generous.
+/// A job is reported once workers have postponed it for this long by giving it back. The limit is
+/// generous, because some applications poll in this way.
 pub const GIVEN_BACK_MAX: Millis = Millis::days(1);
 
 /// When workers began to give the job back, if that has delayed it by [`GIVEN_BACK_MAX`] or is going to.
@@ -12,7 +14,8 @@ pub const GIVEN_BACK_MAX: Millis = Millis::days(1);
 pub fn given_back_since(job: &Execution) -> Option<Timestamp> {
     let due_again = |it: &Attempt| it.ended_at.plus(it.delay.unwrap_or(Millis::ZERO));
     let last = job.attempts.last().filter(|it| is_release(it.outcome))?;
-    // The backoff after a failure does not count.
+    // Count from the end of the last failure's backoff, because giving the job back did not cause
+    // that delay.
     let failure = job.attempts.iter().rfind(|it| !is_release(it.outcome));
     let since = failure.map_or(job.attempts.first()?.ended_at, due_again);
     (due_again(last).since(since) >= GIVEN_BACK_MAX).then_some(since)

@@ -1,5 +1,6 @@
-//! Sorts the troubled schedules of each schedule group into sets that are in the same condition, and counts them. The
-//! list of problems then examines a few schedules of each set, however many fail.
+//! Sorts the failing schedules of each schedule group into sets with the same condition and error,
+//! and counts them. The list of problems then needs to examine only a few schedules of each set,
+//! however many fail.
 //!
 //! Invariants:
 //! 1. The problem index lists a schedule either on its own or in one set, never both.
@@ -44,7 +45,8 @@ pub fn is_surge(low_count: u64, count: u64) -> bool {
     count >= low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN)
 }
 
-/// Whether a one-time schedule has got another time since its run for `nominal_at`. Its present job is meant for that time.
+/// Whether a one-time schedule has been moved to a time other than `nominal_at`. Its current job is
+/// then meant for the new time, and not for a repeat of the old run.
 #[must_use]
 pub fn is_moved(schedule: &Schedule, nominal_at: Option<Timestamp>) -> bool {
     matches!(schedule.spec.rule.when, When::At(at) if nominal_at.is_some_and(|own| own != at))
@@ -63,8 +65,9 @@ pub fn is_paused_by_user(status: &ScheduleStatus) -> bool {
     matches!(&status.state, ScheduleState::Paused(it) if it.by != PAUSED_BY_ITSELF)
 }
 
-/// Describes what is wrong, and returns the error if a job has failed. The diagnosis must have the same findings for all
-/// schedules with the same description.
+/// Summarises what is wrong with a schedule as a short text, such as `failed`, and also returns the
+/// error if a job has failed. Schedules with the same text must get the same diagnosis, because
+/// only a few of them are examined.
 fn condition<'a>(
     schedule: &Schedule,
     status: &ScheduleStatus,
@@ -131,7 +134,8 @@ pub(super) fn load(
     Ok(context.get(Family::Live, &key)?.unwrap_or_default())
 }
 
-/// Writes a group's row, after bringing its errors in line with its sets.
+/// Writes a group's row, or deletes it if no schedule is left. First it drops empty sets and unused
+/// errors, and records any surge of an error.
 fn store(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -145,7 +149,8 @@ fn store(
         return Ok(());
     }
     let (sets, now) = (&row.sets, context.now);
-    // A merged error keeps its id, and so its problem, until its last set has gone.
+    // Merged errors have the same words. Keep them all while a set uses any of them, so that the id
+    // of their problem does not change.
     let used = sets.values().filter_map(|set| row.errors.get(&set.error?));
     let used = Vec::from_iter(used.map(|it| it.words.clone()));
     row.errors.retain(|id, error| {
@@ -187,7 +192,7 @@ pub(super) fn leave(
     store(context, tenant, &member.group, row)
 }
 
-/// Gives the runs in a schedule's evidence index rows of their own.
+/// Moves each run from `evidence.watched_runs` to its own row in the problem index.
 pub(super) fn release_runs(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -199,7 +204,8 @@ pub(super) fn release_runs(
     }
 }
 
-/// Moves a troubled schedule to the set that fits its evidence, or to none if it has no group.
+/// Moves a schedule that may have a problem into the set of its group that matches its condition. A
+/// schedule without a group is in no set.
 pub(super) fn assign(
     context: &mut Context<'_>,
     schedule: &Schedule,

@@ -1,4 +1,5 @@
-//! Keeps the problem index in line with each schedule's evidence and pause.
+//! Updates the problem index when a schedule's pause or its evidence changes. The evidence is the
+//! stored record of its failed and missed runs.
 
 use super::{ProblemRow, groups};
 use crate::context::Context;
@@ -81,7 +82,8 @@ pub(crate) fn reindex_as(
     Ok(())
 }
 
-/// Puts the evidence back into `status`, and indexes a troubled schedule that is in no set.
+/// Stores `evidence` in `status` if it is still needed. Also adds or removes the schedule's own
+/// index row, which it has if it may have a problem and is in no set of a group.
 pub(super) fn keep_evidence(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -32,7 +32,8 @@ pub(crate) fn note_skip(
     let is_paused =
         context.state.cluster.paused.is_some() || tenant.is_some_and(|row| row.paused.is_some());
     let cause = match skip.reason {
-        // An admin skips these times because they may have run before the restore, so nothing may advise a rerun.
+        // During the hold after a restore, an admin skips these times on purpose, because they may
+        // already have run. Record no miss, so that no rerun is advised.
         SkipReason::Paused if context.state.cluster.is_held() => return Ok(()),
         SkipReason::Paused if is_paused => MissCause::Paused,
         // A user paused or edited this very schedule.

@@ -192,8 +192,8 @@ impl StateReader<'_> {
         Ok(names.iter().filter_map(id).collect())
     }
 
-    /// The hosts that missed a schedule's latest missed run, but that its full `evidence` could not remember. Returns at most
-    /// as many as the evidence holds.
+    /// The hosts that missed a schedule's latest missed run, but did not fit into
+    /// `evidence.missed_hosts`. Returns at most `HOSTS_MAX` of them.
     pub fn further_missed_hosts(
         &self,
         tenant: TenantNo,

@@ -31,7 +31,8 @@ impl Model {
         Outcome::Done
     }
 
-    /// The generator uses too few nodes to reach the limit of recorded repairs.
+    /// Models [`PermitRepair`]. The limit on recorded repairs is left out, because the generator
+    /// uses too few nodes to reach it.
     pub(super) fn permit_repair(&mut self, command: &PermitRepair) -> Outcome {
         let (name, node, at) = (command.name, command.node, self.now);
         let is_in_the_way = |it: &NodeRepair| match it.name == name {

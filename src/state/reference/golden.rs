@@ -446,7 +446,8 @@ fn the_generators_produce_every_command() {
                 seen.insert(number(&envelope.command));
             }
         }
-        // Many kinds share the small part of a batch that is cluster events, so these few seeds would miss some.
+        // Generate extra cluster events. They are rare in a batch and have many kinds, so these few
+        // seeds would otherwise miss some.
         let event = |_| generate::cluster_events::command(&model, &mut dice);
         seen.extend((0..100).map(event).map(|it| number(&it)));
     }

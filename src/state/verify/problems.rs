@@ -106,7 +106,8 @@ impl StateVerifier<'_> {
         Ok(true)
     }
 
-    /// Requires the index entry of a watched execution, unless its schedule's evidence lists it.
+    /// Checks that a watched (retried or postponed) execution is in the problem index, unless its
+    /// schedule's `watched_runs` lists it.
     pub(super) fn require_watched(&mut self, run: &Execution) -> Result<(), Fault> {
         if let Some(of) = run.run_of() {
             let key = keys::status(run.tenant, &of.schedule);

@@ -1,4 +1,5 @@
-//! Decides which errors in a schedule group are the same, although each may name another user.
+//! Decides which errors in a schedule group are the same, although each may name a different user.
+//! An error's *shape* is the list of its word hashes, with wildcards for the words that vary.
 //!
 //! Invariant: shapes are stored, so the same line must give the same words on every node and, for one feature level, in every version.
 
@@ -14,11 +15,11 @@ use punctual_model::problem::ErrorShape;
 const OTHER_ERRORS: u64 = 0;
 const ERRORS_MAX: usize = 10;
 const WORDS_MAX: usize = 16;
-/// A word that differs between users.
+/// The wildcard for one word that differs between users.
 const ANY: u64 = 0;
-/// Any number of words that differ between users. A shape has at most one gap.
+/// The wildcard for any number of words that differ between users. A shape has at most one gap.
 const GAP: u64 = 1;
-/// Only a shape with this many fixed words can stand for lines that have other words in its variable places.
+/// Minimum number of fixed words that a shape needs before its wildcards match other lines.
 const FIXED_MIN: usize = 2;
 
 /// The statuses that groups recognise below feature level 8. They miss one that a bracket or a full stop follows.
@@ -74,7 +75,8 @@ fn fits(shape: &[u64], words: &[u64]) -> bool {
         && pairs.all(|(known, word)| *known == ANY || known == word)
 }
 
-/// The shape with one gap that both fit, if they have the same type and share half of the shorter message.
+/// Merges two shapes into one, with a [`GAP`] where they differ. Returns `None` unless they have
+/// the same error type and share at least half of the shorter message.
 fn common_shape(a: &[u64], b: &[u64]) -> Option<Vec<u64>> {
     let is_same = |(a, b): &(&u64, &u64)| a == b && **a != GAP;
     let (start, a) = a.split_at_checked(a.iter().zip(b).take_while(is_same).count())?;
@@ -87,7 +89,8 @@ fn common_shape(a: &[u64], b: &[u64]) -> Option<Vec<u64>> {
         .then(|| [start, &[GAP], end].concat())
 }
 
-/// The id that stands for the error `id`, and for those that have turned out to be the same.
+/// Returns the canonical id of the error `id`: the lowest id among the errors that were merged with
+/// it.
 #[must_use]
 pub fn merged_error(errors: &BTreeMap<u64, ErrorShape>, id: u64) -> u64 {
     let words = errors.get(&id).map(|it| &it.words);
@@ -105,7 +108,8 @@ pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str, level
     if let Some((known, _)) = errors.iter().find(|(_, it)| fits(&it.words, &words)) {
         return *known;
     }
-    // Two similar lines can be two errors. With a third, the words in which they differ are taken to be a name.
+    // Two similar lines may still be different errors, so merge only when a third appears. The
+    // words in which they differ are then taken to be a name.
     let similar = errors
         .iter()
         .filter_map(|(id, it)| Some((*id, &it.words, common_shape(&it.words, &words)?)));
@@ -152,7 +156,7 @@ mod tests {
         ] {
             assert_eq!([7, 8].map(|level| errors_at(level, &lines)), [1, 2]);
         }
-        // Other errors keep their stored hashes, and so their problems.
+        // These errors must hash the same at both levels, so that their problems keep their ids.
         for line in [
             "Http: status 503",
             "Smtp: code 451, errno 2",

@@ -49,7 +49,8 @@ impl ListReader {
         })
     }
 
-    /// Like [`Self::each_problem_row`], but leaves the value encoded. Many kinds of rows have none.
+    /// Like [`Self::each_problem_row`], but does not decode the value. Many kinds of rows have no
+    /// value.
     ///
     /// # Errors
     /// [`Fault::Storage`], or the first error of `visit`.

@@ -31,8 +31,8 @@ fn has_succeeded_since(row: &Reconciliation, step: &FinalExecution) -> bool {
 }
 
 impl ListReader {
-    /// Whether every failed step that `failed` counts is made good: its job at `provider` has since been written
-    /// successfully, or is no longer managed.
+    /// Whether every failed step that `failed` counts is resolved: its job at `provider` has since
+    /// been written successfully, or is no longer managed.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -73,7 +73,8 @@ impl ListReader {
                 break;
             }
         }
-        // Once retention has removed a dead letter, any failed job at the provider may be the one that it was about.
+        // If retention has removed some of the dead letters, their jobs are unknown. Treat them as
+        // resolved only if no job at the provider has a failed operation.
         Ok(made_good >= failed.count || !self.has_failed_operation(provider)?)
     }
 

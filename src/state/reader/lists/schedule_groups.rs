@@ -45,7 +45,8 @@ impl ListReader {
         let prefix = match scope {
             ScheduleScope::All => return self.schedules(tenant, beginning, after, size, keep),
             ScheduleScope::Group(group) => keys::group_member(tenant, group, beginning),
-            // Status rows are small, because they have no payloads.
+            // Scan the status rows instead of the definitions. They are smaller, because they have
+            // no payloads.
             ScheduleScope::Ungrouped => {
                 [&named_prefix(keys::STATUS, tenant), beginning.as_bytes()].concat()
             }
@@ -101,7 +102,8 @@ impl ListReader {
         }
     }
 
-    /// Reads the schedule with `key` if the row `counter` counts it. A group has one such row for each queue.
+    /// Reads the schedule with `key` in the group and queue that the count row `counter` names. A
+    /// group has one count row for each queue, so each schedule is found only once.
     fn with_key(
         &self,
         counter: &[u8],
