@@ -44,7 +44,8 @@ pub const PREFIX: &str = "punctual_";
 /// Length of a token: the prefix, plus 256 bits as hexadecimal digits.
 const TOKEN_LENGTH: usize = PREFIX.len() + 64;
 
-/// A token that is newer than the backup cannot be told from any other unknown token.
+/// Added to the "invalid token" error of a restored cluster. Every unknown token gets it, because
+/// the cluster cannot tell which ones were created after the backup.
 const AFTER_RESTORE: &str = ". This cluster was restored from a backup, and knows no newer token. Ask for a new token; a \
     host must join again, with an invitation from `punctual invite host NAME`";
 
@@ -380,7 +381,8 @@ impl Api {
         self.rights_at(hash, self.leader.now())
     }
 
-    /// This is the only place where a bearer token becomes rights.
+    /// Looks up the permissions of the token with this secret hash, if it is valid at `now`. No
+    /// other function turns a bearer token into permissions.
     fn rights_at(&self, hash: &SecretHash, now: Timestamp) -> Option<CallerPermissions> {
         let memory = self.replica.published();
         let token = memory.token_by_hash_prefix(hash)?;
@@ -536,7 +538,7 @@ impl Api {
             if self.token_of_file.get() == Some(hash) {
                 return unauthenticated(first_token::UNUSED_FILE);
             }
-            // Only a restore raises the base, and it does so at every feature level.
+            // Only a restore raises `index_base`, so this detects one at every feature level.
             let was_restored = self.replica.memory().cluster.index_base > 0;
             let advice = if was_restored { AFTER_RESTORE } else { "" };
             unauthenticated(&format!(

@@ -1,4 +1,5 @@
-//! Decides when a certificate's expiry needs attention. The log, the problems and the metrics all ask here.
+//! Decides when a certificate's expiry needs attention. The log, the problems and the metrics all
+//! use this module.
 
 use punctual_base::time::{Millis, Timestamp};
 use punctual_problems::deadlines::NOTICE;
@@ -11,8 +12,9 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Tools such as certbot renew a certificate when a third of its life is left. A notice that began earlier would be
-    /// a false alarm before each renewal, so a short-lived certificate gets a quarter of its life instead.
+    /// How long before its expiry the certificate is reported: [`NOTICE`], or a quarter of its life
+    /// if it is short-lived. Tools such as certbot renew when a third of the life is left, so an
+    /// earlier report would be a false alarm before each renewal.
     fn notice(self) -> Millis {
         let life = self.ends_at.since(self.starts_at);
         match Millis(life.0 / 3) < NOTICE {

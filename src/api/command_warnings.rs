@@ -177,7 +177,8 @@ fn silence_warning(
     if !matches!(found, Availability::Silent(at) if now.since(at) >= OFFLINE_AFTER) {
         return None;
     }
-    // A worker that has been busy since the election is not among the known ones, and does not update its host's record.
+    // A busy worker can look silent: if it has not claimed since the election, it is not among the
+    // known workers and does not update its host's record. So check the recent workers too.
     let recent = api.leader.recent_workers();
     let memory = api.replica.memory();
     let is_new_leader = now.since(memory.cluster.took_office_at) < OFFLINE_AFTER;
@@ -295,7 +296,8 @@ fn recorded_worker((worker, seen_at): (HostWorker, Timestamp)) -> Option<KnownWo
     })
 }
 
-/// Whether a worker gets commands for all hosts.
+/// Whether a worker serves its host's own queue, through which it gets the commands that run on
+/// every host.
 fn has_host_queue(worker: &KnownWorker) -> bool {
     let abilities = HostWorker {
         queues: worker.queues.iter().cloned().collect(),

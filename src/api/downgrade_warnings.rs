@@ -53,7 +53,8 @@ impl DowngradeObstacles {
         }
     }
 
-    /// The caller must not hold the state lock.
+    /// Returns one warning that names the collected schedules, or `None` if there is nothing to
+    /// warn about. The caller must not hold the state lock.
     #[must_use]
     pub fn warning(&self, api: &Api) -> Option<Warning> {
         self.named.first()?;

@@ -39,7 +39,8 @@ impl BackupSchedule {
         if cluster.is_held() {
             return None;
         }
-        // Until its first upload, a new command protects nothing, and nobody knows whether it works.
+        // If uploads are configured but the last backup was not uploaded, back up again at once.
+        // Until then there is no remote copy, and the upload command is untested.
         let awaits_upload = |last: &&BackupAttempt| self.uploads && last.is_uploaded == Some(false);
         let repeat = match &cluster.failed_backup {
             Some(failed) => Some(failed.started_at.plus(RETRY)),
@@ -50,8 +51,8 @@ impl BackupSchedule {
         early.chain(self.next(cluster)).min()
     }
 
-    /// How long the next backup has been due, once it should have succeeded or failed. A node that dies during each
-    /// backup records no failure.
+    /// How long the next backup is overdue, if it should have succeeded or failed by now. This
+    /// detects a node that crashes during every backup, and so never records a failure.
     fn overdue(&self, cluster: &ClusterState, now: Timestamp) -> Option<Millis> {
         let since = cluster.backup_expectation.map(|it| it.since);
         let since = since.map(|at| cluster.corrections.shown(at));
@@ -67,7 +68,8 @@ impl BackupSchedule {
 pub fn are_expected(api: &Api) -> bool {
     let remembered = {
         let cluster = &api.replica.memory().cluster;
-        // Earlier results count only at a feature level at which an admin can confirm that backups are off.
+        // Earlier backups imply that more are expected, but only from the feature level at which an
+        // admin can confirm that backups are off.
         let has_results = cluster.has(feature::EXPECTED_BACKUPS)
             && (cluster.last_backup.is_some() || cluster.failed_backup.is_some());
         let stored = cluster.backup_expectation.map(|it| it.is_expected);

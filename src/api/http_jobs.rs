@@ -278,7 +278,8 @@ pub fn manifest_warnings(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warnin
     warnings
 }
 
-/// Checks the channels in `manifests` that refer to secrets, because applying one too early stops its notifications.
+/// Warns about channels in `manifests` that refer to secrets and could not send. Applying a channel
+/// before its secret is stored stops its notifications.
 fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warning> {
     let mut channels = manifests.iter().filter_map(|manifest| {
         let (kind, name) = manifest.resource()?;
@@ -293,7 +294,8 @@ fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warni
         let found = channel_warnings(api, tenant, &channel).into_iter();
         all.extend(found.map(|warning| format!("Channel/{name}: {}", warning.detail)));
     }
-    // Without a finding, this would be a warning that no user could clear.
+    // Mention the unchecked channels only if a checked one has a warning. Otherwise users could
+    // never get rid of this warning.
     let unchecked = if all.is_empty() { 0 } else { channels.count() };
     if unchecked > 0 {
         all.push(format!(

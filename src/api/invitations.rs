@@ -11,11 +11,12 @@ use punctual_base::command_job::host_queue;
 use punctual_base::ids::QueueId;
 use punctual_base::time::Millis;
 
-/// Begins the text of every invitation.
+/// The prefix of every invitation's text.
 pub const PREFIX: &str = "punctual_invitation_";
 /// How long a browser stays signed in with a person's link.
 pub const SESSION_LIFE: Millis = Millis::days(30);
-/// Begins the line of an authority's file that holds the public half of the recovery key. PEM parsers skip it.
+/// The prefix of the line that holds the public recovery key in the certificate authority's file.
+/// PEM parsers skip this line.
 pub const RECIPIENT_LINE: &str = "# recovery recipient: ";
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
@@ -99,7 +100,8 @@ impl InvitationText {
         distinct.into_values().collect()
     }
 
-    /// The words after an invitation look like base64 too, so only the end of its JSON array shows where it ends.
+    /// Decodes the invitation at the start of `encoded`, and ignores any text after it. That text
+    /// can look like base64 too, so the invitation is taken to end where its JSON array ends.
     fn at_start_of(encoded: &str) -> Option<Self> {
         let padded = encoded.to_owned() + &"A".repeat(4 - encoded.len() % 4);
         let json = URL_SAFE_NO_PAD.decode(padded).ok()?;

@@ -18,7 +18,8 @@ use punctual_wire::v1::DifferingSettings;
 /// The internal path of a report. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-settings";
 const INTERVAL: Duration = Duration::from_secs(1);
-/// An unchanged report is repeated, because a leader that restarts can keep its term.
+/// How often a node resends unchanged settings. A leader that restarts forgets them but can keep
+/// its term, so the node would not notice.
 const REPEAT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(3);
 
@@ -64,7 +65,8 @@ impl KnownSettings {
         }
     }
 
-    /// Maps the reports of the current members, and forgets the others.
+    /// Calls `map` with each current member's `node_id` and reported settings, and collects the
+    /// results. Also drops the reports of former members.
     fn of_members<T>(&self, api: &Api, map: impl Fn(u64, &NodeSettings) -> Option<T>) -> Vec<T> {
         let members = api.consensus.status().members;
         let mut reported = self.reported.lock();
@@ -118,7 +120,8 @@ pub async fn report_settings(api: Arc<Api>) {
         let Some(leader) = status.leader else {
             continue;
         };
-        // Reports from this node's time as the leader would become outdated.
+        // This node is a follower, so drop any reports that it received as the leader. They would
+        // become outdated.
         api.settings.reported.lock().clear();
         let own = Arc::clone(&api.settings.own.lock());
         let report = Some((leader, status.term, Arc::clone(&own)));

@@ -16,12 +16,13 @@ use punctual_base::time::Millis;
 use punctual_raft::net::LocalPeer;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// After this time, the old addresses may belong to somebody else. An original that still responds is watched until it stops.
+/// How long after a restore the original cluster's addresses are probed. Later they may belong to
+/// somebody else. If the original still responds, probing continues until it stops.
 const WATCHED_FOR: Millis = Millis::days(30);
 
 #[derive(Default)]
 pub struct OtherCopies {
-    /// Absent in tests that have no peer transport.
+    /// Probes the addresses of other copies. Unset in tests that have no peer transport.
     pub local: OnceLock<LocalPeer>,
     /// The addresses at which the original responded to the latest probe.
     original: Mutex<Vec<String>>,
@@ -47,7 +48,8 @@ impl OtherCopies {
     }
 }
 
-/// Returns the old addresses at which the original responds now.
+/// Probes the peer addresses from the backup, and returns those at which the original cluster still
+/// responds.
 async fn find_original(api: &Api) -> Vec<String> {
     let now = api.leader.now();
     let restore = api.replica.memory().cluster.restore.clone();
@@ -74,7 +76,8 @@ async fn find_original(api: &Api) -> Vec<String> {
     found
 }
 
-/// Checks that an upload cannot replace one of the original's, whose backups have the same names.
+/// Rejects a backup upload while the cluster that this one was restored from is still running. Both
+/// use the same backup names, so the upload could overwrite one of the original's.
 ///
 /// # Errors
 /// A message with the cause and the fix.

@@ -184,7 +184,7 @@ pub struct ScheduleView<'a> {
     row: &'a Schedule,
     queue: String,
     now: Timestamp,
-    /// The notices about the schedule's calendars.
+    /// Warnings about the schedule's calendars whose dates are running out.
     calendar_warnings: Vec<wire::Warning>,
     /// The schedule's compiled rule, or `None` if a calendar or time zone that it names is missing.
     pub rule: Option<CompiledRule>,

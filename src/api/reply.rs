@@ -128,7 +128,8 @@ impl Reply {
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         if self.headers.is_empty() {
-            // Enough for the response to a write.
+            // Six headers are enough for the response to a write, so the list is allocated only
+            // once.
             self.headers.reserve(6);
         }
         self.headers.push((name.into(), value.into()));

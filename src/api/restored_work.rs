@@ -45,7 +45,8 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Blocks on the store. `memory` is called several times, so that its lock is not held during a scan.
+    /// Lists the jobs, operations, plans and missed runs that would start. Blocks on the store.
+    /// `memory` is called several times, so that its lock is not held during a scan.
     ///
     /// # Errors
     /// Any fault from reading the store.
@@ -122,8 +123,9 @@ impl Listing {
         Ok(())
     }
 
-    /// Counts the schedules with an overdue timer, and returns the first. Timers that were set far ahead come first,
-    /// because a monthly job matters more here than one that runs every minute.
+    /// Counts the schedules with an overdue timer in `work`, and returns as many as the list shows.
+    /// Timers that were set far ahead come first, because a missed monthly run matters more than a
+    /// missed run of a job that runs every minute.
     fn overdue_schedules(
         self,
         work: &mut RestoredWork,

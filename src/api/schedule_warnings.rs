@@ -1,4 +1,5 @@
-//! Reads what [`of_change`] needs to know about stored schedules.
+//! Computes the warnings about a saved schedule: reads the stored state, and passes it to
+//! [`of_change`].
 //!
 //! A warning is only advice, so a failed read here never fails the request.
 

@@ -103,8 +103,9 @@ impl HostGuard {
         reject(queues.iter().find(|queue| self.denies(queue)), false)
     }
 
-    /// Keeps an invited host's worker from counting as another invited host. Its label `host` becomes a list, which
-    /// matches the same jobs but identifies no host. Other tokens keep the label, because applications run on hosts too.
+    /// Stops an invited host's worker from posing as another invited host. The label `host=web2`
+    /// becomes `host=web2,web2`, which matches the same jobs but identifies no host. Workers with
+    /// other tokens keep the label, because applications run on hosts too.
     pub fn disown_host_label(&self, labels: &mut Labels) {
         let Some(name) = host::name_in(labels) else {
             return;

@@ -14,14 +14,16 @@ use punctual_model::access::SecretHash;
 pub struct LastToken(Mutex<Option<([u8; TOKEN_LENGTH], SecretHash)>>);
 
 impl LastToken {
-    /// Returns the same as [`hash`].
+    /// Returns the token's [`hash`], from the cache if the connection sent the same token last
+    /// time.
     pub(super) fn hash(&self, token: &str) -> SecretHash {
         let Ok(bytes) = <[u8; TOKEN_LENGTH]>::try_from(token.as_bytes()) else {
             return hash(token);
         };
         let mut last = self.0.lock();
         match &*last {
-            // A proxy sends several users' requests on one connection, so the time must not show how much is equal.
+            // Compare in constant time. A proxy sends several users' requests on one connection, so
+            // the timing must not reveal the previous token.
             Some((known, its_hash)) if constant_time_eq(known, &bytes) => *its_hash,
             _ => last.insert((bytes, hash(token))).1,
         }

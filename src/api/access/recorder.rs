@@ -27,11 +27,11 @@ use punctual_validate::problem::{Code, Error};
 
 /// A token's `last_used_at` is updated at most this often.
 const USE_STEP: Millis = Millis::hours(1);
-/// The state machine reads this many token uses of one command.
+/// Maximum number of token uses in one command. The state machine reads no more than this.
 const USES_PER_COMMAND: usize = 100;
 /// Maximum number of different denials in the buffer.
 const DENIALS_MAX: usize = 20;
-/// Stands for the denials beyond [`DENIALS_MAX`].
+/// The name under which all denials beyond [`DENIALS_MAX`] are counted together.
 const OTHER_DENIALS: &str = "other requests";
 /// Maximum number of lookups of unknown tokens per second.
 const FAILURES_MAX: u32 = 50;
@@ -41,7 +41,8 @@ pub const PATH: &str = "/peers/access-notes";
 #[derive(Debug, Default)]
 pub struct AccessRecorder {
     pending: Mutex<PendingAccessRecords>,
-    /// The used tokens that will expire. Their notice depends on this record, so it does not wait for the others.
+    /// The recently used tokens that have an expiry. Their uses are written sooner than the others,
+    /// because only a token with a recorded use gets an expiry warning.
     expiring: Mutex<BTreeSet<TokenId>>,
     failures: Mutex<(u64, u32)>,
     denied: AtomicU64,
@@ -115,7 +116,8 @@ pub(super) fn note_use(api: &Api, rights: &CallerPermissions, now: Timestamp) {
     {
         return;
     }
-    // People only use sessions, and their last use must outlast those.
+    // Record a session's use on the person's token too, so that the last use is still known after
+    // the session has ended.
     let parent = token.spec.parent.as_ref();
     let parent = parent.and_then(|id| api.replica.published().tokens.get(id).cloned());
     let person = parent.filter(|it| it.spec.is_person || it.id.is_identity());

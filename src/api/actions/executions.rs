@@ -118,7 +118,8 @@ fn longest_wait(api: &Api, text: &str, keep_latest: bool) -> Result<Millis, Erro
     Ok(wait)
 }
 
-/// Rejects one submission while an older node could not apply it. The leader's own check would reject the whole request.
+/// Rejects a submission that uses `field` until every node supports sequences. Checking here fails
+/// only this item, whereas the leader's own check would fail the whole batch request.
 fn check_sequence_level(api: &Api, field: &str) -> Result<(), Error> {
     if feature::SEQUENCES.is_in(api.replica.published().level) {
         return Ok(());
@@ -144,11 +145,11 @@ pub(crate) fn check_payload_level(api: &Api, payload: &[u8]) -> Result<(), Error
     issues.finish()
 }
 
-/// What is left to do for a single submission.
+/// The result of validating a single submission: a command to submit, or an earlier result.
 pub enum PreparedSubmission {
     /// Submit this command.
     New(Box<SubmitExecution>),
-    /// Nothing, because an earlier request had the same idempotency key.
+    /// An earlier request had the same idempotency key, and this is its result.
     Repeated(WriteResult),
 }
 

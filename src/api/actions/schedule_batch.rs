@@ -133,7 +133,8 @@ async fn put_remaining(
         .iter()
         .any(|item| needless_writes::may_be_needless(batch, item))
     {
-        // These items can get their results without a log entry, so the state must be current.
+        // Unchanged or ended items may be answered without writing to the log, so first make sure
+        // that this node's state is up to date.
         api.consensus.read_barrier().await?;
     }
     let together: Arc<BTreeSet<String>> =
@@ -161,7 +162,8 @@ async fn put_remaining(
             let result = match instead {
                 Instead::Nothing(outcome) => Ok(outcome),
                 Instead::Delete => {
-                    // Without an idempotency key, a retry finds no schedule, and is skipped too.
+                    // Delete without the idempotency key. A retry then finds no schedule and also
+                    // reports `skipped`, instead of the stored result of a deletion.
                     let purpose = put.purpose.with_key(None);
                     let deleted =
                         Box::pin(deletion::delete(api, batch, &purpose, put.id, None)).await;

@@ -329,7 +329,8 @@ fn build_command(
             let has_ended = status.next.is_none()
                 && row.spec.rule == definition.spec.rule
                 && (is_of_plan || definition.compiled.next(now).is_none());
-            // The missed times of a held schedule stay undecided, unless a new rule replaces them.
+            // While the cluster is held after a restore, an edit keeps the schedule's missed times
+            // for the admin to decide on, unless it changes the rule.
             let is_waiting =
                 status.next.is_some_and(|next| next.due_at <= now) && is_held(api, call);
             let drops = put.drops_pending || (is_waiting && row.spec.rule != definition.spec.rule);

@@ -327,7 +327,8 @@ pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> O
     }
 }
 
-/// [`brief`] for an open execution that has no lease.
+/// Says in a few words what an open execution without a lease waits for, such as "a worker". See
+/// [`brief`].
 pub fn waiting_for(memory: &MemoryState, now: Timestamp, execution: &Execution) -> String {
     if let Some(first) = execution.awaited.as_ref().and_then(|a| a.blocker()) {
         return format!("execution {first}");

@@ -1,4 +1,4 @@
-//! Renders the answer to whether any worker can run a job, which [`availability`] gives.
+//! Explains in words whether any worker can run a job. [`availability`] makes the decision.
 
 use super::{Explainer, failing, passing};
 use punctual_base::ids::{Kind, QueueId, TenantNo};

@@ -86,7 +86,8 @@ pub fn own_warnings(api: &Api) -> NodeWarnings {
 /// Sends this follower's warnings to the leader, if it has any.
 pub async fn report_warnings(api: &Api) {
     let mut warnings = own_warnings(api);
-    // A leader of an older release would drop the whole report.
+    // A leader of an older release does not know the cause `OtherCopy`, and would drop the whole
+    // report.
     if !feature::OTHER_COPIES.is_in(api.replica.published().level) {
         warnings.retain(|it| it.0 != ProblemCause::OtherCopy);
     }

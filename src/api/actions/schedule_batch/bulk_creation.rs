@@ -66,7 +66,8 @@ pub(super) async fn create(
     };
     let (now, mut commands) = (api.leader.now().shown(), CommandBuilder::default());
     let mut items: Vec<_> = items.into_iter().enumerate().collect();
-    // Only neighbours share a definition, and the schedules of a task's users mostly differ in their time zones.
+    // Sort keyed schedules by time zone. Only consecutive items can share one definition in a
+    // command, and per-user schedules mostly differ in their time zones.
     items.sort_by_cached_key(|(_, it)| {
         it.schedule_key
             .as_ref()
@@ -92,7 +93,8 @@ pub(super) async fn create(
             groups: draft.groups,
             create_paused: batch.create_paused,
         };
-        // The command would stop at once, and only add a log entry.
+        // If the first schedule already exists, the command would create nothing, so do not spend a
+        // log entry on it.
         if let Some(first) = command.items().next()
             && read_existing(api, batch.call, &batch.tenant, &first.id)?
                 .1

@@ -16,7 +16,7 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::batches::BatchErrors;
 use punctual_validate::problem::{Code, Error};
 
-/// Stores a result for each of `names`, from the position `first`.
+/// Deletes the schedules in `names`, and writes their results into `results` from index `first` on.
 pub(super) async fn delete_all(
     api: &Arc<Api>,
     batch: &BatchContext<'_>,

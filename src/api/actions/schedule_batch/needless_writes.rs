@@ -20,13 +20,16 @@ use punctual_wire::v1;
 /// What happens to an item instead of being stored.
 pub(super) enum Instead {
     Nothing(ItemOutcome),
-    /// The item's times are over, so the stored schedule must not run at its earlier times either.
+    /// Delete the stored schedule. The new definition has no future run, and the old one must not
+    /// keep firing.
     Delete,
 }
 
 const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
 
-/// An unchanged item without a key still gets a log entry, which stores its idempotency key, as a `PUT` does.
+/// Whether the item might need no write: it has a schedule key, or its rule may have ended. An
+/// unchanged item without a schedule key is still written, to store its idempotency key as a `PUT`
+/// does.
 pub(super) fn may_be_needless(batch: &BatchContext<'_>, item: &v1::Schedule) -> bool {
     item.schedule_key.is_some() || may_be_over(batch, &item.rule)
 }
@@ -50,7 +53,8 @@ fn has_ended(batch: &BatchContext<'_>, new: &ValidatedSchedule, now: Timestamp) 
     }
 }
 
-/// Decides about an item that is unchanged or over. Any other item, even an invalid one, is left to the caller.
+/// Decides what to do instead of writing an item that is unchanged or has no future run. Returns
+/// `None` for any other item, even an invalid one; the caller then writes it as usual.
 pub(super) fn decide(
     api: &Api,
     batch: &BatchContext<'_>,
@@ -86,7 +90,8 @@ pub(super) fn decide(
         .as_ref()
         .filter(|new| new.spec.rule == row.spec.rule)
     {
-        // The schedule may be completed. If it is removed meanwhile, the edit must not create it and run it again.
+        // The stored schedule may be completed, and so be removed at any moment. Require its
+        // revision, so that this edit cannot recreate it and run it again.
         if item.is_over && put.expect == Expect::Any {
             put.expect = Expect::Revision(row.revision);
         }
@@ -103,13 +108,15 @@ pub(super) fn decide(
 
 /// An item that the caller may write.
 struct Item {
-    /// `None` if the rule ends before its first time, so that it is no valid definition.
+    /// The validated definition. `None` if the rule ends before its first run, which makes it
+    /// invalid.
     new: Option<ValidatedSchedule>,
     is_over: bool,
 }
 
 impl Item {
-    /// Validates the `body` of `put`. Returns `None` if writing it would fail for another reason than its end.
+    /// Validates the `body` of `put`. Returns `None` if the write would fail for any reason other
+    /// than that the rule has already ended.
     fn check(
         api: &Api,
         batch: &BatchContext<'_>,
@@ -125,7 +132,8 @@ impl Item {
         let (ids, now) = ((&put.tenant, &put.id), api.leader.now().shown());
         let new = match define(api, ids, calendars, body.clone(), present.as_ref(), now) {
             Ok(new) if check_queues(batch.call, &new).is_ok() => Some(new),
-            // An interval begins when it is written, which may be after its end.
+            // An interval rule starts when it is written, which may be after its `end_at`. Treat
+            // that as ended, and not as invalid.
             Err(error)
                 if has_no_times(&error) && body.rule.end_at.is_some_and(|end| end.0 <= now) =>
             {
@@ -146,7 +154,8 @@ impl Item {
         if may_still_run {
             return self.is_over.then_some(Instead::Delete);
         }
-        // The same instant with another time zone has run already.
+        // If only the time zone of a one-time schedule changes, its instant is the same and has
+        // already run.
         let has_run = matches!(row.spec.rule.when, When::At(_))
             && self
                 .new
