@@ -209,7 +209,8 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<St
             source == "kubernetes" && differs("/overlap/policy"),
             "/overlap",
         ),
-        // With `--by-name`, attempts only attach to a Job. Without it, they replace the Job's own retries.
+        // Importing with or without `--by-name` also changes `retry`. With the flag, attempts only
+        // attach to a Kubernetes Job. Without it, they replace the Job's own retries.
         (
             source == "kubernetes" && differs("/payload/cronjob"),
             "/retry",

@@ -15,13 +15,13 @@ use crate::declared::{field, field_names};
 use crate::problem::{Error, serialisation_error};
 use punctual_wire::Warning;
 
-/// What a write-back without the fields does.
+/// What happens to stored fields when a client writes an object back without them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
     /// The stored values stay.
     Keep,
-    /// The stored values are removed, with a warning. Only for a field whose release removed it, so that programs may rely
-    /// on that.
+    /// The stored values are removed, with a warning. Use this only if a released version already
+    /// removes the field in this way, because programs may rely on that.
     Warn,
 }
 
@@ -76,7 +76,8 @@ pub fn is_write_back(json: &[u8]) -> bool {
     body::member(json, "revision").is_some()
 }
 
-/// Pointers to the fields that the body `json` lacks and does not keep, if it is a write-back in either form.
+/// The JSON pointers of the newer fields that this request removes because its body `json` lacks
+/// them. Empty unless the request is a write-back, with a revision in its body or in `If-Match`.
 #[must_use]
 pub fn lost_by_write_back(
     route: &str,
@@ -122,8 +123,9 @@ fn lacks(mut json: &[u8], pointer: &str) -> Option<bool> {
     Some(!members(json)?.contains_key(name))
 }
 
-/// Completes `parsed`, which was read from `json`, with the stored values that a write-back keeps. If those change before
-/// the write, the request's revision no longer matches.
+/// If `json` is a write-back, copies the [`IfMissing::Keep`] fields that it lacks from the stored
+/// object into `parsed`. A concurrent change cannot be lost, because the request's revision would
+/// then no longer match.
 ///
 /// # Errors
 /// Those of [`body::read`].

@@ -34,7 +34,8 @@ const UNKNOWN_MAX: usize = 20;
 /// Above this size, a body can hold a string that takes too much memory to escape.
 const LARGE_BODY_BYTES: usize = 512 << 10;
 
-/// Nested objects, each with those of its fields that people tend to write beside it.
+/// Fields that users often put one level too high, listed under the object that they belong in. For
+/// example, `cron` belongs in `rule`.
 pub(crate) const OFTEN_MISPLACED: &[(&str, &[&str])] = &[
     (
         "rule",

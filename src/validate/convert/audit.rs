@@ -55,8 +55,8 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     }
 }
 
-/// Converts the due times in a bulk operation's filter, which are stored in log time. Quotes inside values are escaped, so
-/// a label cannot look like one.
+/// Converts `due_from` and `due_to` in a bulk operation's filter text from log time to calendar
+/// time. A label's value cannot be mistaken for one of them, because quotes in values are escaped.
 fn filter_out(filter: &str) -> String {
     let mut filter = filter.to_owned();
     for start in [" due_from=\"", " due_to=\""] {

@@ -97,7 +97,8 @@ pub fn submission(
     }))
 }
 
-/// Validates the sequence of the submission `wire`, and rejects the fields that have no rule in a sequence.
+/// Validates the `sequence` of the submission `wire`, and rejects the fields that cannot be
+/// combined with it, such as `after` and `unique`.
 fn sequence_spec(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
@@ -251,7 +252,8 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
         row.revision = Revision::new(index, 0);
     }
     if !is_new(&row) {
-        // Only a replay can start at the front with a position above zero.
+        // A member with a position above zero had to wait when it was created, unless it is a
+        // replay, which can go straight to the front.
         if let Some(place) = &mut row.sequence {
             place.is_waiting |= place.position > 0 && row.replay_of.is_none();
         }

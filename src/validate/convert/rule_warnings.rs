@@ -21,8 +21,8 @@ const NAMED_MAX: usize = 5;
 /// The warnings that recommend something that standard cron lacks.
 const NATIVE_ADVICE: [&str; 4] = ["day_rule_and", "day_rule_or", "short_months", "uneven_step"];
 
-/// Whether a warning about a schedule goes into a plan's `warnings`. A released CLI prints any other code there before
-/// its JSON error, so the others go into `schedule_warnings`.
+/// Whether a warning belongs in a plan's `warnings`, and not in its `schedule_warnings`. Released
+/// CLIs know only these codes. They would print any other one ahead of their JSON error output.
 #[must_use]
 pub fn is_known_to_released_plans(warning: &Warning) -> bool {
     warning.code == "short_history" || punctual_calendar::WARNINGS.contains(&warning.code.as_str())

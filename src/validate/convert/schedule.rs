@@ -118,7 +118,8 @@ pub fn definition(
     })
 }
 
-/// Validates a schedule's group, and that its key leads to its name. So different keys never share a schedule.
+/// Validates a schedule's group and key, and returns the group. The id must be the one derived from
+/// them, so that two keys never share a schedule.
 fn group(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,

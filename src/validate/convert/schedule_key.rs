@@ -45,7 +45,8 @@ pub fn derive_id(body: &mut v1::Schedule) {
         (&body.schedule_id, &body.schedule_group, &body.schedule_key)
     {
         body.schedule_id = punctual_wire::schedule_id(group, key);
-        // The usual default, the id, is a hash that no worker has a handler for.
+        // Default the job kind to the group's name. The usual default is the schedule's id, but a
+        // derived id is a hash that no worker has a handler for.
         if body.http.is_none() && body.command.is_none() {
             body.kind.get_or_insert_with(|| group.clone());
         }

@@ -10,9 +10,11 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec};
 use punctual_wire::Warning;
 
-/// A time that passed more recently is usually meant as "now".
+/// A one-time schedule gets the warning `past_time` only if its time is longer ago than this. A
+/// more recent time usually means "now".
 pub const WELL_PAST: Millis = Millis::hours(1);
-/// A rule that fires more often loses nothing worth a warning when its runs shift.
+/// A change of time zone gets a warning only if the schedule's runs are at least this far apart.
+/// For a more frequent schedule, one dropped or repeated run matters little.
 const RARE: Millis = Millis::hours(3);
 
 /// A schedule as it is after a change.
@@ -31,7 +33,7 @@ pub struct Previous<'a> {
     pub row: &'a Schedule,
     /// The runs that count towards `max_occurrences`.
     pub created_count: u64,
-    /// Compiles its rule, which few changes need.
+    /// Compiles the old rule on demand, because only a change of time zone needs it.
     pub compile: &'a dyn Fn() -> Option<CompiledRule>,
 }
 
@@ -57,7 +59,8 @@ pub fn of_change(
     warnings
 }
 
-/// Whether a warning depends on the old definition, so that the schedule's owner hears of it only once.
+/// Whether a warning is about the change itself, such as a new time zone, and so appears only in
+/// the response to that write.
 #[must_use]
 pub fn is_about_change(warning: &Warning) -> bool {
     ["occurrences_used_up", "past_time", "time_zone_change"].contains(&warning.code.as_str())
@@ -101,7 +104,8 @@ fn moved_time(old: Option<Previous<'_>>, new: Definition<'_>, now: Timestamp) ->
     }
 }
 
-/// Warns if the same local time runs in both time zones, or in neither.
+/// Warns if a change of time zone repeats or drops a run. For example, today's 09:00 run has
+/// happened in the old zone, and 09:00 is still to come in the new one.
 fn zone_change(
     (old, new): (&CompiledRule, &CompiledRule),
     created_at: Timestamp,

@@ -1,4 +1,5 @@
-//! Decides which schedules get the warning `short_history`.
+//! Decides which schedules get the warning `short_history`, which says that a run is deleted from
+//! the history long before the next run.
 
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
@@ -11,13 +12,14 @@ use punctual_wire::Warning;
 use crate::convert::schedule_warnings::Definition;
 use crate::declared::Owner;
 
-/// The shortest gap of a monthly rule whose runs roll around holidays.
+/// Runs that are at least this far apart count as monthly. It is less than a month, because
+/// holidays can move a run.
 const MONTHLY: Millis = Millis::days(22);
 
 /// Returns how long a queue or a tenant keeps successful runs, if it sets that.
 pub type RetentionOf<'a> = &'a dyn Fn(&ResourceName) -> Option<Millis>;
 
-/// The [`RetentionOf`] a queue or tenant in the stored state.
+/// Looks up how long the stored queue or tenant `name` keeps successful runs. See [`RetentionOf`].
 #[must_use]
 pub fn stored_retention(memory: &MemoryState, name: &ResourceName) -> Option<Millis> {
     let id = name.name.as_str();
@@ -40,8 +42,9 @@ pub fn stored_retention(memory: &MemoryState, name: &ResourceName) -> Option<Mil
     retention.succeeded
 }
 
-/// Whether the schedule gets the warning if its rule [is rare](is_rare). The schedules of a task never do, because
-/// libraries put every warning into the log of a running application.
+/// Whether the schedule would get the warning if its rule [is rare](is_rare). Schedules that
+/// application code declares never get it, because client libraries write every warning to the
+/// application's log.
 pub(super) fn may_surprise(schedule: Definition<'_>, retention_of: RetentionOf<'_>) -> bool {
     let spec = schedule.spec;
     let owner = Owner::of(&spec.template.labels, &spec.template.requires);

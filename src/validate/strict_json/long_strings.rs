@@ -75,7 +75,8 @@ only! {
     }
 }
 
-/// Wraps the access to an enum. No variant has a name as long as the limit on quoted input.
+/// Wraps serde's `EnumAccess` to shorten an overlong variant name before an error quotes it. Valid
+/// names are all shorter than that limit.
 pub(super) struct ShortVariant<A> {
     pub(super) inner: A,
     /// Whether to look for a string in `{"variant": "..."}`. This costs an allocation for every enum, so small bodies

@@ -14,7 +14,7 @@ const PREPARATIONS: &[&str] = &[
     "cd", "test", "[", "command", "export", "set", "umask", "sleep", "source", ".", "trap", "true",
     "for",
 ];
-/// Commands that only report on the others, or end the script.
+/// Commands that only print a message or end the script, and so are not its main program.
 const REPORTS: &[&str] = &["echo", "printf", "date", "logger", "exit"];
 /// Programs that run another one: the name, the options without a value, those with a value, and the number of operands.
 const WRAPPERS: &[(&str, &[&str], &[&str], usize)] = &[
@@ -85,7 +85,7 @@ fn main_program(commands: &[Vec<String>]) -> &str {
     let programs = || commands.iter().filter_map(|words| program(words));
     let main = programs().find(|name| !PREPARATIONS.contains(name) && !REPORTS.contains(name));
     let first = programs().find(|name| !PREPARATIONS.contains(name));
-    // A script that starts with a message is not that message.
+    // Name a script of several such commands `sh`, and not after its first `echo`.
     let is_script = programs()
         .filter(|name| !PREPARATIONS.contains(name))
         .count()
@@ -170,7 +170,8 @@ fn simple_commands(line: &str) -> Vec<Vec<String>> {
     }
     let is_report = program(&words).is_some_and(|name| REPORTS.contains(&name));
     commands.push(words);
-    // The part that was not read can hold the script's real work.
+    // If reading stopped at a command such as `echo` and more commands follow, they may do the real
+    // work. Add `sh` to stand for them.
     let rest: String = chars.collect();
     if is_report && rest.trim_end().contains([';', '\n', '&', '|']) {
         commands.push(vec!["sh".to_owned()]);
