@@ -10,8 +10,8 @@ use punctual_base::ids::{QueueId, Revision, TenantId, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::Role;
 
-/// A token is in use if it was used this long before its expiry, or later. That includes a monthly job's token from the
-/// first day of its two weeks' notice.
+/// A token's expiry is reported only if the token was last used at most this long before it. That
+/// is long enough to give a monthly job's token the full two weeks of warning.
 const IN_USE_WITHIN: Millis = Millis::days(49);
 /// An expired token is reported for as long as it was valid, within these limits.
 const REPORTED_MIN: Millis = Millis::hours(1);
@@ -138,7 +138,8 @@ impl Token {
         self.spec.expires_at.is_none_or(|end| now < end)
     }
 
-    /// Names whoever acts with this token. A session or derived token acts for its parent.
+    /// The identity that acts with this token: the parent for a session or derived token, and
+    /// otherwise the token itself.
     #[must_use]
     pub fn holder(&self) -> &TokenId {
         self.spec.parent.as_ref().unwrap_or(&self.id)
@@ -152,7 +153,8 @@ impl Token {
         self.spec.expires_at.filter(|_| !is_temporary)
     }
 
-    /// The token's expiry, if that will stop something or has recently done so.
+    /// The token's expiry, if it is worth reporting: the token needs manual renewal, is in use, and
+    /// has not expired long ago.
     #[must_use]
     pub fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let end = self.manual_expiry()?;

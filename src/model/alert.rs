@@ -12,9 +12,10 @@ use punctual_base::time::Timestamp;
 pub const QUEUE: &str = "punctual.alerts";
 /// The source of an alert's notification is this prefix and the problem's id.
 pub const SOURCE_PREFIX: &str = "problem/";
-/// Takes the place of a problem's id in the message that names the jobs and errors that a channel has not heard of.
+/// The alert id of the news message, which names the jobs and errors that a channel has not yet
+/// been told of. Other alerts use their problem's id.
 pub const NEWS: &str = "news";
-/// Takes the place of a problem's id in the daily digest.
+/// The alert id of the daily digest.
 pub const DIGEST: &str = "digest";
 
 /// Whether the alert `id` is a bulletin: a message about several problems, which no recovery follows.

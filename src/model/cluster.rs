@@ -162,8 +162,9 @@ impl ClusterState {
         self.hold().is_some()
     }
 
-    /// The calendar time up to which resuming a schedule at `now` skips its times. A pause that begins and ends during a
-    /// hold skips nothing, because the admin has yet to decide on those times.
+    /// The calendar time up to which a schedule's missed times are skipped if it is resumed at
+    /// `now`. If it was paused during the hold after a restore, none are skipped, because the admin
+    /// has yet to decide on them.
     #[must_use]
     pub fn skipped_until(&self, status: &ScheduleStatus, now: Timestamp) -> Timestamp {
         let held = self.restore.as_ref().filter(|it| it.hold.is_some());

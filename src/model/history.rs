@@ -121,8 +121,8 @@ pub struct UniqueHolder {
     pub execution: ExecutionId,
     /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
-    /// If the newer of these executions replaced another under `max_wait`: when the first of that series was submitted, on
-    /// the cluster's replicated clock.
+    /// For debounced submissions with `max_wait`: the time of the first submission in the chain of
+    /// replacements that led to the newer execution, on the cluster's replicated clock.
     pub series_began: Option<Timestamp>,
 }
 

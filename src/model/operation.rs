@@ -311,7 +311,8 @@ impl Operation {
     /// The cursor after an item of the current step, given that item's own cursor. A step covers only one tenant.
     #[must_use]
     pub fn cursor_after(&self, item: Vec<u8>) -> Vec<u8> {
-        // A rerun searches the same page again. The work that it has repeated is no longer lost, so it is not found twice.
+        // A rerun keeps its cursor and searches the same page again. Work that it has already
+        // repeated no longer matches, so nothing is repeated twice.
         if self.spec.selection.problem.is_some() {
             return self.cursor.clone();
         }

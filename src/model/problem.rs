@@ -148,7 +148,8 @@ pub struct FailedJobs {
     pub error: String,
     /// When `execution` ended, on the replicated clock, if that is known.
     pub last_at: Option<Timestamp>,
-    /// The kinds of earlier one-off jobs that differed from the next job's kind.
+    /// The kinds of the earlier one-off jobs in this count. A kind is added when the next job to
+    /// fail has a different kind.
     pub earlier_kinds: BTreeSet<String>,
 }
 
@@ -220,11 +221,13 @@ pub enum EvidenceChange {
         tenant: TenantNo,
         channel: ChannelId,
     },
-    /// Later operations have made good the provider steps that the [`FailedJobs`] row `name` counts.
+    /// The failed provider steps that the [`FailedJobs`] row `name` counts no longer matter, so the
+    /// row can be deleted.
     StepsMadeGood {
         tenant: TenantNo,
         name: String,
-        /// The row's count when the leader looked. Another failure makes the change outdated.
+        /// The row's count when the leader read it. If another step has failed since, the row
+        /// stays.
         count: u64,
     },
 }

@@ -41,7 +41,8 @@ pub enum RepairObstacle {
 }
 
 impl PermitRepair {
-    /// Checks the earlier `repairs`. A node may ask again under the same Raft id, because a response can get lost.
+    /// Returns the reason why the earlier `repairs` forbid this one, if any. A repeated request
+    /// with the same Raft id is allowed, because the first response may have been lost.
     #[must_use]
     pub fn obstacle(&self, repairs: &[NodeRepair], now: Timestamp) -> Option<RepairObstacle> {
         let mut others = repairs.iter().filter(|it| it.node != self.node);

@@ -1,4 +1,5 @@
-//! Defines reruns: the bulk operations that repeat a problem's lost work.
+//! Defines reruns: bulk operations that repeat a problem's lost work, which is the runs and jobs
+//! that failed or were missed because of it.
 
 use std::collections::BTreeSet;
 

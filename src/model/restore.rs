@@ -18,8 +18,8 @@ pub struct Restore {
     pub restored_at: Timestamp,
     /// The time of the backup's state, on the same clock.
     pub state_at: Timestamp,
-    /// Writes between this time and `restored_at` are lost. It is before `state_at` if the backup has a restore that
-    /// nobody had acknowledged.
+    /// Writes between this time and `restored_at` are lost. It is earlier than `state_at` if the
+    /// backup contains an earlier restore that nobody had acknowledged.
     pub lost_since: Timestamp,
     /// Everything in the backup has a lower log index, and everything since the restore has a higher one.
     pub log_index: u64,

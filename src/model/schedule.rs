@@ -96,7 +96,7 @@ pub struct ScheduleSpec {
     pub has_command_field: bool,
     /// `None`: the default of [`ScheduleSpec::has_long_history`].
     pub long_history: Option<bool>,
-    /// The schedule group, whose members fail as one.
+    /// The schedule's group. Failures of a group's schedules are reported together, as one problem.
     pub group: Option<Kind>,
     /// The application's name for the schedule in `group`. With a key, the schedule's id is [`ScheduleId::of_key`], so
     /// neither the key nor the group ever changes.

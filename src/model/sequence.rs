@@ -27,7 +27,8 @@ pub struct SequencePlace {
     pub key: String,
     /// What the sequence does if this execution becomes a dead letter.
     pub on_failure: OnFailure,
-    /// Counts from 0, and starts again after the sequence has been empty.
+    /// The execution's position in the sequence. Positions count from 0, and start again after the
+    /// sequence has been empty.
     pub position: u64,
     /// Whether the execution waits for its turn. If so, it has no timer and is in no ready queue.
     pub is_waiting: bool,

@@ -106,7 +106,7 @@ pub enum AdminCommand {
     ExpectBackups(ExpectBackups),
     /// Decides whether a held cluster runs or skips its restored work.
     ContinueRestore(crate::restore::ContinueRestore),
-    /// Applies that decision to some of the work.
+    /// Applies the decision of `ContinueRestore` to the next part of the restored work.
     StepRestore(crate::restore::StepRestore),
     /// Records that an admin has reviewed the latest restore.
     AcknowledgeRestore(crate::restore::AcknowledgeRestore),

@@ -162,7 +162,7 @@ impl DeleteSchedule {
 }
 
 /// Pauses a schedule. If it is already paused, only `until` changes; the pause keeps its start time, author and reason.
-/// A pause that a bulk operation made then no longer counts as that operation's.
+/// If a bulk operation made that pause, it counts as an individual pause from then on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSchedule {
     pub tenant: TenantId,
