@@ -95,7 +95,8 @@ pub(crate) fn warnings(
                 .then(|| (ResourceName::new(kind, name), manifest.spec.text()))
         })
         .collect();
-    // Whether the plan saves the current child, or a schedule that gives it its times.
+    // Set if the plan saves the chained schedule being checked, or an upstream schedule that
+    // determines its run times.
     let is_affected = std::cell::Cell::new(false);
     let times = |tenant: &TenantId, parent: &ScheduleId| {
         let mut id = parent.clone();

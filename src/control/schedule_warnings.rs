@@ -23,21 +23,22 @@ use punctual_wire::Warning;
 #[derive(Clone, Copy)]
 pub(crate) enum Changes {
     Pending,
-    /// The applied changes, from this position.
+    /// The changes that have been applied, from this index in the plan on.
     AppliedFrom(u32),
 }
 
 #[derive(Default)]
 pub(crate) struct PlanWarnings {
-    /// For the response's `warnings`.
+    /// The warnings that go into the response's `warnings`.
     pub(crate) general: Vec<Warning>,
-    /// For the plan's `schedule_warnings`.
+    /// The warnings that go into the plan's `schedule_warnings`.
     pub(crate) of_schedules: Vec<Warning>,
     /// The resources that the changes save.
     pub(crate) saved: BTreeSet<ResourceName>,
 }
 
-/// `registry` holds the plan, and `call` must not be a dry run.
+/// Collects the warnings about the schedules that the plan `id` saves. `registry` must contain the
+/// plan, and `call` must not be a dry run.
 pub(crate) fn of_plan(
     api: &Api,
     call: &Call,
@@ -115,7 +116,8 @@ fn of_pending(
         Arc::clone(&reader.calendar_data),
     );
     drop(reader);
-    // The checker assumes empty calendars, which is all that is known if the plan creates them.
+    // The checker compiled the rule with empty calendars. Compile it again with the stored ones,
+    // unless the plan has yet to create them.
     let calendar = |it: &str| api.compiler.calendar(&calendars, no?, it);
     if !new.spec.rule.calendars.is_empty()
         && let Ok(rule) =
@@ -133,7 +135,8 @@ fn of_pending(
         is_paused: after.paused || (was_paused && !change.before.iter().any(|it| it.paused)),
     };
     let mut warnings = of_replacement(api, call, (&tenant, old), definition, retention_of);
-    // An unchanged definition is not written, and the checker does not know where its interval starts.
+    // Drop the warnings about a change if the definition is not written. They could be false,
+    // because the checker does not know when a stored interval started.
     if stays_gone || change.before.iter().any(|it| it.spec == after.spec) {
         warnings.retain(|it| !is_about_change(it));
     }

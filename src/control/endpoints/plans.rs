@@ -201,7 +201,8 @@ async fn schedule_warnings(
     plan: &str,
     which: Changes,
 ) -> Result<PlanWarnings, Error> {
-    // Planning changes no schedule, and the copy of a dry run is locked while its plan is read.
+    // Read schedules from the live state, even in a dry run. Planning changes none of them, and the
+    // dry run's copy of the state is locked while its plan is read.
     let live = Call {
         dry_run: None,
         ..call.clone()
@@ -213,7 +214,8 @@ async fn schedule_warnings(
     .await
 }
 
-/// Reads the registry that holds the plan of `call`. A dry run has its own.
+/// Calls `read` with the resource registry that holds this request's plan: the live one, or the
+/// private copy of a dry run.
 async fn read_registry<T: Send + 'static>(
     api: &Arc<Api>,
     call: &Call,
@@ -286,7 +288,7 @@ async fn read_plan(api: &Arc<Api>, call: &Call) -> Result<v1::Plan, Error> {
     Ok(shown.await?.pop().unwrap_or_default())
 }
 
-/// A pending plan has its warnings, for the reviewer who did not create it.
+/// Returns a plan. A pending plan includes its schedule warnings, so that a reviewer sees them too.
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     use wire::PlanStatus::{Approved, AwaitingApproval, AwaitingWindow};
     let mut plan = read_plan(&api, &call).await?;

@@ -440,7 +440,8 @@ async fn a_plan_stops_waiting_for_approval_once_it_is_stale() {
         let path = format!("/v1/plans/{}", plan["plan_id"].as_str().unwrap());
         admin.get(&path).await["status"].take()
     };
-    // The second plan overtakes a change that is not in the first stored part of the first plan.
+    // A large plan is stored in several parts. The second plan makes the first one stale by
+    // changing a resource outside its first part.
     let first = admin.plan(jobs(150, 2), &[]).await;
     let mut last = jobs(150, 3).as_array().unwrap().clone();
     last.sort_by_key(|it| it["name"].to_string());

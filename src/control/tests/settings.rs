@@ -1,4 +1,5 @@
-//! Tests the optional settings in manifests, and how managed objects meet other ways to change them.
+//! Tests the optional settings in manifests, and what happens when a managed object is changed
+//! without a manifest.
 
 use serde_json::{Value, json};
 
@@ -70,7 +71,8 @@ async fn a_setting_that_the_manifest_does_not_mention_is_left_alone() {
     admin.apply(queue(json!({"max_leased": 1})), &[]).await;
     assert_eq!(window().await, 9);
 
-    // Taking the setting over shows its value, and a rollback restores that.
+    // When a manifest starts to manage `brake`, the plan shows its old value, and a rollback
+    // restores that value.
     let managed = queue(json!({"max_leased": 1, "brake": {"window": 7}}));
     let plan = admin.apply(managed, &[]).await;
     assert_eq!(fields(&plan), ["spec.brake.window 9 7"]);
@@ -287,7 +289,8 @@ async fn a_schedule_that_is_disabled_for_a_reason_is_not_a_problem() {
     admin.apply(disabled(job("a", 1)), &[]).await;
     assert!(is_listed().await);
 
-    // The label does not explain a pause by hand.
+    // The label with the reason excuses only a pause from the manifest. A manual pause is still
+    // reported.
     admin.apply(json!([explained]), &[]).await;
     assert!(!is_listed().await);
     let pause = format!("{JOBS}/a:pause");

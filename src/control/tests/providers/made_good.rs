@@ -1,4 +1,5 @@
-//! Tests that a rejected write is a problem until its job has been written successfully, and no longer.
+//! Tests that a write which a provider rejected stays a problem until the same job is written
+//! successfully.
 
 use super::*;
 use punctual_state::problems::ProblemRow;
