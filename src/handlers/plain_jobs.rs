@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Result;
 use serde_json::value::RawValue;
 
-use crate::json_writer::{self, EXECUTION_BYTES, LEASE_BYTES, RESULT_BYTES};
+use crate::json_writer::{EXECUTION_BYTES, LEASE_BYTES, RESULT_BYTES};
 use punctual_api::explain::waiting_for;
 use punctual_api::leases::accepts_logs;
 use punctual_base::command_job::USER_LABEL;
@@ -50,7 +50,7 @@ impl Text {
     #[inline]
     fn put<T: Serialize + ?Sized>(&mut self, before: &str, value: &T) -> Result<()> {
         self.raw(before);
-        json_writer::append(&mut self.0, value)
+        serde_json::to_writer(&mut self.0, value)
     }
 
     #[inline]
@@ -106,22 +106,68 @@ impl Text {
     }
 }
 
+/// It names every field of a job, so that whoever adds one must decide here, and in [`claim`], whether responses show it.
 fn is_plain_and_new(row: &Execution) -> bool {
-    let job = &row.template;
-    row.occurrence.is_none()
-        && row.awaited.is_none()
-        && row.links.is_none()
-        && row.sequence.is_none()
-        && row.replay_of.is_none()
-        && row.operation.is_none()
-        && job.key_slots.is_none()
-        && job.prefers.is_none()
-        && job.notify.is_none()
-        && row.started_at.is_none()
-        && row.cancel.is_none()
-        && row.attempts.is_empty()
-        && row.progress.is_empty()
-        && (row.attempts_started | row.lease_losses | row.releases | row.spared) == 0
+    let Execution {
+        occurrence: None,
+        awaited: None,
+        links: None,
+        sequence: None,
+        replay_of: None,
+        operation: None,
+        started_at: None,
+        cancel: None,
+        attempts_started: 0,
+        lease_losses: 0,
+        releases: 0,
+        spared: 0,
+        attempts,
+        progress,
+        template:
+            JobTemplate {
+                key_slots: None,
+                prefers: None,
+                notify: None,
+                // `new_execution` writes the remaining fields, or no response has them.
+                kind: _,
+                payload: _,
+                priority: _,
+                concurrency_key: _,
+                labels: _,
+                requires: _,
+                retry: _,
+                timeouts: _,
+            },
+        tenant: _,
+        id: _,
+        chosen_id: _,
+        cause: _,
+        queue: _,
+        payload: _,
+        unique_key: _,
+        traceparent: _,
+        fingerprint: _,
+        created_at: _,
+        due_at: _,
+        state: _,
+        state_since: _,
+        next_attempt_at: _,
+        due_key: _,
+        line_at: _,
+        parked: _,
+        lease_losses_in_row: _,
+        revision: _,
+        buffered: _,
+        dependents: _,
+        due_offset: _,
+        delivery_id: _,
+        is_watched: _,
+        is_suspect: _,
+    } = row
+    else {
+        return false;
+    };
+    attempts.is_empty() && progress.is_empty()
 }
 
 /// Writes the JSON of a plain execution that has not started, without its payload. Returns `None`

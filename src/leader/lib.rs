@@ -54,8 +54,8 @@ pub mod rule_cache;
 pub mod rule_compiler;
 mod tick_merger;
 pub mod timing_wheel;
-pub mod window;
-mod workers;
+mod window;
+pub mod workers;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -14,7 +14,6 @@ use crate::message::{Reply, Request};
 use crate::runtime::NodeRuntime;
 use crate::transport::ConnectionKind;
 use crate::types::{TypeConfig, from_position, from_vote, to_position, to_record, to_vote};
-use punctual_base::canary::planted;
 use punctual_store::log::Position;
 
 /// How long a new commit index is held back, so that it can be sent together with new entries.

@@ -13,13 +13,14 @@ use punctual_base::fault::Fault;
 /// Maximum number of keys that read-ahead fetches from the store at once. Each row may hold a large payload.
 const READ_AHEAD_KEYS: usize = 16;
 /// Number of flushes until an unused row is dropped.
-pub(super) const READ_AHEAD_FLUSHES: u8 = 30;
+pub(super) const READ_AHEAD_FLUSHES: u64 = 30;
 /// The usual memory of a decoded row, which is about three times that of an encoded one.
 const DECODED_ROW_BYTES: usize = 2_560;
 
 struct AheadRow {
     row: Row,
-    flushes_left: u8,
+    /// The number of the flush that drops this row.
+    expires_at: u64,
 }
 
 /// Rows that wait for their timers, or for the end of their leases. Each is removed when it is used or changed.
@@ -27,6 +28,9 @@ struct AheadRow {
 pub(super) struct ReadAheadCache {
     rows: PerColumnFamily<foldhash::HashMap<InlineKey, AheadRow>>,
     pub(super) bytes: usize,
+    flushes: u64,
+    /// No row expires before the flush with this number.
+    next_expiry: u64,
 }
 
 /// Assumes that the table is half full.
@@ -52,10 +56,13 @@ impl ReadAheadCache {
     }
 
     pub(super) fn insert(&mut self, family: Family, key: InlineKey, row: Row) {
-        let (slot_bytes, flushes_left) = (slot_bytes(&key), READ_AHEAD_FLUSHES);
+        let (slot_bytes, expires_at) = (slot_bytes(&key), self.flushes + READ_AHEAD_FLUSHES);
+        if self.bytes == 0 {
+            self.next_expiry = expires_at;
+        }
         self.bytes += slot_bytes + row.memory();
         let rows = self.rows.get_mut(family);
-        if let Some(old) = rows.insert(key, AheadRow { row, flushes_left }) {
+        if let Some(old) = rows.insert(key, AheadRow { row, expires_at }) {
             self.bytes -= slot_bytes + old.row.memory();
         }
     }
@@ -77,13 +84,20 @@ impl ReadAheadCache {
 
     /// Counts a flush, and drops the rows that stayed unused for too long.
     pub(super) fn expire(&mut self) {
+        self.flushes += 1;
+        // A burst's rows take milliseconds to visit or move, during which nothing is applied.
+        if self.flushes < self.next_expiry && self.bytes > 0 {
+            return;
+        }
+        self.next_expiry = self.flushes + READ_AHEAD_FLUSHES;
         for family in Family::ALL {
             self.rows.get_mut(family).retain(|key, ahead| {
-                ahead.flushes_left -= 1;
-                if ahead.flushes_left == 0 {
-                    self.bytes -= memory(key, &ahead.row);
+                let is_kept = ahead.expires_at > self.flushes;
+                match is_kept {
+                    true => self.next_expiry = self.next_expiry.min(ahead.expires_at),
+                    false => self.bytes -= memory(key, &ahead.row),
                 }
-                ahead.flushes_left > 0
+                is_kept
             });
             self.rows.get_mut(family).shrink_to_fit();
         }
