@@ -4,12 +4,10 @@
 //! Invariant: groups are stored, so the same error must give the same group on every node and in every version. To
 //! improve the rule, add a new one instead of changing this one.
 
-use std::borrow::Cow;
-
-use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::OVERFLOW_GROUP;
+use crate::problems::error_lines::ReportedError;
 use punctual_base::ids::QueueNo;
 use punctual_model::execution::{Attempt, AttemptOutcome, FinalExecution};
 use punctual_model::history::DeadGroup;
@@ -29,15 +27,6 @@ pub(crate) struct ErrorSignature {
     pub(crate) message: String,
 }
 
-/// The fields of a worker's JSON error that are used for grouping.
-#[derive(Debug, Default, Deserialize)]
-struct Reported<'a> {
-    #[serde(borrow, default, rename = "type")]
-    kind: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    message: Option<Cow<'a, str>>,
-}
-
 impl ErrorSignature {
     /// Computes the signature of a dead letter's last attempt.
     #[must_use]
@@ -53,7 +42,7 @@ impl ErrorSignature {
         if last.outcome != AttemptOutcome::Failed {
             return Self::bare(queue, last.outcome.as_str());
         }
-        let reported: Reported<'_> = serde_json::from_slice(&last.error).unwrap_or_default();
+        let reported = ReportedError::read(&last.error);
         let kind = reported.kind.as_deref().unwrap_or(last.outcome.as_str());
         let message = reported.message.as_deref().unwrap_or_default();
         Self {

@@ -1,10 +1,9 @@
 //! Builds a notification's JSON payload, with structured fields for programs and a sentence for people. The result is
 //! the same on every node.
 
-use std::borrow::Cow;
+use serde::Serialize;
 
-use serde::{Deserialize, Serialize};
-
+use crate::problems::error_lines::ReportedError;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, Colours};
@@ -336,8 +335,8 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution, level: u16) -> Stri
         }
         ExecutionState::Succeeded => format!("{due}succeeded"),
         _ if execution.is_host_run() && !done.result.is_empty() => {
-            let summary: Reported<'_> = serde_json::from_slice(&done.result).unwrap_or_default();
-            let message = summary.message.unwrap_or_default().into_owned();
+            let summary = ReportedError::read(&done.result);
+            let message = summary.message.unwrap_or_default();
             let text = format!("{due}did not succeed: {message}");
             told.error = Some(message);
             text
@@ -356,15 +355,6 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution, level: u16) -> Stri
     }
 }
 
-/// An error as workers report it.
-#[derive(Debug, Default, Deserialize)]
-struct Reported<'a> {
-    #[serde(borrow, default, rename = "type")]
-    kind: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    message: Option<Cow<'a, str>>,
-}
-
 /// Describes an execution's last error: the first line of the worker's message, or else the attempt's outcome.
 fn error(execution: &Execution, level: u16) -> Option<String> {
     let last = execution.attempts.last()?;
@@ -376,7 +366,7 @@ fn error(execution: &Execution, level: u16) -> Option<String> {
 
 /// Returns the first non-empty line of a worker's error, without escape sequences and progress bars.
 fn plain_error(error: &[u8]) -> Option<String> {
-    let reported: Reported<'_> = serde_json::from_slice(error).ok()?;
+    let reported = ReportedError::read(error);
     // A single carriage return is more likely quoted data than a progress bar, so the text before it stays.
     let plain = |line: &str| match line.matches('\r').count() {
         0 | 1 => terminal::clean(line.as_bytes(), Colours::Remove).replace('\n', " "),
@@ -395,7 +385,7 @@ pub(crate) fn attempt_error(outcome: AttemptOutcome, error: &[u8]) -> String {
     if outcome != AttemptOutcome::Failed {
         return outcome.as_str().to_owned();
     }
-    let reported: Reported<'_> = serde_json::from_slice(error).unwrap_or_default();
+    let reported = ReportedError::read(error);
     let words = reported.message.or(reported.kind);
     let first = words.as_deref().and_then(|text| text.lines().next());
     let first = first.unwrap_or(outcome.as_str());

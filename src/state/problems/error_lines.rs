@@ -11,21 +11,31 @@ use punctual_model::execution::{AttemptOutcome, Execution};
 
 const ERROR_BYTES: usize = 200;
 
+/// The `type` and `message` of a worker's JSON error. Dead letter groups and notifications read them too.
+#[derive(Default, Deserialize)]
+pub(crate) struct ReportedError {
+    #[serde(default, rename = "type")]
+    pub(crate) kind: Option<String>,
+    #[serde(default)]
+    pub(crate) message: Option<String>,
+}
+
+impl ReportedError {
+    /// Both fields are `None` if `json` has another form.
+    pub(crate) fn read(json: &[u8]) -> Self {
+        serde_json::from_slice(json).unwrap_or_default()
+    }
+}
+
 /// Describes an execution's latest error in one line. A run on every host has no attempts, and reports in `result`.
 #[must_use]
 pub fn error_line(execution: &Execution, result: &[u8]) -> String {
-    #[derive(Default, Deserialize)]
-    struct Reported {
-        #[serde(rename = "type")]
-        kind: Option<String>,
-        message: Option<String>,
-    }
     let json = match execution.attempts.last() {
         Some(last) if last.outcome == AttemptOutcome::Failed => &last.error,
         Some(last) => return last.outcome.as_str().to_owned(),
         None => result,
     };
-    let reported: Reported = serde_json::from_slice(json).unwrap_or_default();
+    let reported = ReportedError::read(json);
     let first_line = |text: String| {
         let mut lines = text.lines().map(|line| terminal::plain(line.as_bytes()));
         lines.find(|line| !line.trim().is_empty())
