@@ -23,7 +23,8 @@ use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
-use punctual_model::command::schedules::{FireOccurrences, Plan, STEPS_MAX, Seen, Step};
+pub use punctual_model::command::schedules::seen;
+use punctual_model::command::schedules::{FireOccurrences, Plan, STEPS_MAX, Step};
 use punctual_model::execution::Cause;
 use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
@@ -71,17 +72,6 @@ pub struct FiringDecision {
 #[must_use]
 pub fn identity(tenant: &TenantId, schedule: &ScheduleId) -> String {
     format!("{tenant}/{schedule}")
-}
-
-/// The schedule state that a planned command expects, for its compare-and-swap.
-#[must_use]
-pub fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
-    Seen {
-        incarnation: schedule.incarnation,
-        generation: schedule.generation,
-        cursor: status.cursor,
-        basis: status.basis,
-    }
 }
 
 /// Builds the command for the occurrences that are due at `now`; `None` if there are none. If `held` is set, the tenant

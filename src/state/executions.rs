@@ -45,7 +45,7 @@ use punctual_model::execution::{
     StoredPayload,
 };
 use punctual_model::history::{ChosenId, UniqueHolder};
-use punctual_model::schedule::JobTemplate;
+use punctual_model::schedule::{JobTemplate, Schedule};
 use punctual_store::{Family, Row, keys};
 
 /// The parameters for creating an execution.
@@ -77,6 +77,40 @@ pub(super) struct NewExecution {
     /// The execution's dependencies, as returned by [`dependencies::look_up`].
     pub(super) awaited: Option<Box<Awaited>>,
     pub(super) sequence: Option<NewMember>,
+}
+
+impl NewExecution {
+    /// A run of `schedule` that is due now. `nominal_at` is its scheduled time, or `None` for a triggered run.
+    pub(super) fn of_schedule(
+        context: &Context<'_>,
+        schedule: &Schedule,
+        nominal_at: Option<Timestamp>,
+        cause: Cause,
+        template: JobTemplate,
+    ) -> Self {
+        Self {
+            tenant: schedule.tenant,
+            queue: schedule.queue,
+            id: None,
+            occurrence: Some(OccurrenceRef {
+                schedule: schedule.id.clone(),
+                incarnation: schedule.incarnation,
+                generation: schedule.generation,
+                long_history: crate::long_history::applies(context, schedule),
+                nominal_at,
+            }),
+            cause,
+            template,
+            due_at: context.now,
+            unique_key: None,
+            traceparent: None,
+            fingerprint: 0,
+            replay_of: None,
+            buffered: false,
+            awaited: None,
+            sequence: None,
+        }
+    }
 }
 
 /// Creates an execution, adds it to its ready queue or sets its timer, and counts it in the tenant's usage. The caller

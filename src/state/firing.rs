@@ -27,7 +27,7 @@ use punctual_model::command::Expect;
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, TriggerSchedule};
-use punctual_model::execution::{Cause, OccurrenceRef};
+use punctual_model::execution::Cause;
 use punctual_model::policy::OverlapPolicy;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
@@ -105,26 +105,9 @@ impl Apply for TriggerSchedule {
             template.requires.clone_from(requires);
         }
         let new = NewExecution {
-            tenant,
-            queue: schedule.queue,
-            id: None,
-            occurrence: Some(OccurrenceRef {
-                schedule: schedule.id.clone(),
-                incarnation: schedule.incarnation,
-                generation: schedule.generation,
-                long_history: crate::long_history::applies(context, &schedule),
-                nominal_at: None,
-            }),
-            cause: Cause::Triggered,
-            template,
-            due_at: context.now,
-            unique_key: None,
             traceparent: self.traceparent.clone(),
-            fingerprint: 0,
-            replay_of: None,
             buffered,
-            awaited: None,
-            sequence: None,
+            ..NewExecution::of_schedule(context, &schedule, None, Cause::Triggered, template)
         };
         let links = Links::of_schedule(&schedule.spec);
         let execution = match self.cancels.is_empty() {

@@ -19,6 +19,7 @@ mod replan;
 
 pub(crate) use edit_summary::edit_summary;
 pub(super) use pausing::pause_itself;
+pub(super) use punctual_model::command::schedules::seen;
 
 use crate::context::Context;
 use punctual_base::fault::Fault;
@@ -78,17 +79,6 @@ pub(super) fn store_status(
 ) -> Result<(), Fault> {
     let key = keys::status(schedule.tenant, &schedule.id);
     context.put(Family::Live, key, status)
-}
-
-/// Returns the schedule's current versions and the time up to which its occurrences are handled. A command that plans
-/// occurrences is valid only if it was computed from these values.
-pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
-    Seen {
-        incarnation: schedule.incarnation,
-        generation: schedule.generation,
-        cursor: status.cursor,
-        basis: status.basis,
-    }
 }
 
 /// Whether `plan` repeats no occurrence. Its cursor (the time up to which occurrences are handled) must not be before

@@ -8,7 +8,7 @@ use crate::command::executions::CancelMode;
 use crate::command::{Expect, Idempotency};
 use crate::execution::Cause;
 use crate::policy::Overlap;
-use crate::schedule::{CatchingUp, Planned, ScheduleSpec, SkipRecord};
+use crate::schedule::{CatchingUp, Planned, Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
 use punctual_base::ids::{CalendarId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::{CalendarSpec, When, ZoneRelease};
 use punctual_base::time::Timestamp;
@@ -64,6 +64,17 @@ pub struct Seen {
     pub generation: u64,
     pub cursor: Timestamp,
     pub basis: Revision,
+}
+
+/// The schedule's current state, in the form that a command expects it.
+#[must_use]
+pub const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
+    Seen {
+        incarnation: schedule.incarnation,
+        generation: schedule.generation,
+        cursor: status.cursor,
+        basis: status.basis,
+    }
 }
 
 /// Creates or replaces a schedule. Identical content returns `unchanged`. Unless the request has `pending=drop`, an

@@ -6,6 +6,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use super::ResourceRegistry;
+use super::registry::TENANT_KINDS;
 use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::quotas::{has_shares, within, within_share};
@@ -21,12 +22,7 @@ impl ResourceRegistry<'_> {
     /// The number of the tenant's managed resources.
     fn count_of(self, tenant: &str) -> Result<u64, Fault> {
         let mut count = 0;
-        for kind in [
-            ResourceKind::Calendar,
-            ResourceKind::Schedule,
-            ResourceKind::Channel,
-            ResourceKind::ConcurrencyKey,
-        ] {
+        for kind in TENANT_KINDS {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             count += self
                 .scan(&KeyRange::prefix(&prefix), usize::MAX, |_, _| Ok(()))?

@@ -15,6 +15,14 @@ use punctual_model::schedule::Schedule;
 use punctual_store::keys::{self as object_keys, control as keys};
 use punctual_store::{Direction, Family, KeyRange, View, value};
 
+/// The kinds of managed resources that belong to a tenant.
+pub(super) const TENANT_KINDS: [ResourceKind; 4] = [
+    ResourceKind::Calendar,
+    ResourceKind::Schedule,
+    ResourceKind::Channel,
+    ResourceKind::ConcurrencyKey,
+];
+
 /// Reads control plane rows from a view of the store. Every method returns a [`Fault`] if reading or decoding fails.
 #[derive(Clone, Copy)]
 pub struct ResourceRegistry<'a>(pub &'a dyn View);
@@ -75,12 +83,7 @@ impl ResourceRegistry<'_> {
         let mut found = self
             .resource(&ResourceName::new(ResourceKind::Tenant, tenant))?
             .map(|row| row.name);
-        for kind in [
-            ResourceKind::Calendar,
-            ResourceKind::Schedule,
-            ResourceKind::Channel,
-            ResourceKind::ConcurrencyKey,
-        ] {
+        for kind in TENANT_KINDS {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
         }

@@ -27,7 +27,7 @@ use punctual_model::batch::Links;
 use punctual_model::chain::{BackfillOptions, ChainRun};
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
-use punctual_model::execution::{Cause, Execution, OccurrenceRef, StoredPayload};
+use punctual_model::execution::{Cause, Execution, StoredPayload};
 use punctual_model::policy::Overlap;
 use punctual_model::problem::{Miss, MissCause};
 use punctual_model::rerun::{LostRun, MissedRun, RerunSchedule};
@@ -174,27 +174,10 @@ fn new_run(
     if links.is_some() || schedule.spec.each.is_some() {
         links.get_or_insert_default().each = schedule.spec.each;
     }
+    let cause = former.map_or(Cause::Backfill, |_| Cause::Replay);
     let new = NewExecution {
-        tenant: schedule.tenant,
-        queue: schedule.queue,
-        id: None,
-        occurrence: Some(OccurrenceRef {
-            schedule: schedule.id.clone(),
-            incarnation: schedule.incarnation,
-            generation: schedule.generation,
-            long_history: crate::long_history::applies(context, schedule),
-            nominal_at,
-        }),
-        cause: former.map_or(Cause::Backfill, |_| Cause::Replay),
-        template,
-        due_at: context.now,
-        unique_key: None,
-        traceparent: None,
-        fingerprint: 0,
         replay_of: former.map(|run| run.id.clone()),
-        buffered: false,
-        awaited: None,
-        sequence: None,
+        ..NewExecution::of_schedule(context, schedule, nominal_at, cause, template)
     };
     Ok((new, links))
 }

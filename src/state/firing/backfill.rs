@@ -20,7 +20,7 @@ use punctual_model::batch::Links;
 use punctual_model::chain::{BackfillOptions, ChainRun, Join};
 use punctual_model::command::operations::{BackfillChain, BackfillOccurrence};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
-use punctual_model::execution::{Cause, OccurrenceRef};
+use punctual_model::execution::Cause;
 use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 
@@ -64,26 +64,14 @@ pub(crate) fn create(
     let mut template = schedule.spec.template.clone();
     template.priority = template.priority.saturating_sub(1);
     let new = NewExecution {
-        tenant: schedule.tenant,
-        queue: schedule.queue,
-        id: None,
-        occurrence: Some(OccurrenceRef {
-            schedule: schedule.id.clone(),
-            incarnation: schedule.incarnation,
-            generation: schedule.generation,
-            long_history: crate::long_history::applies(context, schedule),
-            nominal_at: Some(nominal_at),
-        }),
-        cause: Cause::Backfill,
-        template,
-        due_at: context.now,
-        unique_key: None,
-        traceparent: None,
-        fingerprint: 0,
         replay_of,
-        buffered: false,
-        awaited: None,
-        sequence: None,
+        ..NewExecution::of_schedule(
+            context,
+            schedule,
+            Some(nominal_at),
+            Cause::Backfill,
+            template,
+        )
     };
     let created = executions::create_linked(context, new, links)?;
     if let Ok(execution) = &created {

@@ -12,7 +12,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{STEPS_MAX, Step};
-use punctual_model::execution::{Cause, OccurrenceRef};
+use punctual_model::execution::Cause;
 use punctual_model::schedule::{Planned, Schedule, ScheduleStatus, SkipReason, SkipRecord};
 
 /// The result of applying a schedule's planned steps.
@@ -143,27 +143,11 @@ pub(crate) fn start(
         Ok(buffered) => buffered,
         Err(blocker) => return Ok(Err((SkipReason::Overlap, Some(blocker)))),
     };
+    let template = schedule.spec.template.clone();
     let new = NewExecution {
-        tenant: schedule.tenant,
-        queue: schedule.queue,
-        id: None,
-        occurrence: Some(OccurrenceRef {
-            schedule: schedule.id.clone(),
-            incarnation: schedule.incarnation,
-            generation: schedule.generation,
-            long_history: crate::long_history::applies(context, schedule),
-            nominal_at: run.nominal_at,
-        }),
-        cause: run.cause,
-        template: schedule.spec.template.clone(),
         due_at: run.due_at,
-        unique_key: None,
-        traceparent: None,
-        fingerprint: 0,
-        replay_of: None,
         buffered,
-        awaited: None,
-        sequence: None,
+        ..NewExecution::of_schedule(context, schedule, run.nominal_at, run.cause, template)
     };
     match executions::create_linked(context, new, run.links)? {
         Ok(execution) => {
