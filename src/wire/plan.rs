@@ -162,6 +162,16 @@ object! {
     }
 }
 
+impl Plan {
+    /// The status to display. An applied plan with unhealthy resources shows their health instead of `succeeded`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shown_status(&self) -> &str {
+        let outcome = self.outcome.as_deref().filter(|it| *it != "healthy");
+        outcome.unwrap_or(self.status.as_str())
+    }
+}
+
 /// Up to 1,000 changes of a larger plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

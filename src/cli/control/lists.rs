@@ -80,7 +80,7 @@ impl PlansCommand {
                     [
                         &plan.plan_id,
                         &plan.collection,
-                        plan_output::state(plan),
+                        plan.shown_status(),
                         &plan.author.by,
                         &at,
                         &counts,

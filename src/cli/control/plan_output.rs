@@ -44,18 +44,12 @@ pub(super) fn status(plan: &Plan) -> String {
     format!("{}: {}", plan.status.as_str(), plan.detail)
 }
 
-/// Returns the status to display. An applied plan with unhealthy resources shows their health instead of `succeeded`.
-pub(super) fn state(plan: &Plan) -> &str {
-    let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
-    outcome.unwrap_or(plan.status.as_str())
-}
-
 fn verdict(plan: &Plan, context: &PlanPrintContext) -> String {
     match plan.status {
         PlanStatus::Approved if context.is_preview && plan.approvals.is_empty() => {
             "preview: nothing was saved; applying these changes needs no approval".to_owned()
         }
-        _ => format!("{}: {}", state(plan), plan.detail),
+        _ => format!("{}: {}", plan.shown_status(), plan.detail),
     }
 }
 

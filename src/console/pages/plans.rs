@@ -11,12 +11,6 @@ use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
 use crate::visitor::{PageError, RequestContext};
 
-/// Returns the status to display. An applied plan is shown as `succeeded` only if all its resources are healthy.
-fn state(plan: &Plan) -> &str {
-    let outcome = plan.outcome.as_deref().filter(|it| *it != "healthy");
-    outcome.unwrap_or(plan.status.as_str())
-}
-
 #[derive(Template)]
 #[template(path = "plans.html")]
 struct PlanListPage<'a> {
@@ -88,7 +82,7 @@ pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, P
             .collect(),
         f,
         it,
-        state: state(it),
+        state: it.shown_status(),
         is_own,
     })
 }
