@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::status::Status;
 use punctual_client::Client;
-use punctual_client::worker::process::{Command, ProcessHandler, inherited_environment};
+use punctual_client::worker::process::{Command, ProcessHandler};
 use punctual_client::worker::{Handler, Outcome, Work};
 use punctual_crontab::Job;
 use punctual_import::crontabs::WAIT_FOR_WORKER;
@@ -178,11 +178,6 @@ pub(super) fn other_user(job: &Job) -> Result<Option<User>, String> {
 
 fn command(job: Job) -> Result<Command, String> {
     let user = other_user(&job)?;
-    let mut env = inherited_environment();
-    if let Some(user) = &user {
-        env.insert("HOME".into(), user.dir.to_string_lossy().into_owned());
-        env.extend(["USER", "LOGNAME"].map(|name| (name.to_owned(), user.name.clone())));
-    }
     // As in supercronic, an inherited SHELL does not choose the shell.
     let shell = job.env.get("SHELL").filter(|shell| !shell.is_empty());
     let argv = vec![
@@ -190,10 +185,10 @@ fn command(job: Job) -> Result<Command, String> {
         "-c".into(),
         job.command,
     ];
-    env.extend(job.env);
     Ok(Command {
         argv,
-        env,
+        env: job.env,
+        inherits_env: true,
         stdin: job.stdin.unwrap_or_default().into_bytes(),
         joins_output: true,
         other_user: user.map(|user| user.name),
