@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::BadSetting;
-use super::keys::{Files, Key, Scope, key};
+use super::keys::{Files, Key, shared};
 use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_calendar::{CompiledRule, ZoneData};
@@ -99,14 +99,6 @@ impl BackupConfig {
                 "would delete every backup; keep at least one, or set backup.command to store them elsewhere",
             );
         }
-    }
-}
-
-const fn shared(path: &'static str, doc: &'static [&'static str]) -> Key {
-    Key {
-        scope: Scope::Cluster,
-        since: "0.2.0",
-        ..key(path, doc)
     }
 }
 

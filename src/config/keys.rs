@@ -80,6 +80,15 @@ pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key
     }
 }
 
+/// A key of 0.2.0 that must be the same on all nodes.
+pub(super) const fn shared(path: &'static str, doc: &'static [&'static str]) -> Key {
+    Key {
+        scope: Scope::Cluster,
+        since: "0.2.0",
+        ..key(path, doc)
+    }
+}
+
 /// The example secret in the configuration reference. It is rejected, because it is public.
 pub const EXAMPLE_SECRET: &str = "this-is-no-secret-make-your-own-one";
 

@@ -2,20 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::{Files, Key, Scope, key};
+use super::{Files, Key, shared};
 use crate::toml_values::{
     boolean, list_of, path_of, plain, quoted, span, span_of, tables_of, text,
 };
 
 const DAY_MS: u64 = 86_400_000;
-
-const fn shared(path: &'static str, doc: &'static [&'static str]) -> Key {
-    Key {
-        scope: Scope::Cluster,
-        since: "0.2.0",
-        ..key(path, doc)
-    }
-}
 
 pub(super) const KEYS: &[Key] = &[
     Key {
