@@ -12,6 +12,7 @@
     )
 )]
 
+pub mod address;
 pub mod canary;
 pub mod command_job;
 mod digits;

@@ -20,6 +20,7 @@ use serde_json::json;
 
 use super::message::NotificationMessage;
 use super::{TIMEOUT, invalid};
+use punctual_base::address::without_brackets;
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
 use punctual_validate::convert::channel::{MailServer, SmtpEncryption};
@@ -167,7 +168,7 @@ async fn transmit(
     email: &lettre::Message,
     recipients: &[Address],
 ) -> Result<SmtpResponses, Error> {
-    let tls = || TlsParameters::new(server.host.trim_matches(['[', ']']).to_owned());
+    let tls = || TlsParameters::new(without_brackets(&server.host).to_owned());
     let from_start = (server.encryption == SmtpEncryption::Tls)
         .then(tls)
         .transpose()?;

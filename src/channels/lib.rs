@@ -27,6 +27,7 @@ use alerts::AlertAttempt;
 pub use direct::DirectAlert;
 use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
+use punctual_base::address::split_port;
 use punctual_base::ids::{ChannelId, ExecutionId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
@@ -437,10 +438,7 @@ pub async fn check_address(
     let mut delivery = handler.delivery(tenant);
     let url = service_formats::url(&with_secrets(&mut delivery, channel.clone()).ok()?);
     let authority = url.split(['/', '?', '#']).nth(2)?;
-    let with_port = authority
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<u16>().is_ok());
-    let host = with_port.map_or(authority, |(host, _)| host);
+    let host = split_port(authority).map_or(authority, |(host, _)| host);
     let Err(Outcome::Failure { error, .. }) = delivery.resolve(host, 0).await else {
         return None;
     };

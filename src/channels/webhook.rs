@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::message::{NotificationMessage, encoded};
 use super::{invalid, no_secret, service_formats};
 use punctual_client::worker::Outcome;
-use punctual_client::worker::http::Delivery;
+use punctual_client::worker::http::{Delivery, escape_json, escape_xml};
 use punctual_validate::convert::channel::next_placeholder;
 use punctual_wire::{Channel, HttpCall};
 
@@ -76,26 +76,10 @@ fn encoding(channel: &Channel, template: &Value) -> fn(&str) -> String {
         .map(|(_, value)| value.to_ascii_lowercase());
     match media_type.unwrap_or_default() {
         name if name.contains("x-www-form-urlencoded") => encoded,
-        name if name.contains("json") => in_json,
-        name if name.contains("xml") || name.contains("html") => in_xml,
+        name if name.contains("json") => escape_json,
+        name if name.contains("xml") || name.contains("html") => escape_xml,
         _ => str::to_owned,
     }
-}
-
-fn in_json(text: &str) -> String {
-    let quoted = Value::from(text).to_string();
-    quoted
-        .get(1..quoted.len() - 1)
-        .unwrap_or_default()
-        .to_owned()
-}
-
-fn in_xml(text: &str) -> String {
-    let escape = |c: char| match c {
-        '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
-        c => c.to_string(),
-    };
-    text.chars().map(escape).collect()
 }
 
 struct TemplateRenderer<'a, 'd> {

@@ -7,7 +7,6 @@
 //! 2. No request waits for that check.
 //! 3. After any sign of trouble, requests return to the client's servers.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 
 use super::servers::base_url;
 use super::{Call, Method, Response, ServerList, Transport, TransportError};
+use punctual_wire::address::is_loopback_or_wildcard;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two attempts to find a working URL for the same leader starts at `PAUSE_MIN`, and doubles up to
@@ -145,11 +145,7 @@ impl LeaderTracker {
 fn may_probe(advertised: &str, via: &str) -> bool {
     let class = |url: &str| {
         let url = Url::parse(url).ok()?;
-        let host = url.host_str()?.trim_matches(['[', ']']);
-        let is_local = match host.parse::<IpAddr>() {
-            Ok(address) => address.is_loopback() || address.is_unspecified(),
-            Err(_) => host == "localhost",
-        };
+        let is_local = is_loopback_or_wildcard(url.host_str()?);
         Some((url.scheme().to_owned(), is_local))
     };
     class(advertised).is_some_and(|advertised| Some(advertised) == class(via))

@@ -1,21 +1,14 @@
 //! Checks that the configuration keys are consistent with each other. It does no I/O.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
+use punctual_base::address::{host_in, is_loopback, without_port};
 use punctual_raft::net::PeerSecrets;
 
 use super::keys::EXAMPLE_SECRET;
 use super::read::BadSetting;
 use super::{ClockMode, ServeConfig};
-
-/// Whether `address` (`host:port`) is a loopback address. Host names other than `localhost` count as remote.
-fn is_on_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
 
 impl ServeConfig {
     /// Every contradiction between keys; empty when the configuration can be used.
@@ -134,8 +127,7 @@ impl ServeConfig {
                     .map(|it| ("in api_hosts", it.as_str())),
             )
             .chain(peers.map(|it| ("in [[peers]]", it)));
-        let (place, _) =
-            used.find(|(_, address)| crate::host_of(address).eq_ignore_ascii_case(name))?;
+        let (place, _) = used.find(|(_, address)| host_in(address).eq_ignore_ascii_case(name))?;
         let what = format!(
             "{name} is also {place}, so hosts and applications use it. They trust only the cluster's authority, and would \
              reject the certificate in [console_tls]; give the console a DNS name of its own"
@@ -178,7 +170,7 @@ impl ServeConfig {
         let own = self.peer_listen.filter(|a| !a.ip().is_loopback());
         let mut others = self.peers.iter().map(|peer| &peer.peer_addr);
         let open = own.map(|a| ("peer_listen", a.to_string())).or_else(|| {
-            let beyond = others.find(|address| !is_on_loopback(address));
+            let beyond = others.find(|address| !is_loopback(without_port(address)));
             beyond.map(|address| ("peers.peer_addr", address.clone()))
         });
         if let Some((key, address)) = open {

@@ -22,6 +22,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use punctual_base::address::host_in;
 use punctual_raft::net::PeerSecrets;
 
 mod backup;
@@ -170,16 +171,6 @@ impl ClockMode {
             Self::Manual => "manual",
         }
     }
-}
-
-/// The host in `host` or `host:port`, which may have a scheme.
-fn host_of(address: &str) -> &str {
-    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let host = match address.strip_prefix('[') {
-        Some(rest) => rest.split(']').next(),
-        None => address.split(':').next(),
-    };
-    host.unwrap_or(address).trim_end_matches('.')
 }
 
 /// The PEM files of a certificate and its key. Set both or neither.
@@ -509,7 +500,7 @@ impl ServeConfig {
     #[must_use]
     pub fn console_tls_name(&self) -> Option<&str> {
         self.console_tls.certificate_file.as_ref()?;
-        Some(host_of(
+        Some(host_in(
             self.console_url.as_ref()?.strip_prefix("https://")?,
         ))
     }

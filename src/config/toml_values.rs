@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use punctual_base::address::{after_http_scheme, is_host_and_port};
 use punctual_raft::net::PeerSecrets;
 use toml::de::DeValue;
 
@@ -122,10 +123,7 @@ pub(super) fn address(v: &DeValue<'_>) -> Result<SocketAddr, String> {
 
 pub(super) fn host_port(v: &DeValue<'_>) -> Result<String, String> {
     let t = text(v)?;
-    let ok = t.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok_and(|p| p > 0)
-    });
-    if ok {
+    if is_host_and_port(&t) && !t.contains('/') {
         Ok(t)
     } else {
         Err(format!("{t:?} is not host:port; write \"10.0.0.1:7170\""))
@@ -135,8 +133,7 @@ pub(super) fn host_port(v: &DeValue<'_>) -> Result<String, String> {
 pub(super) fn url(v: &DeValue<'_>) -> Result<String, String> {
     let t = text(v)?;
     let url = t.trim_end_matches('/');
-    let host = url.strip_prefix("http://").or(url.strip_prefix("https://"));
-    match host {
+    match after_http_scheme(url) {
         Some(host) if !host.is_empty() && !host.contains('/') => Ok(url.to_owned()),
         _ => Err(format!(
             "{t:?} is not the URL of a node; write \"http://10.0.0.1:7070\""

@@ -11,6 +11,7 @@ use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, RepeatWith, Route, handler};
+use punctual_base::address::is_host_and_port;
 use punctual_base::excerpt::excerpt;
 use punctual_base::width;
 use punctual_leader::clock::has_begun;
@@ -350,11 +351,6 @@ fn would_add(
     (member.node, member.peer, member.api) = (node, address.peer, address.api);
     member.voter = voter.unwrap_or(defaults::VOTER);
     Reply::json(200, &member)
-}
-
-fn is_host_and_port(text: &str) -> bool {
-    let parts = text.rsplit_once(':');
-    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
 async fn promote(api: &Api, node: u64) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Converts a hyper request into a [`Request`]: checks its headers, and reads its whole body within size and time
 //! limits.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -20,6 +20,7 @@ use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, PYTHON_AGENT, Request};
 use punctual_api::routes::{Cost, Route};
 use punctual_api::{Api, ApiConfig};
+use punctual_base::address::{after_http_scheme, host_in_header};
 use punctual_base::excerpt::excerpt;
 use punctual_base::time::Timestamp;
 use punctual_budget::thresholds::SMALL_BODY;
@@ -163,8 +164,8 @@ fn check_origin(
         return Ok(());
     }
     let host = host.ok_or_else(|| malformed("the Host header is required"))?;
-    let name =
-        host_name(host).ok_or_else(|| malformed("the Host header is not a host with a port"))?;
+    let name = host_in_header(host)
+        .ok_or_else(|| malformed("the Host header is not a host with a port"))?;
     // A reload can change the console's address for single sign-on.
     let console = || api.login_issuer()?.console_host();
     if !is_known_host(&api.config, name)
@@ -177,15 +178,12 @@ fn check_origin(
         );
         return Err(Error::new(Code::OriginRefused, detail));
     }
-    if let Some(origin) = known.origin.get()? {
-        let same = origin
-            .strip_prefix("http://")
-            .or_else(|| origin.strip_prefix("https://"));
-        if !same.is_some_and(|origin| origin.eq_ignore_ascii_case(host)) {
-            let origin = excerpt(origin);
-            let detail = format!("a web page from {origin} may not send requests to this node");
-            return Err(Error::new(Code::OriginRefused, detail));
-        }
+    if let Some(origin) = known.origin.get()?
+        && !after_http_scheme(origin).is_some_and(|origin| origin.eq_ignore_ascii_case(host))
+    {
+        let origin = excerpt(origin);
+        let detail = format!("a web page from {origin} may not send requests to this node");
+        return Err(Error::new(Code::OriginRefused, detail));
     }
     // Browsers send no `Origin` for images and `GET` forms, so also check `Sec-Fetch-Site`. Following a link is
     // allowed.
@@ -200,23 +198,6 @@ fn check_origin(
             Err(Error::new(Code::OriginRefused, detail))
         }
     }
-}
-
-/// The name or IP address in `host`, without the port. Returns `None` if `host` is malformed.
-fn host_name(host: &str) -> Option<&str> {
-    let (name, port) = match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((address, port)) => {
-            address.parse::<Ipv6Addr>().ok()?;
-            (address, port)
-        }
-        None => host.split_at(host.find(':').unwrap_or(host.len())),
-    };
-    let is_port = match port.strip_prefix(':') {
-        Some(digits) => digits.len() <= 5 && digits.bytes().all(|b| b.is_ascii_digit()),
-        None => port.is_empty(),
-    };
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
-    (is_port && !name.is_empty() && name.bytes().all(is_plain)).then_some(name)
 }
 
 /// Whether `name` is a name of this node. Any IP address is accepted, because DNS rebinding needs a host name.
@@ -445,7 +426,8 @@ mod tests {
     #[tokio::test]
     async fn only_known_names_are_names_of_the_node() {
         let node = punctual_handlers::testing::TestNode::leading();
-        let is_known = |host| host_name(host).is_some_and(|n| is_known_host(&node.api.config, n));
+        let is_known =
+            |host| host_in_header(host).is_some_and(|n| is_known_host(&node.api.config, n));
         for host in [
             "localhost",
             "LOCALHOST:7070",

@@ -16,6 +16,7 @@ use crate::machine::{AUTHORITY, Access, CONFIG, Machine, SERVERS, file_error};
 use crate::node::{Node, has_data, prepare_data_dir};
 use punctual_backup::recovery::{self, Bundle, Member, RecoveryKey};
 use punctual_backup::{Clients, RestoreOptions, Source};
+use punctual_base::address::split_port;
 use punctual_base::rt::{Runtime as _, SystemClock, TokioRuntime};
 use punctual_base::time::Clock as _;
 use punctual_config::ServeConfig;
@@ -68,7 +69,7 @@ pub(crate) fn old_ports(members: &[Member], address: &Address, port: Option<u16>
         let (name, api_port) = Address::of_url(&member.api)?;
         let ports = Ports {
             port: api_port,
-            peer_port: member.peer.rsplit_once(':')?.1.parse().ok()?,
+            peer_port: split_port(&member.peer)?.1,
         };
         (name.0 == address.0 && port.is_none_or(|it| it == api_port)).then_some(ports)
     })

@@ -1,6 +1,5 @@
 //! Connects to the API server with a service account's token and CA certificate.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
 use crate::api::{Body, Transport};
+use punctual_base::address::is_loopback;
 use punctual_base::text;
 
 /// Where Kubernetes mounts a pod's service account.
@@ -124,8 +124,7 @@ impl Transport for HttpTransport {
 
 /// Whether a token may be sent to `url`.
 fn is_safe(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_local = url.host_str().is_some_and(is_loopback);
     url.scheme() == "https" || (url.scheme() == "http" && is_local)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use punctual_api::ApiConfig;
 use punctual_api::access::AuthMode;
+use punctual_base::address::{split_port, without_port, without_scheme};
 use punctual_base::time::Millis;
 use punctual_base::{record, width};
 use punctual_config::{PeerConfig, ServeConfig};
@@ -133,17 +134,15 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
 
 /// Returns the host names that the API accepts, apart from that of `[console_tls]`.
 fn hosts(config: &ServeConfig) -> Vec<String> {
-    let url = config.own_api_url();
-    let host = url.split_once("://").map_or("", |(_, host)| host);
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let own = std::iter::once(name.to_owned()).chain(config.oidc.console_host());
+    let name = without_port(without_scheme(&config.own_api_url())).to_owned();
+    let own = std::iter::once(name).chain(config.oidc.console_host());
     own.chain(config.api_hosts.iter().cloned()).collect()
 }
 
 /// Returns the names and IP addresses for a certificate that the node signs itself.
 pub(super) fn certificate_names(config: &ServeConfig) -> Vec<String> {
     let (api, peer) = (hosts(config), own_address(config).peer);
-    let peer = peer.rsplit_once(':').map(|(host, _)| host);
+    let peer = split_port(&peer).map(|(host, _)| host);
     let all = api
         .iter()
         .map(String::as_str)

@@ -1,6 +1,5 @@
 //! Sends requests to an OpenID Connect issuer, with verified TLS, no redirects, and limits on time and size.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use rustls_platform_verifier::Verifier;
 use serde_json::Value;
 
 use crate::Error;
+use punctual_base::address::is_loopback;
 use punctual_base::text;
 
 /// The timeout of one request. A sign-in makes up to four, and must end before a forwarding node gives up.
@@ -22,8 +22,7 @@ const RESPONSE_BYTES: usize = 1 << 20;
 /// Parses a URL that is safe for secrets: HTTPS, or HTTP on this machine.
 pub(crate) fn secure_url(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|why| format!("{text:?} is not a URL: {why}"))?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_local = url.host_str().is_some_and(is_loopback);
     match url.scheme() {
         "https" => Ok(url),
         "http" if is_local => Ok(url),

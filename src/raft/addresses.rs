@@ -7,7 +7,6 @@
 //! 2. A listener's address never replaces a host name or an address that works. NAT or a certificate may need those.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,6 +19,7 @@ use super::node::{RaftNode, SharedRaftState};
 use super::runtime::NodeRuntime;
 use super::transport::ConnectionKind;
 use super::{MembershipError, NodeAddress, peer_polling};
+use punctual_base::address::ip_in;
 
 /// Interval between attempts to store an address. `DEADLINE` is the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl ConfiguredAddresses {
     /// The addresses that the cluster should store. `works` says whether other members reach the node at `stored`.
     fn wanted(&self, stored: &NodeAddress, works: bool) -> NodeAddress {
         let choose = |explicit: &String, listener: &String, stored: &String| {
-            let is_outdated = !names_a_host(stored) || (!works && ip_of(stored).is_some());
+            let is_outdated = !names_a_host(stored) || (!works && ip_in(stored).is_some());
             if names_a_host(explicit) {
                 explicit.clone()
             } else if names_a_host(listener) && is_outdated {
@@ -65,17 +65,10 @@ impl ConfiguredAddresses {
     }
 }
 
-/// The IP address in `host:port` or in a base URL, unless the host is a name.
-fn ip_of(address: &str) -> Option<IpAddr> {
-    let authority = address.rsplit("://").next()?;
-    let host = authority.rsplit_once(':').map_or(authority, |it| it.0);
-    host.trim_matches(['[', ']']).parse().ok()
-}
-
 /// Whether a `host:port` or base URL is neither empty nor a wildcard such as `0.0.0.0`.
 #[must_use]
 pub fn names_a_host(address: &str) -> bool {
-    !address.is_empty() && !ip_of(address).is_some_and(|ip| ip.is_unspecified())
+    !address.is_empty() && !ip_in(address).is_some_and(|ip| ip.is_unspecified())
 }
 
 impl<R: NodeRuntime> RaftNode<R> {

@@ -152,6 +152,9 @@ pub use problem::{FieldError, Problem};
 pub use provider::{
     Mutation, ProviderInstance, ProviderSpec, ScanAnswer, SendResult, StepAnswer, StepPayload,
 };
+// For the client, which recognises local hosts.
+#[doc(hidden)]
+pub use punctual_base::address;
 pub use punctual_base::system;
 // For the client, which removes escape sequences from the output of commands.
 #[doc(hidden)]

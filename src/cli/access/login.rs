@@ -22,6 +22,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::flags::rules_and_times::format_time;
 use crate::output::Output;
+use punctual_base::address::after_http_scheme;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_client::{ApiToken, Client};
 use punctual_oidc::SignInAttempt;
@@ -112,7 +113,7 @@ async fn in_browser(
     output: &Output,
 ) -> Result<NewToken, Failure> {
     let address = client.sso_provider().await?.value.authorization_url;
-    if !address.starts_with("https://") && !address.starts_with("http://") {
+    if after_http_scheme(&address).is_none() {
         return Err(Failure::other(
             "the server returned an invalid sign-in URL; is this a Punctual server?",
         ));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use punctual_wire::address::without_brackets;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::time::Instant;
 
@@ -71,7 +72,7 @@ impl Addresses {
     /// Known addresses keep their order, because name servers rotate theirs.
     pub(super) async fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
         let url = reqwest::Url::parse(&self.server).map_err(io::Error::other)?;
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let host = without_brackets(url.host_str().unwrap_or_default());
         let mut found: Vec<_> = tokio::net::lookup_host((host, 0)).await?.collect();
         found.sort_by_cached_key(|address| is_silent(&self.server, Some(*address)));
         let mut order = self.order.lock();

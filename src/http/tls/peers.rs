@@ -18,6 +18,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::{Tls, expiry, provider};
+use punctual_base::address::{without_brackets, without_port};
 use punctual_base::time::Timestamp;
 use punctual_raft::net::{PeerTls, Stream, stream_of};
 
@@ -64,8 +65,8 @@ impl PeerTls for Tls {
 
     fn connect(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
         let connector = self.loaded.read().connector.clone();
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let host = without_brackets(without_port(address));
+        let name = ServerName::try_from(host.to_owned());
         Box::pin(async move {
             let connector = connector.ok_or_else(|| io::Error::other("no ca_file"))?;
             let name = name.map_err(io::Error::other)?;

@@ -12,6 +12,7 @@ use crate::body;
 use crate::convert::json::is_small_enough_to_parse;
 use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::address::without_scheme;
 use punctual_base::excerpt::excerpt;
 use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
@@ -180,8 +181,7 @@ fn check_url(issues: &mut ValidationErrors, at: &FieldPath<'_>, url: Option<&str
     let Some(url) = url else {
         return issues.add(at, "required", "is required: the URL to request");
     };
-    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
-    if after_scheme
+    if without_scheme(url)
         .split(['/', '?'])
         .next()
         .is_some_and(|host| host.contains("${"))

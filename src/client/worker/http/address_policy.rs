@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use punctual_wire::address::without_brackets;
 use reqwest::Url;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
@@ -81,7 +82,7 @@ impl AddressPolicy {
                 "{shown} is not an allowed host for HTTP jobs; add it to http_calls.allow on the nodes, or to --allow on a worker"
             ));
         }
-        match strip_brackets(host).parse::<IpAddr>() {
+        match without_brackets(host).parse::<IpAddr>() {
             Ok(address) => self
                 .check_address(address)
                 .map_err(|closed| closed.message(shown)),
@@ -139,11 +140,6 @@ impl BlockReason {
             ),
         }
     }
-}
-
-/// An IPv6 address without its brackets.
-pub(super) fn strip_brackets(host: &str) -> &str {
-    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 pub(super) fn matches_host(wanted: &str, host: &str) -> bool {

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::{Handler, Outcome, Stop, Work};
 use crate::transport::root_cause;
 use crate::{Authorities, Error, tls};
+use punctual_wire::address::without_brackets;
 use punctual_wire::http_call::{EXTENDED_LABEL, KIND, LABEL, SECRET_LIST_LABEL};
 use punctual_wire::{HttpCall, HttpPayload, Lease};
 
@@ -41,11 +42,13 @@ mod request;
 mod response;
 mod secrets;
 
-use address_policy::{AddressPolicy, FilteringResolver, matches_host, strip_brackets};
+use address_policy::{AddressPolicy, FilteringResolver, matches_host};
 use host_limits::HostLimiter;
 #[doc(hidden)]
 pub use notification_delivery::Delivery;
 use placeholders::{Allowed, SecretExpander};
+#[doc(hidden)]
+pub use placeholders::{escape_json, escape_xml};
 pub use proxy::Proxy;
 use response::TargetResponse;
 use secrets::Secrets;
@@ -219,7 +222,7 @@ impl HttpHandler {
     ) -> Result<reqwest::Response, String> {
         let client = match &self.proxied {
             Some((proxied, bypass)) if !bypass.iter().any(|wanted| matches_host(wanted, host)) => {
-                let found = tokio::net::lookup_host((strip_brackets(host), 0)).await;
+                let found = tokio::net::lookup_host((without_brackets(host), 0)).await;
                 let found = found.map(|all| all.map(|address| address.ip()).collect());
                 self.address_policy.check_for_proxy(host, found)?;
                 proxied

@@ -8,10 +8,10 @@ use std::time::Duration;
 use reqwest::Url;
 use tokio::time::Instant;
 
-use super::address_policy::strip_brackets;
 use super::placeholders::SecretExpander;
 use super::{BUSY_HOST_DELAY, HttpHandler};
 use crate::worker::{ActiveLease, Outcome, Work};
+use punctual_wire::address::without_brackets;
 use punctual_wire::{Cause, HttpCall, Lease, Warning, limits};
 
 /// The delivery of one message for a tenant. It remembers the secrets that it uses, so that they can be redacted.
@@ -108,7 +108,7 @@ impl Delivery<'_> {
     ) -> Result<(Vec<SocketAddr>, impl Send + use<>), Outcome> {
         let forbidden = |why: String| Outcome::fail_for_good("Forbidden", why);
         self.check_host(host).map_err(forbidden)?;
-        let found = tokio::net::lookup_host((strip_brackets(host), port)).await;
+        let found = tokio::net::lookup_host((without_brackets(host), port)).await;
         let unknown =
             |why| Outcome::fail("Connection", format!("{host} cannot be resolved: {why}"));
         let (mut open, mut closed) = (Vec::new(), format!("{host} has no address"));

@@ -182,7 +182,8 @@ impl<'a> SecretExpander<'a> {
 }
 
 /// Escapes `value` for use inside a JSON string.
-fn escape_json(value: &str) -> String {
+#[must_use]
+pub fn escape_json(value: &str) -> String {
     let quoted = serde_json::Value::from(value).to_string();
     quoted
         .get(1..quoted.len() - 1)
@@ -190,7 +191,9 @@ fn escape_json(value: &str) -> String {
         .to_owned()
 }
 
-fn escape_xml(value: &str) -> String {
+/// Escapes `value` for use in XML or HTML.
+#[must_use]
+pub fn escape_xml(value: &str) -> String {
     let escape = |c: char| match c {
         '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
         other => other.to_string(),
