@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -135,6 +136,9 @@ impl Nodes {
             "http"
         };
         let network = Network::create(machines, options.isolated, at).await?;
+        if let (Network::Proxy { links, .. }, Some(ms)) = (&network, options.round_trip) {
+            links.set_round_trip(Duration::from_millis(ms));
+        }
         let (mut all, mut peers) = (Vec::new(), String::new());
         for (place, id) in (1..=u64::from(options.nodes)).enumerate() {
             let machine = at.join(format!("machine-{id}"));

@@ -84,6 +84,9 @@ pub struct Options {
     /// Put the nodes behind a proxy even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
+    /// With --proxy: the round-trip time between the nodes in milliseconds, for the whole run
+    #[arg(long, requires = "proxy", value_name = "MS")]
+    pub round_trip: Option<u64>,
     /// Edit schedules and queues with the shipped clients, over links that deliver requests after later ones
     #[arg(long, conflicts_with_all = ["servers", "lasting"])]
     pub reorder: bool,
@@ -182,6 +185,10 @@ impl Options {
             ),
             (self.timing, " --timing".to_owned()),
             (self.proxy, " --proxy".to_owned()),
+            (
+                self.round_trip.is_some(),
+                format!(" --round-trip {}", self.round_trip.unwrap_or(0)),
+            ),
             (self.reorder, " --reorder".to_owned()),
             (self.plain, " --plain".to_owned()),
         ] {
