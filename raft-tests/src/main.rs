@@ -37,6 +37,9 @@ struct Args {
     /// Use short runs, with few writes and six faults in quick succession, instead of 22 simulated seconds.
     #[arg(long, conflicts_with_all = ["chaos_ms", "ill"])]
     short: bool,
+    /// Put all nodes 10 to 70 ms apart in each direction, as in different regions. Faults come on top.
+    #[arg(long)]
+    distant: bool,
     /// Print each run's trace of events.
     #[arg(long)]
     trace: bool,
@@ -82,6 +85,7 @@ impl Args {
             nodes: self.nodes,
             chaos_ms: self.chaos_ms,
             short: self.short,
+            distant: self.distant,
             acknowledge_early: self.canary,
             only_fast_returns: self.only_fast_returns,
             scenario: self.ill,
@@ -103,6 +107,7 @@ impl Args {
         }
         for (set, name) in [
             (self.short, " --short"),
+            (self.distant, " --distant"),
             (self.canary, " --canary"),
             (self.only_fast_returns, " --only-fast-returns"),
         ] {

@@ -224,8 +224,10 @@ pub(super) fn with_node(world: &World, node: u64, f: impl FnOnce(&mut super::wor
 
 fn slow_links(world: &World, node: u64, delay_ms: u64) {
     let ids: Vec<u64> = world.inner.nodes.lock().keys().copied().collect();
+    // The fault must not bring distant nodes closer.
+    let (min, max) = world.options().link.delay_us;
     let quality = LinkQuality {
-        delay_us: (delay_ms * 500, delay_ms * 1_500),
+        delay_us: (min.max(delay_ms * 500), max.max(delay_ms * 1_500)),
         ..world.options().link
     };
     for other in ids.into_iter().filter(|id| *id != node) {

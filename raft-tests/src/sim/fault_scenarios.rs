@@ -78,9 +78,11 @@ pub enum FaultScenario {
     DamageWithoutRepair,
 }
 
-/// Picks a fault scenario for one in five of the runs that have enough nodes and time.
+/// Picks a fault scenario for one in five of the runs that have enough nodes and time. Distant nodes get only a
+/// scenario that was asked for, because most scenarios have deadlines for a local network.
 pub(super) fn draw(seed: Seed, options: &mut Options) {
-    if options.nodes >= 3 && options.chaos_ms >= 20_000 && !options.only_fast_returns {
+    let is_ordinary = !options.only_fast_returns && !options.distant;
+    if options.nodes >= 3 && options.chaos_ms >= 20_000 && is_ordinary {
         let all = FaultScenario::value_variants();
         let drawn = all.get(seed.stream("ills", 0).random_range(0..all.len() * 5));
         options.scenario = options.scenario.or(drawn.copied());

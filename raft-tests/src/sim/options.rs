@@ -33,6 +33,8 @@ pub struct Options {
     pub acked_min: u64,
     /// Whether this is a short run. See [`super::short_runs`].
     pub short: bool,
+    /// Whether all nodes are 10 to 70 ms apart in each direction, as in different regions.
+    pub distant: bool,
     /// Makes the log acknowledge writes before syncing them: a deliberate bug that the checks must find.
     pub acknowledge_early: bool,
     /// Injects only one kind of fault: slow the leader's disk, crash the leader and restart it at once. This exposes
@@ -55,6 +57,8 @@ pub struct Overrides {
     pub chaos_ms: Option<u64>,
     /// Whether to use short runs. See [`super::short_runs`].
     pub short: bool,
+    /// See [`Options::distant`].
+    pub distant: bool,
     /// See [`Options::acknowledge_early`].
     pub acknowledge_early: bool,
     /// See [`Options::only_fast_returns`].
@@ -114,7 +118,7 @@ impl Options {
             1 => PeerExitDetection::FalsePositives,
             _ => PeerExitDetection::Accurate,
         };
-        Self {
+        let options = Self {
             nodes: over.nodes.unwrap_or(nodes),
             chaos_ms: over.chaos_ms.unwrap_or(22_000),
             recovery_ms: 30_000,
@@ -130,11 +134,26 @@ impl Options {
             clients: rng.random_range(2..6),
             acked_min: 220,
             short: over.short,
+            distant: over.distant,
             acknowledge_early: over.acknowledge_early,
             only_fast_returns: over.only_fast_returns,
             scenario: over.scenario,
             reads_late: seed.stream("reads", 0).random_ratio(1, 8),
             verbose: over.verbose,
+        };
+        if over.distant {
+            options.with_distance(seed)
+        } else {
+            options
         }
+    }
+
+    fn with_distance(mut self, seed: Seed) -> Self {
+        let one_way_us = seed.stream("distance", 0).random_range(10_000..=70_000);
+        self.link.delay_us = (one_way_us, one_way_us + self.link.delay_us.1);
+        // Copying a snapshot in tiny chunks takes many round trips.
+        self.raft.snapshot_piece_bytes *= 4;
+        self.recovery_ms *= 4;
+        self
     }
 }
