@@ -11,6 +11,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
 use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, PER_USER_SETTINGS, Plan, ScheduleSet};
+use jepsen::bench::regions::Regions;
 use jepsen::bench::report::{BenchmarkSetup, line, regressions};
 use jepsen::bench::{
     console_pages, data_growth, disruptions, fair_keys, high_concurrency, idle_schedules, job_cost,
@@ -21,7 +22,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Settings added to each node's default configuration, except in the `top-of-hour` and `per-user` benchmarks.
+/// Settings added to each node's default configuration, except in the benchmarks that set a `memory_limit`.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
 
 /// Measures a punctual release build on this machine.
@@ -34,7 +35,8 @@ struct Options {
     /// steady-load (w4), idle-schedules (w5), every-minute (w6), failover (w7), rolling-restart (w8), snapshot (w9),
     /// bulk-cancel (w10), console (w11), every-second (w12), tenant-burst (w13), lease-renewals (w14), data-growth
     /// (w15), disruptions (w16), sustained-load (w17), hot-tenant (hot), top-of-hour (mission), per-user, replan, replay,
-    /// logs, labels, submit, claim, batches, idle and fair. jepsen/benchmarks/README.md describes them.
+    /// logs, labels, submit, claim, batches, idle, fair, regions and replace-node.
+    /// jepsen/benchmarks/README.md describes them.
     #[arg(
         long,
         value_delimiter = ',',
@@ -48,7 +50,8 @@ struct Options {
     #[arg(long)]
     full: bool,
     /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for idle-schedules,
-    /// and for top-of-hour 50 million on one node or five million on three. For per-user, it is five million.
+    /// and for top-of-hour 50 million on one node or five million on three. For per-user and replace-node, it is
+    /// five million.
     #[arg(long)]
     resting: Option<usize>,
     /// For `top-of-hour`: how many schedules are due at once. Up to six sizes, separated by commas.
@@ -74,6 +77,9 @@ struct Options {
     /// For `submit`, `claim`, `batches` and `idle`: the shortest time to measure.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
+    /// For `regions` and `replace-node`: the round-trip time between the three nodes, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 60)]
+    round_trip: u64,
     /// For `top-of-hour`: do not fail when a result misses its target.
     #[arg(long)]
     report_only: bool,
@@ -116,6 +122,13 @@ impl Options {
 
     fn failovers(&self) -> usize {
         self.rounds.unwrap_or(50 / self.scale())
+    }
+
+    fn regions(&self) -> Regions<'_> {
+        Regions {
+            round_trip_ms: self.round_trip,
+            settings: &self.settings,
+        }
     }
 
     fn node_settings(&self) -> String {
@@ -204,7 +217,7 @@ async fn run(options: &Options) -> Result<(), String> {
         nodes: options.nodes,
         version: version(),
         config: format!(
-            "{} store.cache_bytes = 64MiB (mission: memory_limit = 1GiB; fair: memory_limit = 256MiB), else defaults; payload 100 bytes",
+            "{} store.cache_bytes = 64MiB (top-of-hour, per-user, regions and replace-node: memory_limit = 1GiB; fair: memory_limit = 256MiB), else defaults; payload 100 bytes",
             options.settings
         )
         .trim()
@@ -219,6 +232,17 @@ async fn run(options: &Options) -> Result<(), String> {
         match names::resolve(workload) {
             "top-of-hour" => measure_mission(options, false, print).await?,
             "per-user" => measure_mission(options, true, print).await?,
+            "regions" => {
+                let (regions, count) = (options.regions(), 50_000 / options.scale());
+                for workers in [16, 64] {
+                    print(regions.burst(count, workers).await?);
+                }
+                print(regions.writes().await?);
+            }
+            "replace-node" => {
+                let count = options.resting.unwrap_or(5_000_000 / options.scale());
+                print(options.regions().replace_node(count).await?);
+            }
             "submit" | "claim" | "batches" => {
                 let cluster = Cluster::start_exact(options.nodes, &options.node_settings()).await?;
                 let jobs = 50_000 / options.scale();

@@ -113,7 +113,7 @@ impl Mission {
         self.load().await?;
         self.settle().await?;
         print((
-            format!("Mission load: {}", self.plan.set),
+            format!("Loading schedules: {}", self.plan.set),
             self.load_metrics(reused),
         ));
         for round in 0..self.plan.rounds {
@@ -122,13 +122,17 @@ impl Mission {
                 self.nodes.restart().await?;
             }
             for burst in self.plan.set.bursts().into_iter().take(self.plan.first) {
-                let shape = if burst.is_jittered { "jitter" } else { "burst" };
+                let shape = if burst.is_jittered {
+                    "with jitter"
+                } else {
+                    "at one instant"
+                };
                 print((
-                    format!("Mission {shape}: {}", burst.size),
+                    format!("Runs {shape}: {}", burst.size),
                     self.burst(burst, None).await?,
                 ));
                 if self.plan.set.is_per_user {
-                    let name = format!("Mission outage: {}", burst.size);
+                    let name = format!("Runs that fail: {}", burst.size);
                     print((name, self.outage(burst).await?));
                 }
             }

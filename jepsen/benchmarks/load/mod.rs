@@ -23,6 +23,7 @@ pub mod log_flood;
 pub mod maintenance;
 pub mod names;
 mod raft_meter;
+pub mod regions;
 pub mod replan;
 pub mod report;
 pub mod workloads;
