@@ -134,8 +134,12 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
 
 /// Returns the host names that the API accepts, apart from that of `[console_tls]`.
 fn hosts(config: &ServeConfig) -> Vec<String> {
-    let name = without_port(without_scheme(&config.own_api_url())).to_owned();
-    let own = std::iter::once(name).chain(config.oidc.console_host());
+    let url = config.own_api_url();
+    let name = match without_scheme(&url) {
+        ipv6 if ipv6.ends_with(']') => ipv6,
+        other => without_port(other),
+    };
+    let own = std::iter::once(name.to_owned()).chain(config.oidc.console_host());
     own.chain(config.api_hosts.iter().cloned()).collect()
 }
 
@@ -215,6 +219,14 @@ mod tests {
             flags("peer_addr = '10.0.0.0:3'\napi_url = 'http://a'"),
             "--peer 10.0.0.0:3 --api http://a"
         );
+    }
+
+    #[test]
+    fn an_ipv6_url_names_its_address_with_or_without_a_port() {
+        for url in ["http://[fd00::1]", "http://[fd00::1]:7070"] {
+            let config = ServeConfig::parse(&format!("api_url = '{url}'")).expect("a good file");
+            assert_eq!(hosts(&config), ["[fd00::1]"]);
+        }
     }
 
     #[test]
