@@ -5,11 +5,16 @@ use openraft::AsyncRuntime;
 
 /// An openraft runtime that also knows how to run work that may block on the disk.
 pub trait NodeRuntime: AsyncRuntime {
+    /// Whether work may move to another thread. The simulation has only one.
+    const HAS_THREADS: bool = false;
+
     /// Runs `work` on this thread in a way that does not hold up other tasks.
     fn blocking<T>(work: impl FnOnce() -> T) -> T;
 }
 
 impl NodeRuntime for openraft_rt_tokio::TokioRuntime {
+    const HAS_THREADS: bool = true;
+
     fn blocking<T>(work: impl FnOnce() -> T) -> T {
         tokio::task::block_in_place(work)
     }

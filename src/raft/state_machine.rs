@@ -18,6 +18,7 @@ use openraft::storage::{
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 
+use super::apply_thread::ApplyThread;
 use super::damage::of_state;
 use super::openraft_guards;
 use super::runtime::NodeRuntime;
@@ -64,6 +65,7 @@ pub(super) struct StateMachineAdapter<R> {
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
+    thread: ApplyThread,
     pub(super) gate: Arc<super::step_down::SendGate>,
     runtime: PhantomData<fn() -> R>,
 }
@@ -76,6 +78,7 @@ impl<R> Clone for StateMachineAdapter<R> {
             failure: Arc::clone(&self.failure),
             kept: Arc::clone(&self.kept),
             applies: self.applies,
+            thread: ApplyThread::default(),
             gate: Arc::clone(&self.gate),
             runtime: PhantomData,
         }
@@ -133,6 +136,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             failure: Arc::default(),
             kept: Arc::new(Mutex::new(None)),
             applies: Pace::default(),
+            thread: ApplyThread::default(),
             gate: Arc::default(),
             runtime: PhantomData,
         }
@@ -142,12 +146,13 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         self.failure.get_or_init(|| fault_of(error));
     }
 
-    fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
+    async fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
         let is_membership = |entry: &LogRecord| matches!(entry.body, LogBody::Membership(_));
         let has_membership = chunk.entries.iter().any(is_membership);
-        let apply = || -> Result<(), Fault> {
+        let (machine, bytes) = (Arc::clone(&self.machine), chunk.bytes);
+        let apply = move || -> Result<(), Fault> {
             for (entry, responder) in chunk.entries.into_iter().zip(chunk.responders) {
-                let result = self.machine.apply(vec![entry]).map_err(of_state)?.pop();
+                let result = machine.apply(vec![entry]).map_err(of_state)?.pop();
                 let result = result.ok_or_else(|| Fault::invariant("every entry has a result"))?;
                 // Respond at once, so that this entry's clients can work while the next entries are applied.
                 if let Some(responder) = responder {
@@ -156,13 +161,12 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             }
             Ok(())
         };
-        let (is_small, began) = (
-            chunk.bytes <= APPLY_IN_PLACE_MAX,
-            tokio::time::Instant::now(),
-        );
+        let (is_small, began) = (bytes <= APPLY_IN_PLACE_MAX, tokio::time::Instant::now());
         // During a flush, RocksDB syncs a directory under its lock. So even a small entry can wait for the disk.
         let result = if is_small && self.applies.is_quick() && !self.gate.slow_disk.is_slow() {
             apply()
+        } else if R::HAS_THREADS {
+            self.thread.run(apply).await
         } else {
             R::blocking(apply)
         };
@@ -270,13 +274,14 @@ impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for StateMachineAdapter<R> 
                 let entry = openraft_guards::reload_batch(self.log.as_ref(), entry);
                 chunk.push((entry.map_err(|f| io_error(&f))?, responder));
                 if chunk.is_full() {
-                    self.apply_chunk(std::mem::replace(&mut chunk, ApplyBatch::new()))?;
+                    self.apply_chunk(std::mem::replace(&mut chunk, ApplyBatch::new()))
+                        .await?;
                 }
             }
             if chunk.entries.is_empty() {
                 return Ok(());
             }
-            self.apply_chunk(chunk)
+            self.apply_chunk(chunk).await
         };
         applying.await.inspect_err(|e| self.record_failure(e))
     }

@@ -8,7 +8,9 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::loopback::{LoopbackCluster, NEVER_MS, io};
-use crate::{Consensus, MembershipError, NodeAddress, RaftSettings, RequestForwarder};
+use crate::{
+    ConnectionKind, Consensus, MembershipError, NodeAddress, RaftSettings, RequestForwarder,
+};
 use punctual_base::fault::Fault;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,6 +27,23 @@ async fn leader_dies_writes_go_on_and_it_catches_up() -> Result<(), Fault> {
     }
     for running in cluster.running.values() {
         assert!(running.machine.batches()? >= 110);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_appends_and_snapshots_wait_for_earlier_requests() -> Result<(), Fault> {
+    let cluster = LoopbackCluster::new(1, RaftSettings::default()).await?;
+    let handler = &cluster.running[&1].handler;
+    for (kind, is_ordered) in [
+        (ConnectionKind::Log, true),
+        (ConnectionKind::Snapshot, true),
+        (ConnectionKind::Control, false),
+    ] {
+        let [first, mut second] = [(); 2].map(|()| handler.handle(2, kind, Bytes::new()));
+        assert_eq!(futures::poll!(&mut second).is_pending(), is_ordered);
+        first.await;
+        assert!(!is_ordered || futures::poll!(second).is_ready());
     }
     Ok(())
 }

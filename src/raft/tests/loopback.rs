@@ -18,7 +18,7 @@ use crate::net::{
     listen,
 };
 use crate::{
-    ConnectionKind, Consensus, ForwardHandler, NodeAddress, PeerError, PeerTransport,
+    ConnectionKind, Consensus, ForwardHandler, NodeAddress, PeerError, PeerHandler, PeerTransport,
     RaftDependencies, RaftNode, RaftSettings, StandIn,
 };
 use punctual_base::fault::Fault;
@@ -48,6 +48,7 @@ impl ForwardHandler for EchoForwardHandler {
 pub(super) struct RunningNode {
     pub(super) node: RaftNode<OnTokio>,
     pub(super) machine: Arc<FakeStateMachine>,
+    pub(super) handler: Arc<dyn PeerHandler>,
     /// The faults passed to the node's stop hook.
     stops: Arc<Mutex<Vec<Fault>>>,
     _listener: AbortOnDrop,
@@ -214,13 +215,14 @@ impl LoopbackCluster {
         let parts = ListenerDependencies {
             memory_limit: Some(256 << 20),
             local: presence,
-            handler,
+            handler: Arc::clone(&handler),
             forward_rt: Arc::clone(&self.rt),
             rt: Arc::clone(&self.rt),
         };
         let running = RunningNode {
             node,
             machine,
+            handler,
             stops,
             _listener: AbortOnDrop::from(listen(socket, parts)),
         };
