@@ -362,7 +362,7 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
         return notifications::on_execution_end(context, done, None);
     };
     let tenant = execution.tenant;
-    let key = keys::status(tenant, id);
+    let key = keys::inline::status(tenant, id);
     status.open.retain(|open| *open != execution.id);
     status.buffered.retain(|buffered| *buffered != execution.id);
     // The outcome of another command says nothing about the schedule's own.
@@ -388,7 +388,11 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
             .ok_or_else(|| Fault::invariant(format!("status of {id} without a schedule")))?;
         advance_schedule(context, &schedule, &mut status)?;
     }
-    context.put_hot(key, status)
+    // Encoding the row now frees its memory while that is still in the CPU's cache.
+    match status.open.is_empty() && schedules::rests(context, &status) {
+        true => context.put(Family::Live, key, &status),
+        false => context.put_hot(key, status),
+    }
 }
 
 /// Returns the id and status of the schedule that lists this execution as open.
@@ -401,7 +405,7 @@ fn owning_schedule<'e>(
     };
     let id = &occurrence.schedule;
     let status: Option<ScheduleStatus> =
-        context.get(Family::Live, &keys::status(execution.tenant, id))?;
+        context.get(Family::Live, &keys::inline::status(execution.tenant, id))?;
     let status = status.filter(|status| status.open.contains(&execution.id));
     Ok(status.map(|status| (id, status)))
 }

@@ -43,7 +43,7 @@ impl Apply for FireOccurrences {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
-        let key = keys::schedule(self.tenant, &self.id);
+        let key = keys::inline::schedule(self.tenant, &self.id);
         let Some(schedule) = context.txn.share::<Schedule>(Family::Live, &key)? else {
             return Err(Refusal::Superseded.into());
         };
@@ -59,7 +59,10 @@ impl Apply for FireOccurrences {
         status.catching_up = self.catching_up;
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
         schedules::apply_plan(context, &schedule, &mut status, &self.plan);
-        context.put_hot(keys::status(self.tenant, &self.id), status)?;
+        if schedules::rests(context, &status) {
+            context.txn.release(Family::Live, key);
+        }
+        context.put_hot(keys::inline::status(self.tenant, &self.id), status)?;
         Ok(Outcome::Fired {
             created: decided.created,
             skipped: decided.skipped,

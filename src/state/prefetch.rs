@@ -142,8 +142,8 @@ impl PrefetchKeys<'_> {
     /// Adds a schedule's definition and status to the rows to prefetch. Does nothing if the tenant does not exist.
     pub(super) fn schedule(&mut self, tenant: Option<TenantNo>, id: &ScheduleId) {
         if let Some(tenant) = tenant {
-            self.add(Family::Live, keys::schedule(tenant, id));
-            self.add(Family::Live, keys::status(tenant, id));
+            self.add(Family::Live, keys::inline::schedule(tenant, id));
+            self.add(Family::Live, keys::inline::status(tenant, id));
         }
     }
 }

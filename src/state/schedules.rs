@@ -53,8 +53,18 @@ pub(super) fn load_status(
     schedule: &Schedule,
 ) -> Result<ScheduleStatus, Fault> {
     context
-        .get(Family::Live, &keys::status(schedule.tenant, &schedule.id))?
+        .get(
+            Family::Live,
+            &keys::inline::status(schedule.tenant, &schedule.id),
+        )?
         .ok_or_else(|| Fault::invariant(format!("schedule {} has no status row", schedule.id)))
+}
+
+/// Whether the schedule's next run is too far away to keep its rows decoded in memory. This only affects caching.
+pub(super) fn rests(context: &Context<'_>, status: &ScheduleStatus) -> bool {
+    // The buffer is flushed, and its rows freed, within this time anyway.
+    const KEPT_FOR: Millis = Millis::secs(10);
+    (status.next).is_some_and(|next| next.due_at.since(context.now) > KEPT_FOR)
 }
 
 /// Writes a schedule's definition and status rows.

@@ -201,13 +201,13 @@ pub fn key_rate(hash: u64, tenant: TenantNo) -> Vec<u8> {
 /// Key of a schedule's definition, in the `live` column family.
 #[must_use]
 pub fn schedule(tenant: TenantNo, id: &ScheduleId) -> Vec<u8> {
-    named(SCHEDULE, tenant, id.as_str())
+    inline::schedule(tenant, id).to_vec()
 }
 
 /// Key of a schedule's status, in the `live` column family.
 #[must_use]
 pub fn status(tenant: TenantNo, id: &ScheduleId) -> Vec<u8> {
-    named(STATUS, tenant, id.as_str())
+    inline::status(tenant, id).to_vec()
 }
 
 /// Key prefix of a schedule's earlier definitions, in the `live` column family.

@@ -176,6 +176,8 @@ pub struct WriteBatch {
     /// A caching hint: rows from before this batch that will be read again soon. A store may ignore them. See
     /// [`Txn::share`].
     pub unchanged: Vec<(Family, InlineKey, Row)>,
+    /// A caching hint: rows that will not be read again soon. See [`Txn::release`].
+    pub released: Vec<(Family, InlineKey)>,
 }
 
 impl WriteBatch {

@@ -69,6 +69,7 @@ impl TxnBuffers {
             batch.ops.clear();
             batch.new_keys.clear();
             batch.unchanged.clear();
+            batch.released.clear();
             self.batch = batch;
         }
     }
@@ -80,7 +81,7 @@ impl TxnBuffers {
 pub struct Txn<'a> {
     base: BaseView<'a>,
     rows: PerColumnFamily<KnownRows>,
-    /// Has only the unchanged rows, until [`Txn::into_batch`].
+    /// Has only the caching hints, until [`Txn::into_batch`].
     batch: WriteBatch,
     buffers: Option<&'a mut TxnBuffers>,
     /// Space for [`Txn::encode`].
@@ -215,6 +216,14 @@ impl<'a> Txn<'a> {
             self.batch.unchanged.push((family, key, row));
         }
         Ok(Some(shared))
+    }
+
+    /// Says that a row from [`Txn::share`] will not be read again soon after all, so that the store can free its copy.
+    /// The next row then reuses that memory while it is still in the CPU's cache.
+    pub fn release(&mut self, family: Family, key: InlineKey) {
+        let is_same = |kept: &mut (Family, InlineKey, Row)| (kept.0, &kept.1) == (family, &key);
+        self.batch.unchanged.pop_if(is_same);
+        self.batch.released.push((family, key));
     }
 
     /// Whether `key` exists, taking pending writes into account.

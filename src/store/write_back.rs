@@ -57,10 +57,14 @@ impl CachedRows {
     /// exist.
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
-        let ahead = self.ahead.get(family, &key).map(Some);
-        ahead
-            .or_else(|| self.buffer.get(family, &key))
-            .or_else(|| self.sealed.get(family, &key))
+        match self.buffer.get(family, &key) {
+            // A leased job may have a decoded copy.
+            Some(Some(row)) if !row.is_decoded() => {
+                Some(self.ahead.get(family, &key).or(Some(row)))
+            }
+            None => self.below_buffer(family, &key),
+            found => found,
+        }
     }
 
     fn below_buffer(&self, family: Family, key: &InlineKey) -> Option<Option<&Row>> {
@@ -329,6 +333,10 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
         // These rows move to the buffer, which frees space for reading further ahead.
         for (family, key, _) in &batch.unchanged {
             memory.ahead.remove(*family, key);
+        }
+        for (family, key) in batch.released.drain(..) {
+            memory.ahead.remove(family, &key);
+            memory.buffer.release(family, key);
         }
         if !planted("read_ahead_survives_drain") {
             memory.ahead.remove_written(batch);

@@ -70,7 +70,7 @@ impl Context<'_> {
     ///
     /// # Errors
     /// As [`Self::put`].
-    pub fn put_hot<T: HotRow>(&mut self, key: Vec<u8>, row: T) -> Result<(), Fault> {
+    pub fn put_hot<T: HotRow>(&mut self, key: impl Into<InlineKey>, row: T) -> Result<(), Fault> {
         self.txn.put(Family::Live, key, Row::hot(Arc::new(row))?);
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Builds the keys that every job uses, without allocating. The parent module returns the same keys as vectors.
 
-use super::{EXECUTION, FINAL, LEASE, READY};
+use super::{EXECUTION, FINAL, LEASE, READY, SCHEDULE, STATUS};
 use crate::InlineKey;
-use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::retention::RetentionClass;
 
@@ -11,6 +11,18 @@ use punctual_model::retention::RetentionClass;
 pub fn execution(tenant: TenantNo, id: &ExecutionId) -> InlineKey {
     let (tenant, id) = (tenant.0.to_be_bytes(), id.as_str().as_bytes());
     InlineKey::concat([&[EXECUTION], &tenant, id])
+}
+
+/// See [`super::schedule`].
+#[must_use]
+pub fn schedule(tenant: TenantNo, id: &ScheduleId) -> InlineKey {
+    InlineKey::concat([&[SCHEDULE], &tenant.0.to_be_bytes(), id.as_str().as_bytes()])
+}
+
+/// See [`super::status`].
+#[must_use]
+pub fn status(tenant: TenantNo, id: &ScheduleId) -> InlineKey {
+    InlineKey::concat([&[STATUS], &tenant.0.to_be_bytes(), id.as_str().as_bytes()])
 }
 
 /// See [`super::lease`].

@@ -57,6 +57,18 @@ impl RowBuffer {
         self.set(family, key, BufferedRow { row, in_store });
     }
 
+    /// Frees the row of `key`, unless the store still lacks its value.
+    pub(super) fn release(&mut self, family: Family, key: InlineKey) {
+        self.slots.get_mut(family).update(key, |key, old| {
+            let old = old?;
+            if old.in_store != StoredKeyState::Same {
+                return Some(old.clone());
+            }
+            self.bytes -= memory(key, old.row.as_ref());
+            None
+        });
+    }
+
     fn set(&mut self, family: Family, key: InlineKey, mut slot: BufferedRow) {
         self.slots.get_mut(family).update(key, |key, old| {
             if let Some(old) = old {

@@ -1,4 +1,4 @@
-//! Provides the buffer's sorted copy-on-write map, a list of small pages.
+//! Provides a sorted copy-on-write map for the rows in memory. It is a list of small pages.
 //!
 //! Jobs write runs of adjacent keys, because generated ids ascend. So a write first tries the page of the previous write,
 //! and a page adds and removes rows at either end without moving the others.

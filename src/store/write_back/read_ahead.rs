@@ -5,8 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
+use super::paged_map::PagedMap;
 use super::{CachedRows, WriteBackStore};
-use crate::{Family, InlineKey, PerColumnFamily, ReadAheadUsage, Row, StateStore, WriteBatch};
+use crate::{
+    Family, InlineKey, KeyRange, PerColumnFamily, ReadAheadUsage, Row, StateStore, WriteBatch,
+};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 
@@ -17,6 +20,7 @@ pub(super) const READ_AHEAD_FLUSHES: u64 = 30;
 /// The usual memory of a decoded row, which is about three times that of an encoded one.
 const DECODED_ROW_BYTES: usize = 2_560;
 
+#[derive(Clone)]
 struct AheadRow {
     row: Row,
     /// The number of the flush that drops this row.
@@ -26,45 +30,59 @@ struct AheadRow {
 /// Rows that wait for their timers, or for the end of their leases. Each is removed when it is used or changed.
 #[derive(Default)]
 pub(super) struct ReadAheadCache {
-    rows: PerColumnFamily<foldhash::HashMap<InlineKey, AheadRow>>,
+    /// Sorted, because a burst uses its rows in the order of their keys. A large hash table would miss the CPU's caches
+    /// at every look-up.
+    rows: PerColumnFamily<PagedMap<AheadRow>>,
+    count: usize,
+    /// One bit for each first byte that a key has had since the cache was last empty. It spares most jobs' keys a search.
+    first_bytes: u64,
     pub(super) bytes: usize,
     flushes: u64,
     /// No row expires before the flush with this number.
     next_expiry: u64,
 }
 
-/// Assumes that the table is half full.
-fn slot_bytes(key: &InlineKey) -> usize {
-    2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes()
+/// Assumes that the map's pages are half full.
+fn memory(key: &InlineKey, row: &Row) -> usize {
+    2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes() + row.memory()
 }
 
-fn memory(key: &InlineKey, row: &Row) -> usize {
-    slot_bytes(key) + row.memory()
+fn bit_of(key: &InlineKey) -> u64 {
+    1 << key.first().map_or(0, |byte| byte % 64)
 }
 
 impl ReadAheadCache {
     pub(super) fn get(&self, family: Family, key: &InlineKey) -> Option<&Row> {
+        if self.first_bytes & bit_of(key) == 0 {
+            return None;
+        }
         self.rows.get(family).get(key).map(|ahead| &ahead.row)
     }
 
     /// Assumes that further rows are no smaller than these.
     pub(super) fn usage(&self, limit: usize) -> ReadAheadUsage {
-        let rows: usize = self.rows.iter().map(|(_, rows)| rows.len()).sum();
+        let rows = self.count;
         let row_bytes = (self.bytes / rows.max(1)).max(DECODED_ROW_BYTES / 3);
         let free_rows = limit.saturating_sub(self.bytes) / row_bytes;
         ReadAheadUsage { rows, free_rows }
     }
 
     pub(super) fn insert(&mut self, family: Family, key: InlineKey, row: Row) {
-        let (slot_bytes, expires_at) = (slot_bytes(&key), self.flushes + READ_AHEAD_FLUSHES);
-        if self.bytes == 0 {
-            self.next_expiry = expires_at;
+        let expires_at = self.flushes + READ_AHEAD_FLUSHES;
+        if self.count == 0 {
+            (self.next_expiry, self.first_bytes) = (expires_at, 0);
         }
-        self.bytes += slot_bytes + row.memory();
-        let rows = self.rows.get_mut(family);
-        if let Some(old) = rows.insert(key, AheadRow { row, expires_at }) {
-            self.bytes -= slot_bytes + old.row.memory();
-        }
+        self.first_bytes |= bit_of(&key);
+        self.set(family, key, Some(AheadRow { row, expires_at }));
+    }
+
+    fn set(&mut self, family: Family, key: InlineKey, new: Option<AheadRow>) {
+        self.rows.get_mut(family).update(key, |key, old| {
+            let bytes = |ahead: Option<&AheadRow>| ahead.map_or(0, |it| memory(key, &it.row));
+            self.bytes = self.bytes + bytes(new.as_ref()) - bytes(old);
+            self.count = self.count + usize::from(new.is_some()) - usize::from(old.is_some());
+            new
+        });
     }
 
     pub(super) fn remove_written(&mut self, batch: &WriteBatch) {
@@ -74,32 +92,30 @@ impl ReadAheadCache {
     }
 
     pub(super) fn remove(&mut self, family: Family, key: &InlineKey) {
-        let rows = self.rows.get_mut(family);
-        if !rows.is_empty()
-            && let Some(old) = rows.remove(key)
-        {
-            self.bytes -= memory(key, &old.row);
+        if self.count > 0 && self.get(family, key).is_some() {
+            self.set(family, key.clone(), None);
         }
     }
 
     /// Counts a flush, and drops the rows that stayed unused for too long.
     pub(super) fn expire(&mut self) {
         self.flushes += 1;
-        // A burst's rows take milliseconds to visit or move, during which nothing is applied.
-        if self.flushes < self.next_expiry && self.bytes > 0 {
+        // Visiting a burst's rows takes milliseconds, during which nothing is applied.
+        if self.flushes < self.next_expiry {
             return;
         }
         self.next_expiry = self.flushes + READ_AHEAD_FLUSHES;
-        for family in Family::ALL {
-            self.rows.get_mut(family).retain(|key, ahead| {
-                let is_kept = ahead.expires_at > self.flushes;
-                match is_kept {
+        let mut expired = Vec::new();
+        for (family, rows) in self.rows.iter() {
+            for (key, ahead) in rows.range(&KeyRange::prefix(&[])) {
+                match ahead.expires_at > self.flushes {
                     true => self.next_expiry = self.next_expiry.min(ahead.expires_at),
-                    false => self.bytes -= memory(key, &ahead.row),
+                    false => expired.push((family, key.clone())),
                 }
-                is_kept
-            });
-            self.rows.get_mut(family).shrink_to_fit();
+            }
+        }
+        for (family, key) in expired {
+            self.set(family, key, None);
         }
     }
 }

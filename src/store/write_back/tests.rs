@@ -363,7 +363,7 @@ proptest! {
     #[test]
     fn decoded_rows_and_rows_that_are_read_ahead_change_no_result(
         limit in 0_usize..10_000,
-        writes in prop::collection::vec(prop::collection::vec((0..9, 0_u8..8, any::<u8>()), 1..6), 1..60),
+        writes in prop::collection::vec(prop::collection::vec((0..10, 0_u8..8, any::<u8>()), 1..6), 1..60),
     ) {
         let (store, plain) = (buffered(limit), MemStore::new());
         let keys: [&[u8]; 8] = [&[0], &[1], &[2], &[3], &[4], &[5], &[6], &[7]];
@@ -379,6 +379,7 @@ proptest! {
                         3 => _ = store.read_ahead(Family::Live, vec![key], usize::from(number % 4)).unwrap(),
                         5 => drop(store.rows_to_apply(Family::Live, &[&key]).unwrap()),
                         6 => store.write_sealed().unwrap(),
+                        7 => txn.release(Family::Live, key.into()),
                         // Another thread flushes while an entry is applied.
                         4 if number < 64 => store.flush().unwrap(),
                         4 if number < 128 => store.end_loan().unwrap(),
