@@ -152,7 +152,7 @@ fn page(
         (&shared.rules, None),
         Timestamp::MIN,
         tasks,
-        shared.budget.is_limited(),
+        shared.settings.memory,
     )?;
     let mut encoded_commands: Vec<EncodedCommand> =
         plotted.into_iter().filter_map(|one| one.command).collect();

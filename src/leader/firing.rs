@@ -21,6 +21,7 @@ use punctual_base::feature;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_budget::MemoryLimit;
 use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::calendars::CalendarData;
 use punctual_model::command::executions::DUE_ITEMS_MAX;
@@ -34,7 +35,7 @@ use punctual_model::restore::Restore;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::cost::rows::{UNIT_BYTES, displaced, of_runs};
 use punctual_state::replica::Replica;
-use punctual_store::{Family, Row, keys};
+use punctual_store::{Family, InlineKey, Row, keys};
 
 /// Maximum number of executions in flight in `ProcessDue` commands. With more, a burst becomes ready much faster than
 /// workers take it, and its rows leave the write-back buffer before they are leased.
@@ -45,8 +46,10 @@ const BATCHES_IN_FLIGHT: usize = 2;
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
 /// Number of schedules that one background task usually plans.
 pub(crate) const JOB_SIZE: usize = 64;
-/// Number of schedules that such a task reads at once on a node with a memory limit.
+/// Number of schedules that such a task reads at once on a node with the smallest memory limit.
 const LIMITED_READ: usize = 8;
+/// A task reads one schedule at once for each such part of a larger limit. Each read briefly blocks the state machine.
+const MEMORY_PER_READ: usize = 32 << 20;
 /// Such a task stops reading, and plans what it has, once its rows have this size.
 const READ_BYTES: usize = 512 * 1024;
 /// Maximum number of consecutive planning rounds for one schedule. The largest possible catch-up needs about 170.
@@ -254,7 +257,7 @@ impl FiringQueue {
     }
 }
 
-/// Reads and plans schedules. `is_limited` says that the node has a memory limit. Blocks on the disk.
+/// Reads and plans schedules. `limit` is the node's memory limit. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -263,10 +266,11 @@ pub fn plan_tasks(
     lookups: (&RuleCache, Option<&dyn ProblemLookup>),
     now: Timestamp,
     mut tasks: Vec<FiringCheck>,
-    is_limited: bool,
+    limit: MemoryLimit,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
-    let at_once = if is_limited { LIMITED_READ } else { JOB_SIZE };
+    let is_limited = limit != MemoryLimit::UNLIMITED;
+    let at_once = (limit.total / MEMORY_PER_READ).clamp(LIMITED_READ, JOB_SIZE);
     let (mut planned, mut rest) = (Vec::with_capacity(tasks.len()), tasks.as_slice());
     while !rest.is_empty() {
         let rows = read_rows(replica, rest, at_once)?;
@@ -331,10 +335,12 @@ fn read_rows(
     for some in tasks.chunks(at_once) {
         let definitions = some
             .iter()
-            .map(|it| keys::schedule(it.owner.0, &it.owner.1));
-        let statuses = some.iter().map(|it| keys::status(it.owner.0, &it.owner.1));
-        let wanted: Vec<Vec<u8>> = definitions.chain(statuses).collect();
-        let wanted: Vec<&[u8]> = wanted.iter().map(Vec::as_slice).collect();
+            .map(|it| keys::inline::schedule(it.owner.0, &it.owner.1));
+        let statuses = some
+            .iter()
+            .map(|it| keys::inline::status(it.owner.0, &it.owner.1));
+        let wanted: Vec<InlineKey> = definitions.chain(statuses).collect();
+        let wanted: Vec<&[u8]> = wanted.iter().map(|key| &**key).collect();
         let mut rows = replica.store().rows_to_apply(Family::Live, &wanted)?;
         bytes += rows.iter().flatten().map(Row::memory).sum::<usize>();
         let statuses = rows.split_off(some.len().min(rows.len()));

@@ -27,20 +27,9 @@ impl CommitTime {
 
     /// The factor for the limits, which is 1 on a local network.
     pub(crate) fn scale(&self) -> usize {
-        let steps = self.0.as_micros() / tune("STEP", STEP.as_micros());
+        let steps = self.0.as_micros() / STEP.as_micros();
         usize::try_from(steps).map_or(SCALE_MAX, |steps| steps.clamp(1, SCALE_MAX))
     }
-}
-
-#[allow(clippy::all)]
-pub(crate) fn tune(_name: &str, default: u128) -> u128 {
-    static V: std::sync::OnceLock<Option<u128>> = std::sync::OnceLock::new();
-    V.get_or_init(|| {
-        std::fs::read_to_string("/tmp/tune_step")
-            .ok()
-            .and_then(|s| s.trim().parse().ok())
-    })
-    .unwrap_or(default)
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ pub(super) async fn serve(
         settings,
     });
     let reserve = config.disk_reserve.unwrap_or(0);
-    let _upkeep = start_maintenance(&config, reserve, &replica, &raft, &rt);
+    let _upkeep = start_maintenance(&config, reserve, &replica, (&raft, &leader), &rt);
     let api = Api::new(ApiComponents {
         leader,
         consensus,
@@ -205,11 +205,13 @@ fn start_maintenance(
     config: &ServeConfig,
     reserve: u64,
     replica: &Arc<Replica>,
-    raft: &RunningRaft,
+    (raft, leader): (&RunningRaft, &Arc<Leader>),
     rt: &Arc<dyn Runtime>,
 ) -> [AbortOnDrop; 4] {
     let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process_of_state(fault));
-    let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
+    let leader = Arc::clone(leader);
+    let in_burst = move || leader.is_burst_near();
+    let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), in_burst, on_fault);
     let watching = disk::watch(
         config.data_dir.clone(),
         reserve,

@@ -2,8 +2,8 @@
 //! replays little and the log can be purged. It also deletes the files of expired history, and reads rows to compute
 //! state digests.
 //!
-//! Invariant: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash. The store also flushes by
-//! itself when its memory budget is full.
+//! Invariant: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash, and twice that weight during a
+//! burst. The store also flushes by itself when its memory budget is full.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
 /// The state is also flushed to disk after this many applied changes. A command with a hundred leases counts as a
 /// hundred.
 pub(super) const FLUSH_WEIGHT: u64 = 120_000;
+/// The factor for [`FLUSH_WEIGHT`] during a burst, which a flush slows down. With more, a restart could take over 5 s.
+const BURST_FACTOR: u64 = 2;
 /// How often the files of expired history are deleted.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -64,6 +66,7 @@ pub(super) fn start_writer<S: StateStore>(
 pub(super) fn run(
     replica: Arc<Replica>,
     rt: Arc<dyn Runtime>,
+    is_burst_near: impl Fn() -> bool + Send + 'static,
     on_fault: FaultCallback,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -73,7 +76,8 @@ pub(super) fn run(
             next_tick(LOOK_EVERY).await;
             let waiting = replica.unflushed_weight();
             let due = flushed_at.elapsed() >= FLUSH_AFTER && waiting > 0;
-            if due || waiting >= FLUSH_WEIGHT {
+            let factor = if is_burst_near() { BURST_FACTOR } else { 1 };
+            if due || waiting >= FLUSH_WEIGHT * factor {
                 let store = Arc::clone(&replica);
                 let flushed = blocking(rt.as_ref(), move || store.flush().map(drop)).await;
                 report(flushed, &on_fault);

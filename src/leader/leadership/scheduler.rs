@@ -139,10 +139,10 @@ impl Scheduler {
             self.plan_jobs += 1;
             let replica = Arc::clone(&term.shared.replica);
             let rules = Arc::clone(&term.shared.rules);
-            let (now, is_limited) = (term.now, term.shared.budget.is_limited());
+            let (now, limit) = (term.now, term.shared.settings.memory);
             let problems = term.shared.problems.get().copied();
             term.spawn_job(move || {
-                firing::plan_tasks(&replica, (&rules, problems), now, tasks, is_limited)
+                firing::plan_tasks(&replica, (&rules, problems), now, tasks, limit)
                     .map(Message::Planned)
             });
         }
