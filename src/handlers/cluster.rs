@@ -409,11 +409,15 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::TransferLeadership = call.body_or_default()?;
+    let status = api.consensus.status();
     if let Some(to) = body.to
-        && !api.consensus.status().members.voters.contains_key(&to)
+        && !status.members.voters.contains_key(&to)
     {
+        // A node that was replaced or repaired has a longer id than its `node_id`.
+        let ids: Vec<_> = status.members.voters.keys().map(u64::to_string).collect();
+        let why = format!("node {to} is not a voter; use one of {}", ids.join(", "));
         let mut issues = ValidationErrors::default();
-        issues.add_at("/to".into(), "invalid", format!("node {to} is not a voter"));
+        issues.add_at("/to".into(), "invalid", why);
         issues.finish()?;
     }
     let transferred = call.dry_run.is_none() && transfer_once(&api, &call, body.to).await?;

@@ -388,6 +388,7 @@ async fn the_cluster_shows_its_members_and_changes_them() {
         .await
         .must(422);
     assert_eq!(nobody.pointer(), "/to");
+    assert!(nobody.body.to_string().contains("use one of 1"));
     node.ask("POST", "/v1/cluster:snapshot", "").await.must(204);
     let paused = node
         .ask("POST", "/v1/cluster:pause", r#"{"reason":"move"}"#)
