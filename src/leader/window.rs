@@ -3,32 +3,46 @@
 //! The limits suit a local network. With a round trip of 60 ms, they would leave every CPU idle for most of a burst.
 //! Limits that are always wide would instead make other tenants wait behind a burst's commands.
 //!
-//! Invariant: waiting behind other entries never widens the limits. Otherwise a busy leader would keep widening them.
+//! Like TCP's window, the limits start small and grow only while entries do not queue up. So a narrow link or a busy CPU
+//! keeps them small, however far apart the nodes are.
 
 use std::time::Duration;
 
-/// The limits grow by their base value for each such part of the commit time. One node applies about that much work in
-/// this time.
+/// The limits may grow by their base value for each such part of the commit time. One node applies about that much work
+/// in this time.
 const STEP: Duration = Duration::from_millis(10);
 /// The largest factor by which the limits grow.
 const SCALE_MAX: usize = 16;
+/// The commit time of a larger entry also depends on the link's speed.
+const SMALL_ENTRY_BYTES: usize = 4096;
 
-/// How long a commit takes when it waits for no other.
 #[derive(Debug, Default)]
-pub(crate) struct CommitTime(Duration);
+pub(crate) struct Window {
+    /// How long a small entry takes to commit when it waits for no other.
+    commit_time: Duration,
+    /// How many times their base value has been added to the limits.
+    growth: usize,
+}
 
-impl CommitTime {
+impl Window {
     /// Records the time from an entry's proposal to its result. `was_alone` says that no earlier entry was in flight.
-    pub(crate) fn record(&mut self, took: Duration, was_alone: bool) {
-        if was_alone || took < self.0 {
-            self.0 = took;
+    pub(crate) fn record(&mut self, took: Duration, bytes: usize, was_alone: bool) {
+        if (was_alone && bytes <= SMALL_ENTRY_BYTES) || took < self.commit_time {
+            self.commit_time = took;
         }
+        let steps = self.commit_time.as_micros() / STEP.as_micros();
+        let most = usize::try_from(steps).map_or(SCALE_MAX, |steps| steps.clamp(1, SCALE_MAX));
+        let before = if was_alone { 0 } else { self.growth };
+        self.growth = match took > 2 * self.commit_time {
+            true => before.saturating_sub(1),
+            false => before + 1,
+        }
+        .min(most - 1);
     }
 
     /// The factor for the limits, which is 1 on a local network.
     pub(crate) fn scale(&self) -> usize {
-        let steps = self.0.as_micros() / STEP.as_micros();
-        usize::try_from(steps).map_or(SCALE_MAX, |steps| steps.clamp(1, SCALE_MAX))
+        1 + self.growth
     }
 }
 
@@ -36,18 +50,24 @@ impl CommitTime {
 mod tests {
     use super::*;
 
+    /// The scale after one small entry alone, and then 20 large ones that wait for each other.
+    fn scale_after(window: &mut Window, alone_ms: u64, busy_ms: u64) -> usize {
+        window.record(Duration::from_millis(alone_ms), 100, true);
+        assert!(window.scale() <= 2, "a burst starts with a small window");
+        for n in 0..20 {
+            window.record(Duration::from_millis(busy_ms), 20_000, n == 0);
+        }
+        window.scale()
+    }
+
     #[test]
-    fn distance_widens_the_limits_but_a_queue_does_not() {
-        let mut time = CommitTime::default();
-        let mut scale_after = |ms, was_alone| {
-            time.record(Duration::from_millis(ms), was_alone);
-            time.scale()
-        };
-        assert_eq!(scale_after(2, true), 1);
-        assert_eq!(scale_after(500, false), 1);
-        assert_eq!(scale_after(62, true), 6);
-        assert_eq!(scale_after(500, false), 6);
-        assert_eq!(scale_after(5_000, true), SCALE_MAX);
-        assert_eq!(scale_after(3, false), 1, "one slow sync is soon forgotten");
+    fn distance_widens_the_limits_but_a_queue_or_a_narrow_link_does_not() {
+        let window = &mut Window::default();
+        assert_eq!(scale_after(window, 2, 3), 1);
+        assert_eq!(scale_after(window, 2, 500), 1);
+        assert_eq!(scale_after(window, 62, 90), 6);
+        assert_eq!(scale_after(window, 62, 200), 1);
+        assert_eq!(scale_after(window, 5_000, 5_000), SCALE_MAX);
+        assert_eq!(scale_after(window, 5_000, 3), 1, "one slow sync");
     }
 }

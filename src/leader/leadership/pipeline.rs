@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::command_queues::{QueuedCommand, WEIGHT_MAX};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::leadership::{STALL, elapsed_since};
-use crate::window::CommitTime;
+use crate::window::Window;
 use punctual_model::command::codec::{self, Frame};
 use punctual_raft::{CommittedProposal, ProposeError};
 use punctual_state::cost::rows::UNIT_BYTES;
@@ -38,7 +38,7 @@ pub(super) struct ProposalPipeline {
     /// Nothing is proposed before this time, because the log was full.
     hold_until: Option<Instant>,
     last_commit: Instant,
-    commit_time: CommitTime,
+    window: Window,
 }
 
 impl ProposalPipeline {
@@ -47,7 +47,7 @@ impl ProposalPipeline {
             in_flight: VecDeque::new(),
             hold_until: None,
             last_commit: Instant::now(),
-            commit_time: CommitTime::default(),
+            window: Window::default(),
         }
     }
 
@@ -94,7 +94,7 @@ impl ProposalPipeline {
 
     /// The factor for the limits on work in flight.
     pub(super) fn scale(&self) -> usize {
-        self.commit_time.scale()
+        self.window.scale()
     }
 
     /// Whether another entry may be in flight.
@@ -138,8 +138,8 @@ impl ProposalPipeline {
         let result = self.poll_first()?;
         let proposal = self.in_flight.pop_front()?;
         if result.is_ok() {
-            self.commit_time
-                .record(proposal.since.elapsed(), proposal.was_alone);
+            self.window
+                .record(proposal.since.elapsed(), proposal.bytes, proposal.was_alone);
         }
         Some((proposal, result))
     }

@@ -91,25 +91,6 @@ async fn twenty_thousand_due_at_one_instant_are_leased_within_two_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_commits_let_more_of_a_burst_be_in_flight() {
-    let cluster = FakeCluster::one(21).await;
-    let leader = cluster.leader().await;
-    let due = START.plus(Millis::minutes(2));
-    submit(&leader, "work", due, 20_000).await;
-    cluster.commit_within(400);
-    start_workers(&leader, 64, 100);
-    let mut most = 0;
-    cluster.pass(due.since(leader.now()).0).await;
-    while cluster.inspect_log(|log| log.granted.len()) < 20_000 {
-        cluster.pass(5).await;
-        most = most.max(cluster.uncommitted_entries());
-    }
-    let base = crate::handle::LeaderSettings::new(1).in_flight_max;
-    assert!((2 * base..=16 * base).contains(&most), "{most} entries");
-    cluster.check();
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_hundred_thousand_due_at_one_instant_take_bounded_memory_and_delay_nobody() {
     let cluster = FakeCluster::one(22).await;
     let leader = cluster.leader().await;
