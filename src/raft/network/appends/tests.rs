@@ -1,3 +1,5 @@
+//! Tests how many appends are in flight, and what their responses mean.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
