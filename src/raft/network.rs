@@ -226,15 +226,22 @@ impl<R: NodeRuntime> PeerClient<R> {
                 .call(to, address, kind, request, within)
                 .await;
         }
-        // The request waits for the earlier ones, both on the link and at the other node's disk.
+        // The request waits for the earlier ones on the link. An append also waits for their disk syncs.
         let (bytes, began) = (ahead + to_u64(request.len()), tokio::time::Instant::now());
-        let within = within * if ahead > 0 { 2 } else { 1 } + self.speeds.extension(to, bytes);
+        let syncs = 1 + u32::from(ahead > 0 && kind == ConnectionKind::Log);
+        let within = within * syncs + self.speeds.extension(to, bytes);
         let answer = self
             .transport
             .call(to, address, kind, request, within)
             .await;
+        // If the link were too slow, the earlier requests would show it. Their bytes must not make one loss look slow.
+        let measured = if answer.is_err() && ahead > 0 {
+            0
+        } else {
+            bytes
+        };
         self.speeds
-            .note(to, bytes, began.elapsed(), answer.as_ref().err());
+            .note(to, measured, began.elapsed(), answer.as_ref().err());
         answer
     }
 
