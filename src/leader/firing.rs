@@ -45,7 +45,7 @@ const BATCHES_IN_FLIGHT: usize = 2;
 /// Maximum number of schedules being planned or fired at once.
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
 /// Number of schedules that one background task usually plans.
-pub(crate) const JOB_SIZE: usize = 64;
+pub(crate) const JOB_SIZE: usize = 128;
 /// Number of schedules that such a task reads at once on a node with the smallest memory limit.
 const LIMITED_READ: usize = 8;
 /// A task reads one schedule at once for each such part of a larger limit. Each read briefly blocks the state machine.
@@ -209,6 +209,10 @@ impl FiringQueue {
         }
         let limit = SCHEDULES_IN_FLIGHT * self.scale.max(1);
         let free_slots = (limit + paced).saturating_sub(self.busy.len());
+        // Wait for enough slots to fill a task. Many small tasks would each get their own log entry.
+        if tasks.is_empty() && free_slots < max.min(self.schedules.len()) {
+            return tasks;
+        }
         let more = max.saturating_sub(tasks.len()).min(free_slots);
         let must_wait = |tenant| paced >= SCHEDULES_IN_FLIGHT && is_paced(tenant);
         for task in self.schedules.take_except(more, must_wait) {
