@@ -117,7 +117,7 @@ impl ActiveFault<'_> {
             nodes.all[*place].stop(SIGKILL).await?;
         }
         if others == Others::OneIsReplaced {
-            fs::remove_dir_all(&nodes.all[self.order[1]].data)?;
+            nodes.empty(self.order[1])?;
             nodes.start(self.order[1])?;
         }
         node.stop(SIGKILL).await?;
