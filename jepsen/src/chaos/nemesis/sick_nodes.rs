@@ -105,6 +105,8 @@ impl ActiveFault<'_> {
             self.replace().await?;
         }
         self.await_whole_cluster().await?;
+        // A new node saves its cluster's id within a second. Before that, it may not repair itself.
+        sleep_ms(2_000).await;
         let others = self
             .rng
             .pick(&[Others::Run, Others::AreDown, Others::OneIsReplaced]);
