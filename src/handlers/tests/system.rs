@@ -383,12 +383,18 @@ async fn the_cluster_shows_its_members_and_changes_them() {
         .await
         .must(200);
     assert_eq!(moved.body["transferred"], true);
+    let address = || punctual_raft::NodeAddress {
+        peer: String::new(),
+        api: String::new(),
+    };
+    node.consensus.status.lock().members.voters = [100, 101].map(|id| (id, address())).into();
     let nobody = node
         .ask("POST", "/v1/cluster:transfer-leadership", r#"{"to":9}"#)
         .await
         .must(422);
     assert_eq!(nobody.pointer(), "/to");
-    assert!(nobody.body.to_string().contains("use one of 1"));
+    let error = nobody.body.to_string();
+    assert!(error.contains("use one of 100, 101"), "{error}");
     node.ask("POST", "/v1/cluster:snapshot", "").await.must(204);
     let paused = node
         .ask("POST", "/v1/cluster:pause", r#"{"reason":"move"}"#)
