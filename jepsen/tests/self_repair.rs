@@ -50,6 +50,17 @@ fn truncate(path: &Path) {
     fs::write(path, &bytes[..bytes.len() / 2]).expect("written");
 }
 
+/// Makes the file `births` look as it does in a node's first second, before the node has saved its cluster's id.
+fn forget_cluster_id(data: &Path) {
+    let text = fs::read_to_string(data.join("births")).expect("the file");
+    let lines = text.split_inclusive('\n');
+    let kept: String = lines
+        .filter(|it| !it.starts_with("cluster ") && !it.starts_with("checksum "))
+        .collect();
+    let sum = xxhash_rust::xxh3::xxh3_64(kept.as_bytes());
+    fs::write(data.join("births"), format!("{kept}checksum {sum:016x}\n")).expect("written");
+}
+
 /// The largest file in `directory` whose name contains `part`.
 fn largest(directory: &Path, part: &str) -> PathBuf {
     let files = fs::read_dir(directory).expect("a directory").flatten();
@@ -148,6 +159,40 @@ async fn damage_to_the_small_files_is_repaired_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_only_just_joined_repairs_itself() {
+    let (mut cluster, api) = start(REPAIR).await;
+    for (node, file) in [(0, "state/CURRENT"), (1, "identity")] {
+        stop(&mut cluster, node).await;
+        forget_cluster_id(&cluster.data_dir(node));
+        flip(&cluster.data_dir(node).join(file));
+        cluster.spawn(node).expect("a process");
+        wait_for_log(&cluster, node, "this node is now a voter").await;
+        cluster.ready(TIMEOUT).await.expect("ready");
+        assert_kept(&api, node, "e", 20).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_node_rejoins_although_its_peers_are_outdated() {
+    let (mut cluster, api) = start("").await;
+    stop(&mut cluster, 0).await;
+    fs::remove_dir_all(cluster.data_dir(0)).expect("removed");
+    let mut config = fs::read_to_string(cluster.config(0)).expect("its file");
+    let silent = [1, 2].map(|node| {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("its address").to_string();
+        config = config.replace(&cluster.peer(node), &address);
+        listener
+    });
+    fs::write(cluster.config(0), config).expect("written");
+    cluster.spawn(0).expect("a process");
+    wait_for_log(&cluster, 0, "this node is now a voter").await;
+    drop(silent);
+    cluster.ready(TIMEOUT).await.expect("ready");
+    assert_kept(&api, 0, "e", 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_its_state_votes_until_the_others_are_a_majority() {
     let (mut cluster, api) = start("").await;
     cluster.kill(2);
@@ -242,6 +287,11 @@ async fn a_newer_format_a_missing_mount_or_a_lower_level_leads_to_no_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_damaged_data_of_another_cluster_is_not_repaired() {
+    start_with_foreign_data(|_| {}).await;
+    start_with_foreign_data(forget_cluster_id).await;
+}
+
+async fn start_with_foreign_data(change: fn(&Path)) {
     let ((mut cluster, _), (mut other, _)) = tokio::join!(start(REPAIR), start(REPAIR));
     stop(&mut cluster, 0).await;
     (0..3).for_each(|node| other.kill(node));
@@ -251,8 +301,9 @@ async fn the_damaged_data_of_another_cluster_is_not_repaired() {
     fs::remove_dir_all(&data).expect("removed");
     fs::rename(other.data_dir(0), &data).expect("moved");
     flip(&data.join("identity"));
+    change(&data);
     cluster.spawn(0).expect("a process");
-    wait_for_log(&cluster, 0, "waits without voting").await;
+    wait_for_log(&cluster, 0, "no other node is the leader").await;
     assert!(!has_repaired(&cluster, 0) && !cluster.log_has(0, EMPTY));
 }
 

@@ -25,6 +25,10 @@ use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::identity::NodeIdentity;
 
+/// How many invitations a node with `[[peers]]` ignores. A node that starts late also gets one, but keeps its id, and the
+/// leader soon stops inviting it. More mean that the node has lost its data and that its `[[peers]]` are outdated.
+const INVITATIONS_IGNORED: u32 = 10;
+
 pub(super) const fn has_generated_id(config: &ServeConfig) -> bool {
     config.node_id != configured_id(config.node_id)
 }
@@ -125,7 +129,15 @@ pub(super) fn join_cluster(
         };
         let entering = async {
             if config.peers.iter().any(|peer| peer.id != config.node_id) {
-                join_by_peers(&config, &node).await;
+                let invited = async {
+                    if is_authenticated && !has_generated_id(&config) {
+                        for _ in 0..INVITATIONS_IGNORED {
+                            node.invitation().await;
+                        }
+                        join_by_invitation(&config, &node, draw).await;
+                    }
+                };
+                futures::future::join(join_by_peers(&config, &node), invited).await;
             } else if config.join && is_authenticated {
                 join_by_invitation(&config, &node, draw).await;
             } else if !config.join {
@@ -177,7 +189,7 @@ async fn join_by_peers(config: &ServeConfig, node: &TokioNode) {
     futures::future::join(asking, founding).await;
 }
 
-/// Joins a node without `[[peers]]` as the replacement of a voter with the same `node_id`. On the leader's first
+/// Joins a node that knows no member as the replacement of a voter with the same `node_id`. On the leader's first
 /// invitation, it restarts with a generated id. On the next, it asks to replace the voter.
 async fn join_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     loop {

@@ -211,9 +211,10 @@ impl Rescue<'_> {
     async fn await_remedy(&self) -> Result<Remedy, NodeError> {
         let local = self.local_peer()?;
         let is_authenticated = crate::identity::is_authenticated(&local);
-        // A repair needs the stored cluster id. Every handshake compares it, so that a node with
-        // another cluster's data gets no permit.
-        let is_cluster_known = local.directory_ids.cluster() != 0;
+        // Every handshake compares the cluster id and the data directory id, so that a node with another cluster's data
+        // gets no permit. One of them is enough, and a node that has only just joined has not saved the cluster id yet.
+        let ids = &local.directory_ids;
+        let is_cluster_known = ids.cluster() != 0 || !ids.is_new();
         let obstacle = || match is_cluster_known {
             true => obstacle(self.config, is_authenticated),
             false => Some("its data no longer says to which cluster it belongs".to_owned()),

@@ -1,6 +1,6 @@
 //! Sends the members' addresses to an empty node that runs at an unresponsive voter's address.
 //!
-//! A node that joined with `join = true` has no `[[peers]]`. If it loses its disk, it knows no member to contact. So
+//! A node that loses its disk knows no member to contact if it has no `[[peers]]`, or if they are outdated. So
 //! the leader sends an invitation to each voter that does not respond, and the receiver continues as described in
 //! [`super::replace`].
 //!

@@ -210,7 +210,8 @@ pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Asks the nodes at the peer addresses `others` in turn, until this node is a voter.
+    /// Asks the nodes at the peer addresses `others` in turn, until this node is a voter. The addresses in an invitation
+    /// take their place, because `others` may be outdated.
     ///
     /// # Errors
     /// Returns the internal id of a running node that has the same `node_id`.
@@ -227,13 +228,18 @@ impl<R: NodeRuntime> RaftNode<R> {
             true => "joining the cluster",
             false => "replacing a lost disk",
         };
-        for other in others.iter().cycle() {
+        for turn in 0_usize.. {
             tokio::time::sleep(PAUSE).await;
             let status = shared.status();
             let members = &status.members;
             if members.voters.contains_key(&shared.id) && members.index <= status.applied {
                 break;
             }
+            let invited = shared.invitation.lock().clone();
+            let others = invited.as_ref().map_or(&others, |it| &it.others);
+            let Some(other) = others.get(turn % others.len().max(1)) else {
+                break;
+            };
             let at = NodeAddress {
                 peer: leader.take().unwrap_or_else(|| other.clone()),
                 api: String::new(),

@@ -255,16 +255,6 @@ impl Nodes {
         Ok(json!({"node": id, "peer": peer, "api": node.url}))
     }
 
-    /// Deletes a stopped node's data. As the manual asks, it drops `[[peers]]` if they name only removed nodes.
-    pub(super) fn empty(&self, place: usize) -> ChaosResult {
-        fs::remove_dir_all(&self.all[place].data)?;
-        let mut others = self.all.iter().enumerate().filter(|(at, _)| *at != place);
-        if others.all(|(_, node)| node.id.get() > 10) {
-            self.configure(place, "")?;
-        }
-        Ok(())
-    }
-
     /// Records in the history which nodes have exited on their own.
     pub(super) fn reap(&self, history: &History) {
         for (place, node) in self.all.iter().enumerate() {

@@ -105,8 +105,6 @@ impl ActiveFault<'_> {
             self.replace().await?;
         }
         self.await_whole_cluster().await?;
-        // A new node saves its cluster's id within a second. Before that, it may not repair itself.
-        sleep_ms(2_000).await;
         let others = self
             .rng
             .pick(&[Others::Run, Others::AreDown, Others::OneIsReplaced]);
@@ -119,7 +117,7 @@ impl ActiveFault<'_> {
             nodes.all[*place].stop(SIGKILL).await?;
         }
         if others == Others::OneIsReplaced {
-            nodes.empty(self.order[1])?;
+            fs::remove_dir_all(&nodes.all[self.order[1]].data)?;
             nodes.start(self.order[1])?;
         }
         node.stop(SIGKILL).await?;
