@@ -11,7 +11,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use rand::TryRng as _;
@@ -52,6 +52,11 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Runs `work`, which may block on the disk, away from the async threads (inline in the simulation).
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Like [`Self::spawn_blocking`], but on `thread` if this runtime has threads.
+    fn spawn_on(&self, _thread: &mut WorkThread, work: Box<dyn FnOnce() + Send>) {
+        self.spawn_blocking(work);
+    }
 
     /// Runs the callback that delivers the result of blocking work. A real thread can stall between reading data and
     /// delivering it, so the simulation adds a delay here.
@@ -145,6 +150,25 @@ where
     rx.await.ok()
 }
 
+/// Runs a stream of blocking work in order, on one thread that starts with the first work and ends with this value.
+///
+/// A thread from the pool would be a different one each time. Its CPU cache and its allocator's free lists would be cold.
+#[derive(Default)]
+pub struct WorkThread(Option<mpsc::Sender<Box<dyn FnOnce() + Send>>>);
+
+impl WorkThread {
+    /// Queues `work`. It is dropped if `runtime` has shut down.
+    pub fn spawn(&mut self, runtime: &tokio::runtime::Handle, work: Box<dyn FnOnce() + Send>) {
+        let queue = self.0.get_or_insert_with(|| {
+            let (queue, queued) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
+            // Unlike a plain thread, this one is awaited when the runtime shuts down.
+            runtime.spawn_blocking(move || queued.into_iter().for_each(|work| work()));
+            queue
+        });
+        let _has_shut_down = queue.send(work);
+    }
+}
+
 /// The production runtime, which uses tokio and the system's clocks and random source.
 #[derive(Clone)]
 pub struct TokioRuntime {
@@ -169,6 +193,10 @@ impl Runtime for TokioRuntime {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         self.handle.spawn_blocking(work);
+    }
+
+    fn spawn_on(&self, thread: &mut WorkThread, work: Box<dyn FnOnce() + Send>) {
+        thread.spawn(&self.handle, work);
     }
 
     fn clock(&self) -> Arc<dyn Clock> {

@@ -103,6 +103,11 @@ impl MemoryLimit {
     /// No limit: more memory than any machine has, but little enough that sums cannot overflow.
     pub const UNLIMITED: Self = Self::of_mebibytes(usize::MAX / 128 / MIB);
 
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        *self != Self::UNLIMITED
+    }
+
     /// A limit with the default settings of the store.
     #[must_use]
     pub const fn of_mebibytes(total: usize) -> Self {
@@ -185,7 +190,7 @@ impl MemoryBudget {
     /// Whether the node has a memory limit. Without one, it skips measurements and keeps its batches large.
     #[must_use]
     pub fn is_limited(&self) -> bool {
-        self.limit != MemoryLimit::UNLIMITED
+        self.limit.is_limited()
     }
 
     /// Returns `size`, or without a memory limit a size that nothing reaches.

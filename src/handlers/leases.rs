@@ -207,7 +207,7 @@ async fn claim(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let mut answer = v1::ClaimResult::default();
         answer.reports = reports;
         answer.server_time = Some(api.leader.now().into());
-        answer.accepts_logs = lease::accepts_logs(&api.replica.memory());
+        answer.accepts_logs = lease::accepts_logs(api.replica.published().level);
         return claim_response::reply(&api, answer, &[]);
     }
     let chunks = put_logs_first(&api, &call, &claim.worker, logs, &mut claim.reports).await;

@@ -24,6 +24,7 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 use punctual_state::memory::MemoryState;
+use punctual_state::published::PublishedState;
 use punctual_validate::convert::payload::{has_types, payload_out, types_out};
 use punctual_validate::convert::{command_job, policy, trace};
 use punctual_wire::{Instant, Json};
@@ -219,7 +220,7 @@ pub(crate) fn new_execution(
 
 /// Writes the response to a claim, or returns `None` unless every job is plain and every report was accepted.
 pub(crate) fn claim(
-    memory: &MemoryState,
+    state: &PublishedState,
     claimed: &ClaimOutcome,
     items: &[LeaseRef],
 ) -> Result<Option<Vec<u8>>> {
@@ -238,8 +239,8 @@ pub(crate) fn claim(
     out.raw(r#"{"leases":["#);
     for (index, granted) in claimed.leases.iter().enumerate() {
         let row = &granted.execution;
-        let tenant = memory.tenants.get(&row.tenant);
-        let Some((tenant, queue)) = tenant.zip(memory.queue_name(row.queue)) else {
+        let tenant = state.tenants.get(&row.tenant);
+        let Some((tenant, queue)) = tenant.zip(state.queue_names.get(&row.queue)) else {
             return Ok(None);
         };
         let names = [tenant.id.as_str(), queue.as_str()];
@@ -255,7 +256,7 @@ pub(crate) fn claim(
     out.put(r#","drain":"#, &claimed.drain)?;
     out.put(r#","poll_after_ms":"#, &claimed.poll_after.0)?;
     out.time(r#","server_time":"#, claimed.now);
-    out.put(r#","accepts_logs":"#, &accepts_logs(memory))?;
+    out.put(r#","accepts_logs":"#, &accepts_logs(state.level))?;
     out.raw("}");
     Ok(Some(out.0))
 }

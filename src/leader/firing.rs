@@ -42,8 +42,9 @@ use punctual_store::{Family, InlineKey, Row, keys};
 pub const ITEMS_IN_FLIGHT: usize = 500;
 /// Maximum number of commands in flight that advance a batch of jobs.
 const BATCHES_IN_FLIGHT: usize = 2;
-/// Maximum number of schedules being planned or fired at once.
-pub const SCHEDULES_IN_FLIGHT: usize = 512;
+/// Maximum number of schedules being planned or fired at once. With fewer, the state machine waits for work in a burst.
+/// With more, other tenants wait longer.
+pub const SCHEDULES_IN_FLIGHT: usize = 768;
 /// Number of schedules that one background task usually plans.
 pub(crate) const JOB_SIZE: usize = 128;
 /// Number of schedules that such a task reads at once on a node with the smallest memory limit.
@@ -273,7 +274,7 @@ pub fn plan_tasks(
     limit: MemoryLimit,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
-    let is_limited = limit != MemoryLimit::UNLIMITED;
+    let is_limited = limit.is_limited();
     let at_once = (limit.total / MEMORY_PER_READ).clamp(LIMITED_READ, JOB_SIZE);
     let (mut planned, mut rest) = (Vec::with_capacity(tasks.len()), tasks.as_slice());
     while !rest.is_empty() {
@@ -417,19 +418,19 @@ struct FiringContext {
 
 impl FiringContext {
     fn read(replica: &Replica, now: Timestamp, tasks: &[FiringCheck]) -> Self {
-        let memory = replica.memory();
+        let state = replica.published();
         let mut new = Self {
-            corrections: memory.cluster.corrections.clone(),
-            level: memory.cluster.level(),
-            calendars: Arc::clone(&memory.calendar_data),
+            corrections: state.corrections.clone(),
+            level: state.level,
+            calendars: Arc::clone(&state.calendar_data),
             names: BTreeMap::new(),
             paused: BTreeSet::new(),
         };
         let holds = |pause: Option<&PauseInfo>| pause.is_some_and(|p| p.is_active_at(now));
-        let everything = holds(memory.cluster.paused.as_ref());
+        let everything = holds(state.paused.as_ref());
         for task in tasks {
             let no = task.owner.0;
-            if let Some(tenant) = memory.tenants.get(&no) {
+            if let Some(tenant) = state.tenants.get(&no) {
                 new.names.insert(no, tenant.id.clone());
                 if everything || holds(tenant.paused.as_ref()) {
                     new.paused.insert(no);

@@ -157,6 +157,8 @@ pub struct InboxContents {
 pub struct Inbox {
     state: Arc<Mutex<InboxState>>,
     notify: Arc<Notify>,
+    /// Notified when the state machine has applied a batch of commands, and the state can be read again.
+    pub applied: Arc<Notify>,
 }
 
 impl Inbox {

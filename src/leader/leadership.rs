@@ -64,6 +64,8 @@ const STALL: Millis = Millis::secs(1);
 const QUORUM_LOST: Millis = Millis::secs(2);
 /// Replaces [`QUORUM_LOST`] once Raft has stopped this leader's heartbeats, so that clients soon try another node.
 const ISOLATED: Millis = Millis(500);
+/// How long the event loop leaves its thread to other tasks while a log entry is being applied.
+const APPLY_WAIT: Duration = Duration::from_millis(10);
 /// Delay before the node tries to lead again in the same Raft term.
 const RETRY: Duration = Duration::from_millis(200);
 /// How often a follower samples the log's latest timestamp and the other nodes' clocks.
@@ -251,6 +253,11 @@ impl Leadership {
                 // Requests arrive in bursts. Yield, so that other runnable tasks can add theirs to the same log entry.
                 () = shared.inbox.added() => tokio::task::yield_now().await,
                 () = &mut timer => {}
+            }
+            // The next iteration needs the state's lock. Blocking on it would also hold up the requests on this thread.
+            let applied = shared.inbox.applied.notified();
+            if shared.replica.is_applying() {
+                let _blocks_after_all = tokio::time::timeout(APPLY_WAIT, applied).await;
             }
         }
     }

@@ -27,7 +27,7 @@ pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
 /// The state is also flushed to disk after this many applied changes. A command with a hundred leases counts as a
 /// hundred.
 pub(super) const FLUSH_WEIGHT: u64 = 120_000;
-/// The factor for [`FLUSH_WEIGHT`] during a burst, which a flush slows down. With more, a restart could take over 5 s.
+/// The factor for [`FLUSH_WEIGHT`] during a burst, which a flush slows down. A restart must replay that much more.
 const BURST_FACTOR: u64 = 2;
 /// How often the files of expired history are deleted.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);

@@ -30,7 +30,6 @@ use punctual_state::state_machine::EntryResult;
 use punctual_store::log::{LogRecord, Position};
 
 mod addresses;
-mod apply_thread;
 mod bootstrap;
 mod compaction;
 mod connectivity;

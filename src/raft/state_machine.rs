@@ -18,7 +18,6 @@ use openraft::storage::{
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 
-use super::apply_thread::ApplyThread;
 use super::damage::of_state;
 use super::openraft_guards;
 use super::runtime::NodeRuntime;
@@ -28,6 +27,7 @@ use super::types::{
 };
 use punctual_base::fault::Fault;
 use punctual_base::pace::Pace;
+use punctual_base::rt::WorkThread;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::{LogBody, LogRecord, LogStore};
 use punctual_store::{Checkpoint, StagingArea};
@@ -65,7 +65,8 @@ pub(super) struct StateMachineAdapter<R> {
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
-    thread: ApplyThread,
+    /// Applies large entries, so that Raft's own thread stays free.
+    thread: WorkThread,
     pub(super) gate: Arc<super::step_down::SendGate>,
     runtime: PhantomData<fn() -> R>,
 }
@@ -78,7 +79,7 @@ impl<R> Clone for StateMachineAdapter<R> {
             failure: Arc::clone(&self.failure),
             kept: Arc::clone(&self.kept),
             applies: self.applies,
-            thread: ApplyThread::default(),
+            thread: WorkThread::default(),
             gate: Arc::clone(&self.gate),
             runtime: PhantomData,
         }
@@ -136,7 +137,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             failure: Arc::default(),
             kept: Arc::new(Mutex::new(None)),
             applies: Pace::default(),
-            thread: ApplyThread::default(),
+            thread: WorkThread::default(),
             gate: Arc::default(),
             runtime: PhantomData,
         }
@@ -166,7 +167,15 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         let result = if is_small && self.applies.is_quick() && !self.gate.slow_disk.is_slow() {
             apply()
         } else if R::HAS_THREADS {
-            self.thread.run(apply).await
+            let (reply, result) = tokio::sync::oneshot::channel();
+            let work = Box::new(move || _ = reply.send(apply()));
+            self.thread.spawn(&tokio::runtime::Handle::current(), work);
+            let ended = |_| {
+                Err(Fault::invariant(
+                    "the thread that applies the log has ended",
+                ))
+            };
+            result.await.unwrap_or_else(ended)
         } else {
             R::blocking(apply)
         };

@@ -1,16 +1,27 @@
-//! Copies the parts of the state that nearly every request needs, so that requests do not wait while a log entry is
-//! applied.
+//! Copies the parts of the state that nearly every request or job needs, so that those do not wait while a log entry
+//! is applied.
 //!
-//! Invariant: the copy is updated before an entry's outcomes are returned, so a revoked token fails the next request.
+//! Invariant: the copy is updated before an entry's rows and outcomes can be read, so a revoked token fails the next
+//! request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::memory::{MemoryState, hash_prefix, number};
-use punctual_base::ids::{QueueId, QueueNo, TenantId, TokenId};
+use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
+use punctual_base::time::Timestamp;
+use punctual_base::time::corrections::Corrections;
 use punctual_model::access::{SecretHash, Token};
+use punctual_model::calendars::CalendarData;
+use punctual_model::policy::PauseInfo;
 use punctual_model::queue::{Queue, QueueDefaults};
 use punctual_store::{Family, WriteBatch, keys};
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct PublishedTenant {
+    pub id: TenantId,
+    pub paused: Option<PauseInfo>,
+}
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PublishedState {
@@ -18,8 +29,15 @@ pub struct PublishedState {
     pub level: u16,
     /// The Raft term of the latest leader.
     pub office_term: u64,
-    /// The current clock correction, in milliseconds.
-    pub clock_offset: i64,
+    /// When that leader began to lead, on the replicated clock.
+    pub took_office_at: Timestamp,
+    pub corrections: Corrections,
+    /// Set while the whole cluster is paused.
+    pub paused: Option<PauseInfo>,
+    pub calendar_data: Arc<CalendarData>,
+    pub tenants: BTreeMap<TenantNo, PublishedTenant>,
+    /// The names of the queues, without deleted ones.
+    pub queue_names: BTreeMap<QueueNo, QueueId>,
     pub tokens: BTreeMap<TokenId, Arc<Token>>,
     tokens_by_hash: BTreeMap<u64, Arc<Token>>,
     pub queue_defaults: BTreeMap<QueueId, Box<QueueDefaults>>,
@@ -36,7 +54,12 @@ impl PublishedState {
             .tokens
             .values()
             .for_each(|row| copy.insert_token(row));
-        memory.queues.values().for_each(|row| copy.set_queue(row));
+        for (no, row) in &memory.queues {
+            copy.set_queue(*no, row);
+        }
+        for no in memory.tenants.keys() {
+            copy.copy_tenant(memory, *no);
+        }
         copy
     }
 
@@ -44,7 +67,14 @@ impl PublishedState {
     pub(crate) fn update(&mut self, memory: &MemoryState, writes: &WriteBatch) {
         self.level = memory.cluster.level();
         self.office_term = memory.cluster.office_term;
-        self.clock_offset = memory.cluster.corrections.offset();
+        self.took_office_at = memory.cluster.took_office_at;
+        if self.corrections != memory.cluster.corrections {
+            self.corrections = memory.cluster.corrections.clone();
+        }
+        self.paused.clone_from(&memory.cluster.paused);
+        if !Arc::ptr_eq(&self.calendar_data, &memory.calendar_data) {
+            self.calendar_data = Arc::clone(&memory.calendar_data);
+        }
         let changed = |tag: u8| {
             let rows = writes
                 .ops
@@ -62,10 +92,14 @@ impl PublishedState {
         for row in tokens().filter_map(|id| memory.tokens.get(id)) {
             self.insert_token(row);
         }
+        for no in changed(keys::TENANT).flat_map(|key| number(key, 0)) {
+            self.copy_tenant(memory, TenantNo(no));
+        }
         for no in changed(keys::QUEUE).flat_map(|key| number(key, 0)) {
             match memory.queues.get(&QueueNo(no)) {
-                Some(row) => self.set_queue(row),
+                Some(row) => self.set_queue(QueueNo(no), row),
                 None => {
+                    self.queue_names.remove(&QueueNo(no));
                     self.queue_defaults
                         .retain(|id, _| memory.queue_numbers.contains_key(id));
                     Arc::make_mut(&mut self.invited_hosts)
@@ -83,7 +117,18 @@ impl PublishedState {
         self.tokens.insert(row.id.clone(), Arc::clone(row));
     }
 
-    fn set_queue(&mut self, row: &Queue) {
+    fn copy_tenant(&mut self, memory: &MemoryState, no: TenantNo) {
+        match memory.tenants.get(&no) {
+            Some(row) => {
+                let (id, paused) = (row.id.clone(), row.paused.clone());
+                self.tenants.insert(no, PublishedTenant { id, paused })
+            }
+            None => self.tenants.remove(&no),
+        };
+    }
+
+    fn set_queue(&mut self, no: QueueNo, row: &Queue) {
+        self.queue_names.insert(no, row.id.clone());
         if let Some(tenant) = &row.invited_for
             && self.invited_hosts.get(&row.id) != Some(tenant)
         {

@@ -76,6 +76,8 @@ pub struct Replica {
     unflushed_weight: AtomicU64,
     /// The replicated clock's time at the last applied entry, for readers that must not wait for the state lock.
     applied_time: AtomicI64,
+    /// The last applied entry. Raft's thread reads it, and must not wait for the state lock either.
+    applied: Mutex<AppliedPosition>,
     /// Hashes of the state, which nodes compare to detect divergence. The node must call [`Digests::step`] regularly to
     /// compute them.
     pub digests: Digests,
@@ -93,6 +95,7 @@ impl Replica {
             store,
             published: RwLock::new(PublishedState::of(&memory)),
             applied_time: AtomicI64::new(memory.applied.now.millis()),
+            applied: Mutex::new(memory.as_applied()),
             memory: RwLock::new(memory),
             sink: RwLock::new(Arc::new(NoopEffectSink)),
             buffers: Mutex::default(),
@@ -119,7 +122,8 @@ impl Replica {
         self.published.read()
     }
 
-    fn publish_time(&self, memory: &MemoryState) {
+    fn publish_applied(&self, memory: &MemoryState) {
+        *self.applied.lock() = memory.as_applied();
         self.applied_time
             .store(memory.applied.now.millis(), Ordering::Release);
     }
@@ -136,6 +140,13 @@ impl Replica {
     #[track_caller]
     pub fn memory(&self) -> MemoryReadGuard<'_> {
         MemoryReadGuard::take(&self.memory)
+    }
+
+    /// Whether [`Self::memory`] would wait now. If a batch of commands is the cause, the [`EffectSink`] is called when
+    /// that ends.
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
+        self.memory.is_locked_exclusive()
     }
 
     /// Takes a cheap snapshot of the store for scans, and returns it with the time and index of its last log entry.
@@ -187,6 +198,7 @@ impl Replica {
         check_order(&memory, position)?;
         self.store
             .write(bare_entry(&mut memory, position, membership)?)?;
+        self.publish_applied(&memory);
         Ok(None)
     }
 
@@ -207,12 +219,10 @@ impl Replica {
         // The leader mostly reads the in-memory state, so it can continue while the rows go into the store.
         let mut shared = None;
         let publish = || {
-            self.publish_time(&memory);
+            self.publish_applied(&memory);
             shared = Some(RwLockWriteGuard::downgrade(memory));
-            if !applied.effects.is_empty() {
-                let sink = Arc::clone(&*self.sink.read());
-                sink.deliver(position, applied.effects);
-            }
+            let sink = Arc::clone(&*self.sink.read());
+            sink.deliver(position, applied.effects);
         };
         self.store.write_then(&mut writes, Box::new(publish))?;
         buffers.keep(writes);
@@ -278,7 +288,7 @@ impl ReplicatedStateMachine for Replica {
     }
 
     fn applied(&self) -> AppliedPosition {
-        self.memory().as_applied()
+        self.applied.lock().clone()
     }
 
     fn durable_index(&self) -> u64 {
@@ -323,7 +333,7 @@ impl ReplicatedStateMachine for Replica {
         self.store.install(staged)?;
         *memory = MemoryState::load(self.store.as_ref() as &dyn View)?;
         *self.published.write() = PublishedState::of(&memory);
-        self.publish_time(&memory);
+        self.publish_applied(&memory);
         let applied = memory.as_applied();
         drop(memory);
         self.durable
@@ -353,5 +363,16 @@ mod tests {
         let again = Replica::open(Arc::new(store.crash(0))).unwrap();
         assert_eq!(again.applied(), replica.applied());
         assert_eq!(again.checkpoint().unwrap().0, replica.applied());
+    }
+
+    #[test]
+    fn raft_reads_the_applied_position_while_an_entry_is_applied() {
+        let replica = Arc::new(Replica::open(Arc::new(MemStore::new())).unwrap());
+        let _applying = replica.memory.write();
+        let (sender, read) = std::sync::mpsc::channel();
+        let shared = Arc::clone(&replica);
+        std::thread::spawn(move || sender.send(shared.applied()));
+        let patience = std::time::Duration::from_secs(30);
+        assert_eq!(read.recv_timeout(patience), Ok(AppliedPosition::default()));
     }
 }

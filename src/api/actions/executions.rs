@@ -301,7 +301,7 @@ pub fn due_offset(api: &Api) -> Option<i64> {
     let state = api.replica.published();
     feature::CLOCK_CORRECTIONS
         .is_in(state.level)
-        .then_some(state.clock_offset)
+        .then_some(state.corrections.offset())
 }
 
 /// Changes an execution's due time. A `due_at` of `None` means now.

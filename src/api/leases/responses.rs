@@ -34,15 +34,15 @@ pub fn claimed_out(
         drain: claimed.drain,
         poll_after_ms: claimed.poll_after.0,
         server_time: Some(claimed.now.into()),
-        accepts_logs: accepts_logs(memory),
+        accepts_logs: accepts_logs(memory.cluster.level()),
     }
     .into()
 }
 
-/// Whether the cluster stores the logs of jobs.
+/// Whether a cluster at this feature level stores the logs of jobs.
 #[must_use]
-pub fn accepts_logs(memory: &MemoryState) -> bool {
-    memory.cluster.has(feature::JOB_LOGS)
+pub fn accepts_logs(level: u16) -> bool {
+    feature::JOB_LOGS.is_in(level)
 }
 
 fn lease_out(

@@ -36,17 +36,16 @@ pub(super) fn of_outcome(
     items: &[LeaseRef],
     is_completed: bool,
 ) -> Result<Reply, Error> {
-    let memory = api.replica.memory();
-    if !is_completed
-        && let Some(body) = plain_jobs::claim(&memory, claimed, items)
-            .map_err(|error| serialisation_error(&error))?
-    {
-        #[cfg(test)]
-        plain_jobs::assert_same(&body, &claimed_out(claimed, items, &memory));
-        return Ok(Reply::raw(200, JSON, body));
+    let in_full = || claimed_out(claimed, items, &api.replica.memory());
+    if !is_completed {
+        let body = plain_jobs::claim(&api.replica.published(), claimed, items);
+        if let Some(body) = body.map_err(|error| serialisation_error(&error))? {
+            #[cfg(test)]
+            plain_jobs::assert_same(&body, &in_full());
+            return Ok(Reply::raw(200, JSON, body));
+        }
     }
-    let mut answer = claimed_out(claimed, items, &memory);
-    drop(memory);
+    let mut answer = in_full();
     if is_completed {
         for lease in &mut answer.leases {
             lease.expires_in_ms = 0;

@@ -37,6 +37,7 @@ impl EffectSink for LeaderEffectSink {
         if !effects.is_empty() {
             self.inbox.deliver(effects);
         }
+        self.inbox.applied.notify_waiters();
     }
 
     fn replaced(&self) {

@@ -408,7 +408,7 @@ impl ClaimServer {
             return;
         };
         let worker = waiter.claim.worker.clone();
-        let took_office_at = term.shared.replica.memory().cluster.took_office_at;
+        let took_office_at = term.shared.replica.published().took_office_at;
         let key = waiter.claim.worker_key();
         let drain = term.shared.workers.lock().is_draining(&key);
         let is_short = waiter.claim.wait == Millis::ZERO && leases.is_empty();

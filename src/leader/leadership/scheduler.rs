@@ -14,6 +14,7 @@ use crate::pacing::PacingKey;
 use crate::row_weight::{self, TimerGroup};
 use crate::tick_merger::TickMerger;
 use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::rt::WorkThread;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_budget::Part;
 use punctual_model::command::executions::ProcessDue;
@@ -32,6 +33,8 @@ pub(super) struct Scheduler {
     ticks: TickMerger,
     pub(super) firing: FiringQueue,
     plan_jobs: usize,
+    /// The threads that take turns to plan a burst. They end with it.
+    planners: [WorkThread; PLAN_JOBS],
     /// Whether a background task reads the rows of due timers. Only one does, so that timers keep their order.
     weighing: bool,
 }
@@ -45,6 +48,7 @@ impl Scheduler {
             ticks: TickMerger::default(),
             firing: FiringQueue::default(),
             plan_jobs: 0,
+            planners: Default::default(),
             weighing: false,
         }
     }
@@ -141,10 +145,17 @@ impl Scheduler {
             let rules = Arc::clone(&term.shared.rules);
             let (now, limit) = (term.now, term.shared.settings.memory);
             let problems = term.shared.problems.get().copied();
-            term.spawn_job(move || {
+            let job = term.job(move || {
                 firing::plan_tasks(&replica, (&rules, problems), now, tasks, limit)
                     .map(Message::Planned)
             });
+            if self.backlog() > SCHEDULES_IN_FLIGHT {
+                term.shared.runtime.spawn_on(&mut self.planners[0], job);
+                self.planners.rotate_left(1);
+            } else {
+                self.planners = Default::default();
+                term.shared.runtime.spawn_blocking(job);
+            }
         }
     }
 

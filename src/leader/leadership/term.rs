@@ -308,12 +308,20 @@ impl TermContext {
 
     /// Runs `work` on a blocking thread and puts its result into the inbox.
     pub(super) fn spawn_job(&self, work: impl FnOnce() -> Result<Message, Fault> + Send + 'static) {
+        self.shared.runtime.spawn_blocking(self.job(work));
+    }
+
+    /// Wraps `work` so that its result goes into the inbox.
+    pub(super) fn job(
+        &self,
+        work: impl FnOnce() -> Result<Message, Fault> + Send + 'static,
+    ) -> Box<dyn FnOnce() + Send> {
         let inbox = self.shared.inbox.clone();
         let (leadership, runtime) = (inbox.epoch(), Arc::clone(&self.shared.runtime));
-        self.shared.runtime.spawn_blocking(Box::new(move || {
+        Box::new(move || {
             let message = work().unwrap_or_else(Message::Failed);
             runtime.deliver(Box::new(move || inbox.push_result(leadership, message)));
-        }));
+        })
     }
 
     /// A random number for the jitter of a retry delay.

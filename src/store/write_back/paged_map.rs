@@ -1,7 +1,8 @@
 //! Provides a sorted copy-on-write map for the rows in memory. It is a list of small pages.
 //!
-//! Jobs write runs of adjacent keys, because generated ids ascend. So a write first tries the page of the previous write,
-//! and a page adds and removes rows at either end without moving the others.
+//! Jobs use runs of adjacent keys, because generated ids ascend and a burst's schedules are sorted. So a search first
+//! tries the page that had the previous key of the same kind, and a page adds and removes rows at either end without
+//! moving the others.
 //!
 //! Invariants:
 //! 1. No page is empty. A page has the keys from its own `from` up to the next page's. The first page has no lower limit.
@@ -9,12 +10,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::{InlineKey, KeyRange};
 
 const PAGE_ROWS: usize = 64;
 /// A page may keep this many unused slots however few rows it has.
 const SLOTS_MIN: usize = 4;
+/// With this many hints, no two kinds of a job's rows share one.
+const HINTS: usize = 17;
 
 type Rows<V> = VecDeque<(InlineKey, V)>;
 
@@ -24,18 +28,26 @@ struct Page<V> {
     rows: Arc<Rows<V>>,
 }
 
-#[derive(Clone)]
 pub(super) struct PagedMap<V> {
     pages: Arc<Vec<Page<V>>>,
-    /// The page of the previous write. It is only a hint.
-    recent: usize,
+    /// The page of the previous search, by the key's first byte, which is the kind of its row. These are only hints.
+    recent: [AtomicUsize; HINTS],
+}
+
+impl<V> Clone for PagedMap<V> {
+    fn clone(&self) -> Self {
+        Self {
+            pages: Arc::clone(&self.pages),
+            recent: Default::default(),
+        }
+    }
 }
 
 impl<V> Default for PagedMap<V> {
     fn default() -> Self {
         Self {
             pages: Arc::default(),
-            recent: 0,
+            recent: Default::default(),
         }
     }
 }
@@ -52,8 +64,8 @@ impl<V: Clone> PagedMap<V> {
         key: InlineKey,
         change: impl FnOnce(&InlineKey, Option<&V>) -> Option<V>,
     ) {
-        self.recent = self.page_of(&key);
-        let (pages, number) = (Arc::make_mut(&mut self.pages), self.recent);
+        let number = self.page_of(&key);
+        let pages = Arc::make_mut(&mut self.pages);
         if pages.is_empty() {
             let (from, rows) = (key.clone(), Arc::default());
             pages.push(Page { from, rows });
@@ -98,13 +110,20 @@ impl<V: Clone> PagedMap<V> {
     /// The number of the page that has `key` or would get it.
     fn page_of(&self, key: &InlineKey) -> usize {
         let starts_by = |page: &Page<V>| page.from <= *key;
-        let is_recent = self.pages.get(self.recent).is_some_and(starts_by)
-            && !self.pages.get(self.recent + 1).is_some_and(starts_by);
-        match self.pages.split_first() {
-            Some((_, later)) if !is_recent => later.partition_point(starts_by),
-            Some(_) => self.recent,
-            None => 0,
+        let later = match self.pages.split_first() {
+            Some((_, later)) if !later.is_empty() => later,
+            _ => return 0,
+        };
+        let hint = &self.recent[usize::from(key.first().copied().unwrap_or(0)) % HINTS];
+        let recent = hint.load(Relaxed);
+        if self.pages.get(recent).is_some_and(starts_by)
+            && !later.get(recent).is_some_and(starts_by)
+        {
+            return recent;
         }
+        let number = later.partition_point(starts_by);
+        hint.store(number, Relaxed);
+        number
     }
 }
 
