@@ -173,6 +173,17 @@ async fn a_node_that_has_only_just_joined_repairs_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_ids_are_repaired_before_the_state_was_ever_flushed() {
+    let (mut cluster, api) = start(REPAIR).await;
+    cluster.kill(0);
+    flip(&cluster.data_dir(0).join("births"));
+    cluster.spawn(0).expect("a process");
+    wait_for_log(&cluster, 0, "this node is now a voter").await;
+    cluster.ready(TIMEOUT).await.expect("ready");
+    assert_kept(&api, 0, "e", 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_node_rejoins_although_its_peers_are_outdated() {
     let (mut cluster, api) = start("").await;
     stop(&mut cluster, 0).await;

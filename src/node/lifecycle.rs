@@ -331,7 +331,7 @@ type OpenedState = (
     Weak<WriteBackStore<RocksStore>>,
 );
 
-pub(super) fn open_state(
+fn open_state(
     config: &ServeConfig,
     data: &DataDir,
     limits: RocksResourceLimits,

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::certificates::Certificates;
-use crate::lifecycle::{DeferredForwardHandler, listen_for_peers, open_log, open_state};
+use crate::lifecycle::{DeferredForwardHandler, listen_for_peers, open_log};
 use crate::settings::raft_settings;
 use crate::stop::{ShutdownSignals, end_process_rejected, exit, own_command, raft_hook};
-use crate::{DataDir, NodeError, memory, set_aside};
+use crate::{DataDir, NodeError, set_aside};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_config::ServeConfig;
@@ -247,11 +247,7 @@ impl Rescue<'_> {
         match DirectoryIds::open(path, self.rt.random_u64()) {
             Err(Fault::Corrupt(_)) if !may_vote => {
                 let ids = DirectoryIds::in_memory(self.rt.random_u64().max(1));
-                let limits = memory::store_limits(self.config);
-                if let Ok((replica, ..)) = open_state(self.config, self.data, limits) {
-                    let cluster = replica.memory().cluster.id;
-                    ids.set_cluster(cluster)?;
-                }
+                ids.set_cluster(self.saved.cluster)?;
                 Ok((
                     replacement_id(self.config.node_id, self.rt.random_u64()),
                     ids,

@@ -108,12 +108,13 @@ impl DamageRecord {
     }
 
     /// Saves the membership, so that the node can find the others and vote without its state. Blocks.
-    pub(super) fn save_members(&self, applied: AppliedPosition) -> Result<(), Fault> {
+    pub(super) fn save_members(&self, applied: AppliedPosition, cluster: u64) -> Result<(), Fault> {
         let (Some(position), Some(membership)) = (applied.position, applied.membership) else {
             return Ok(());
         };
         self.files.save_members(SavedMembers {
             node: self.id,
+            cluster,
             position,
             membership,
         })

@@ -144,7 +144,7 @@ impl RaftDependencies {
 
     fn gate(&self) -> Result<super::step_down::SendGate, Fault> {
         let damage = super::damage::DamageRecord::new(self.id, Arc::clone(&self.recovery));
-        damage.save_members(self.machine.applied())?;
+        damage.save_members(self.machine.applied(), self.machine.cluster_id())?;
         Ok(super::step_down::SendGate::new(
             damage,
             self.machine.has_state(),

@@ -52,6 +52,10 @@ impl ReplicatedStateMachine for StandIn {
         false
     }
 
+    fn cluster_id(&self) -> u64 {
+        self.files.members().map_or(0, |it| it.cluster)
+    }
+
     fn applied(&self) -> AppliedPosition {
         self.applied.lock().clone()
     }

@@ -151,6 +151,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         let is_membership = |entry: &LogRecord| matches!(entry.body, LogBody::Membership(_));
         let has_membership = chunk.entries.iter().any(is_membership);
         let (machine, bytes) = (Arc::clone(&self.machine), chunk.bytes);
+        let cluster = machine.cluster_id();
         let apply = move || -> Result<(), Fault> {
             for (entry, responder) in chunk.entries.into_iter().zip(chunk.responders) {
                 let result = machine.apply(vec![entry]).map_err(of_state)?.pop();
@@ -183,17 +184,21 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
             self.applies.note(began.elapsed());
         }
         result.map_err(|f| io_error(&f))?;
-        if has_membership {
-            let save = || self.gate.damage.save_members(self.machine.applied());
-            R::blocking(save).map_err(|f| io_error(&f))?;
+        if has_membership || self.machine.cluster_id() != cluster {
+            R::blocking(|| self.save_members(self.machine.applied())).map_err(|f| io_error(&f))?;
         }
         Ok(())
+    }
+
+    fn save_members(&self, applied: AppliedPosition) -> Result<(), Fault> {
+        let cluster = self.machine.cluster_id();
+        self.gate.damage.save_members(applied, cluster)
     }
 
     fn build(&self) -> Result<RaftSnapshot, Fault> {
         let (applied, checkpoint) = R::blocking(|| self.machine.checkpoint()).map_err(of_state)?;
         let meta = meta_of(&applied)?;
-        R::blocking(|| self.gate.damage.save_members(applied))?;
+        R::blocking(|| self.save_members(applied))?;
         *self.kept.lock() = Some(CurrentSnapshot {
             meta: meta.clone(),
             checkpoint: Arc::clone(&checkpoint),
@@ -230,7 +235,7 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
         };
         let members = &meta.last_membership;
         let membership_at = members.log_id().as_ref().map(to_position);
-        self.gate.damage.save_members(AppliedPosition {
+        self.save_members(AppliedPosition {
             position: meta.last_log_id.as_ref().map(to_position),
             membership: membership_at.map(|at| (at, encode_members(members.membership()))),
         })?;
@@ -241,6 +246,8 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
                 applied.position, meta.last_log_id
             )));
         }
+        // A new node learns the cluster's id only from the installed state.
+        self.save_members(applied)?;
         if self.machine.has_state() {
             self.gate.damage.files.forget_damaged_state()?;
             self.gate.fitness.update(|it| it.is_damaged = false);

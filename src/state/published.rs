@@ -25,6 +25,7 @@ pub struct PublishedTenant {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PublishedState {
+    pub cluster_id: u64,
     /// The cluster's feature level.
     pub level: u16,
     /// The Raft term of the latest leader.
@@ -65,6 +66,7 @@ impl PublishedState {
 
     /// Copies what an entry has changed. `writes` is the entry's batch, which is sorted by column family.
     pub(crate) fn update(&mut self, memory: &MemoryState, writes: &WriteBatch) {
+        self.cluster_id = memory.cluster.id;
         self.level = memory.cluster.level();
         self.office_term = memory.cluster.office_term;
         self.took_office_at = memory.cluster.took_office_at;

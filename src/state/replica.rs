@@ -287,6 +287,10 @@ impl ReplicatedStateMachine for Replica {
         self.published().level
     }
 
+    fn cluster_id(&self) -> u64 {
+        self.published().cluster_id
+    }
+
     fn applied(&self) -> AppliedPosition {
         self.applied.lock().clone()
     }

@@ -36,6 +36,11 @@ pub trait ReplicatedStateMachine: Send + Sync + 'static {
         1
     }
 
+    /// The cluster's random id according to this state, or 0 if it has none yet.
+    fn cluster_id(&self) -> u64 {
+        0
+    }
+
     /// Returns the last applied position, which is visible to readers but may not be durable yet.
     fn applied(&self) -> AppliedPosition;
 

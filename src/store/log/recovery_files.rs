@@ -68,6 +68,8 @@ impl Damage {
 pub struct SavedMembers {
     /// The Raft id of the node that saved them.
     pub node: u64,
+    /// The cluster's id, or 0 if the node did not know it yet. It stands in for a damaged file `births`.
+    pub cluster: u64,
     pub position: Position,
     /// The encoded membership, with the position of its entry.
     pub membership: (Position, Bytes),
@@ -82,6 +84,7 @@ impl SavedMembers {
         };
         atomic_file::seal(FORMAT, VERSION, |w| {
             w.u64(self.node);
+            w.u64(self.cluster);
             put(w, &self.position);
             put(w, &self.membership.0);
             w.bytes(&self.membership.1);
@@ -99,6 +102,7 @@ impl SavedMembers {
         let mut r = atomic_file::unseal(bytes, FORMAT, VERSION, "the file `members`")?;
         Ok(Self {
             node: r.u64()?,
+            cluster: r.u64()?,
             position: take(&mut r)?,
             membership: (take(&mut r)?, r.bytes()?),
         })
@@ -171,14 +175,15 @@ impl RecoveryFiles {
         self.members.lock().clone()
     }
 
-    /// Saves `members`, unless this node has saved some at the same or a later position. Blocks.
+    /// Saves `members`, unless this node has saved later ones, or the same ones already. Blocks.
     ///
     /// # Errors
     /// [`Fault::Storage`].
     pub fn save_members(&self, members: SavedMembers) -> Result<(), Fault> {
         let directory = self.directory.lock();
         let is_newer = |it: SavedMembers| {
-            it.node == members.node && it.position.index >= members.position.index
+            let order = |it: &SavedMembers| (it.position.index, it.cluster != 0);
+            it.node == members.node && order(&it) >= order(&members)
         };
         if self.members().is_some_and(is_newer) {
             return Ok(());
@@ -225,6 +230,7 @@ mod tests {
             };
             SavedMembers {
                 node: 3,
+                cluster: 7,
                 position,
                 membership: (position, Bytes::from_static(b"members")),
             }
