@@ -1,6 +1,7 @@
-//! Finds the directory in which a user's commands share their write epoch.
+//! Finds the directory in which a user's CLI processes share their write epoch. The epoch is the number in
+//! `X-Write-Epoch`, which lets the server reject a delayed write that a later one has overtaken.
 //!
-//! It is a temporary directory, because an epoch matters only while a request is on its way, and because services and
+//! The directory is temporary, because an epoch matters only while a request is in flight, and because services and
 //! containers often have no writable home.
 
 use std::fs::{self, DirBuilder};

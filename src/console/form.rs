@@ -321,7 +321,8 @@ impl<'a> ActionContext<'a> {
         named.next().unwrap_or_default()
     }
 
-    /// The number of runs with an earlier definition that "Run now" cancels. 0 unless the form's URL asks for that.
+    /// The number of runs with an earlier definition of the schedule that "Run now" will cancel. Returns 0 unless the
+    /// form's URL has `outdated=cancel`.
     fn outdated_runs(&self) -> usize {
         let is_asked = self.visitor.param("outdated") == Some("cancel");
         let ids = at(&self.present, "/status/outdated_runs").filter(|_| is_asked);

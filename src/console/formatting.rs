@@ -35,7 +35,7 @@ pub(crate) fn utc(at: Timestamp) -> String {
     text.get(..19).unwrap_or_default().replace('T', " ")
 }
 
-/// An element that the page's script shows in the chosen time zone.
+/// Returns the HTML element for a timestamp. The page's script converts it to the visitor's chosen time zone.
 pub(crate) fn time_element(at: Timestamp) -> String {
     format!("<time datetime=\"{}\">{}</time>", at.to_rfc3339(), utc(at))
 }
@@ -120,14 +120,15 @@ impl Prose {
         Self::of_words(text, |word| in_utc(word).or_else(|| as_local(word)))
     }
 
-    /// For an error, which can quote an input or give an example. Only a word in the API's own form, with milliseconds, is
-    /// converted.
+    /// Formats an error message, which can quote user input or give an example. To leave those as written, it converts
+    /// only timestamps in the API's own form, with milliseconds.
     pub(crate) fn quoting(text: &str) -> Self {
         let is_own = |word: &str| word.find('Z') == Some("2027-03-01T09:00:00.000".len());
         Self::of_words(text, |word| in_utc(word).filter(|_| is_own(word)))
     }
 
-    /// For a bulk operation's filter in the audit log, such as `kind="mail" due_to="2027-03-01T09:00:00.000Z"`.
+    /// Formats a bulk operation's filter for the audit log, and converts the timestamps of its time range. An example
+    /// is `kind="mail" due_to="2027-03-01T09:00:00.000Z"`.
     pub(crate) fn of_filter(text: &str) -> Self {
         let (mut html, mut is_time) = (String::new(), false);
         for part in text.split_inclusive('"') {
@@ -143,7 +144,8 @@ impl Prose {
         Self(text.split_inclusive([' ', '\n']).map(word).collect())
     }
 
-    /// For a message that can quote an error or the reason for a pause. These follow a colon, and stay as they were written.
+    /// Converts the timestamps in a message up to its first `: `. The rest stays as written, because it can quote an
+    /// error or the reason for a pause.
     pub(crate) fn of_message(text: &str) -> Self {
         let (own, quoted) = text.split_at(text.find(": ").unwrap_or(text.len()));
         Self(format!("{}{}", Self::of(own), HtmlEscaped(quoted)))
@@ -169,12 +171,12 @@ impl Prose {
     }
 }
 
-/// Converts a word that starts with a timestamp in UTC.
+/// Converts the UTC timestamp at the start of `word` to HTML. Returns `None` if there is none.
 fn in_utc(word: &str) -> Option<String> {
     element_until(word, word.find('Z')?)
 }
 
-/// Converts a word that starts like `2027-03-28T03:00:00+02:00[Europe/Zurich]`.
+/// Converts a timestamp such as `2027-03-28T03:00:00+02:00[Europe/Zurich]` at the start of `word` to HTML.
 fn with_zone(word: &str) -> Option<String> {
     element_until(word, word.find(']')?)
 }

@@ -69,14 +69,14 @@ impl JobReport {
         report
     }
 
-    /// Leaves out a text that the page already shows as `html`.
+    /// Removes any text section that renders as `html`, because the page already shows it elsewhere.
     pub(crate) fn without_text(mut self, html: &str) -> Self {
         let is_shown = |it: &ReportSection| matches!(it, ReportSection::Text(text) if rendered(text).trim() == html.trim());
         self.0.retain(|(_, it)| !is_shown(it));
         self
     }
 
-    /// Keeps only the headline and the texts.
+    /// Removes the report's JSON sections, which leaves the headline and the text sections.
     pub(crate) fn without_json(mut self) -> Self {
         self.0
             .retain(|(_, it)| !matches!(it, ReportSection::Json(_)));

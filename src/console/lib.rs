@@ -131,7 +131,8 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
     if visitor.method() == "HEAD" {
         reply.body = bytes::Bytes::new();
     }
-    // A sign-in link's secret must be in no `Referer`. With `no-referrer`, the browser would also hide its form's `Origin`.
+    // Keep a sign-in link's secret out of the `Referer` header. `no-referrer` would do that too, but the browser would
+    // then also hide the `Origin` of the sign-in form.
     let referrers = match visitor.path().contains("/sign-in/") {
         true => "strict-origin",
         false => "same-origin",

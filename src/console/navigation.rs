@@ -63,13 +63,15 @@ const MENU: &[(&str, &[MenuEntry])] = &[
         ],
     ),
 ];
-/// The pages that fold away while they are empty, each with the id of the API route that lists its content.
+/// The pages that move to the menu's collapsed section while they are empty, each with the id of the API route that
+/// lists its content.
 const FOLDING: [(&str, &str); 3] = [
     ("batches", "listBatches"),
     ("dead-letters", "listDeadLetters"),
     ("operations", "listOperations"),
 ];
-/// Maximum number of tenants that are searched for a page's content. With more, the page does not fold away.
+/// Maximum number of tenants that are checked to see whether a page is empty. With more tenants, the page stays in the
+/// main menu.
 const FOLDING_TENANTS: usize = 3;
 /// Maximum number of tenants in the selector, and on one page of a list across tenants.
 pub(crate) const TENANTS: &str = "50";
@@ -174,7 +176,8 @@ pub(crate) async fn unused_pages(
     unused
 }
 
-/// Whether the list at `path` is known to be empty. The read is stale, so that the menu also works without a leader.
+/// Whether the list at `path` is known to be empty. It uses `consistency=stale`, so that the menu also works without a
+/// leader.
 async fn is_empty(visitor: &RequestContext, path: &str) -> bool {
     let query = [("page_size", "1"), ("consistency", "stale")];
     let reply = visitor.call("GET", path, &query, &[], Bytes::new()).await;

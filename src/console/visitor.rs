@@ -327,8 +327,8 @@ impl RequestContext {
         self.get(path, query).await.ok()
     }
 
-    /// Reads a detail of a row that [`RequestContext::get`] has returned, from this node's local state. The footer's
-    /// commands leave it out.
+    /// Fetches more detail about an item that [`RequestContext::get`] has returned, with a stale read from this node.
+    /// The request is not listed among the CLI commands in the page's footer.
     pub(crate) async fn look_up<T: DeserializeOwned>(
         &self,
         path: &str,

@@ -4,9 +4,10 @@ use punctual_wire::{RunIf, Warning};
 
 use crate::formatting::Prose;
 
-/// How the API's warning about a command without any worker starts its advice.
+/// The first words of the advice in the API's warning that no worker can run a command.
 const NAME_A_HOST: &str = "name a host with --host";
-/// The phrases of the API's warnings that name flags or JSON fields, and the same advice for the schedule's form.
+/// Pairs of a phrase from the API's warnings and its replacement in the console. The phrases name flags or JSON fields,
+/// and the replacements name the controls of the schedule's form.
 const CONTROLS: [(&str, &str); 15] = [
     (NAME_A_HOST, "edit the schedule and choose a Host"),
     ("add --user", "fill in User"),
@@ -40,7 +41,7 @@ const CONTROLS: [(&str, &str); 15] = [
     ("http.url: ", "URL: "),
 ];
 
-/// A warning about a schedule, with the form's controls in place of flags and JSON fields.
+/// Rewrites a warning about a schedule to name the form's controls instead of CLI flags and JSON fields.
 pub(crate) fn warning(warning: &Warning) -> Prose {
     let replaced = |text: String, (flag, control): &(&str, &str)| text.replace(flag, control);
     let text = CONTROLS.iter().fold(warning.detail.clone(), replaced);
@@ -55,7 +56,8 @@ pub(crate) fn asks_for_host(warning: &Warning) -> bool {
     warning.code == "no_command_worker" && warning.detail.contains(NAME_A_HOST)
 }
 
-/// A rule's description already names its time zone, so the warning that it has the default one adds nothing.
+/// Whether the console shows this warning. It hides `no_time_zone`, because a rule's description already names the time
+/// zone.
 pub(crate) fn is_worth_showing(warning: &Warning) -> bool {
     warning.code != "no_time_zone"
 }

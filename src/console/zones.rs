@@ -24,7 +24,8 @@ pub(crate) fn read_local(text: &str, zone: &str) -> Option<Timestamp> {
     parse_at(text, Some(zone), &ZoneData::bundled()).ok()
 }
 
-/// Writes a time for [`read_local`]. It has an offset only if it would otherwise be read as another time.
+/// Formats `at` as a local time in `zone` that [`read_local`] can parse. The UTC offset is included only if the text
+/// would otherwise be read as a different instant.
 pub(crate) fn write_local(at: Timestamp, zone: &str) -> Option<String> {
     let mut spec = RuleSpec::new(When::At(at));
     spec.time_zone = Some(zone.to_owned());

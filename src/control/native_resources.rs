@@ -46,8 +46,8 @@ pub(super) fn schedule(
     }
 }
 
-/// Revision and canonical definition of an object, to be compared with the definition `wanted`. Of the optional
-/// settings, it has only those in `optional`.
+/// Returns an object's current revision and canonical definition, for comparison with the definition `wanted`. Optional
+/// settings, such as a circuit breaker, are included only if they are listed in `optional`.
 pub(super) fn observe(
     reader: &StateReader<'_>,
     checker: &ManifestChecker,

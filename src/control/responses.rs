@@ -249,8 +249,8 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     .into()
 }
 
-/// The fields that a change alters. An optional setting that leaves the manifest keeps its value, so it appears as
-/// `managed.NAME` instead.
+/// Lists the fields that a change alters, with their old and new values. An optional setting that is removed from the
+/// manifest keeps its value, so it is listed as `managed.NAME` changing from true to false.
 fn difference(change: &PlannedChange) -> Vec<(String, Value, Value)> {
     let mut found = document::difference(change.before.as_ref(), change.after.as_ref());
     if let Some((before, after)) = change.before.as_ref().zip(change.after.as_ref()) {

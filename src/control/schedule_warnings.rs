@@ -58,7 +58,8 @@ pub(crate) fn of_plan(
     let found = changes.map_while(Result::ok).filter_map(|change| {
         let (name, after) = (&change.name, change.after.as_ref()?);
         saved.insert(name.clone());
-        // A plan changes queues and tenants before their schedules.
+        // Record the planned retention for the schedules that follow. A plan lists queues and tenants before their
+        // schedules.
         if matches!(name.kind, ResourceKind::Queue | ResourceKind::Tenant) {
             retention.insert(name.clone(), rule_warnings::retention_in(&after.spec));
         }
@@ -135,7 +136,7 @@ fn of_pending(
         is_paused: after.paused || (was_paused && !change.before.iter().any(|it| it.paused)),
     };
     let mut warnings = of_replacement(api, call, (&tenant, old), definition, retention_of);
-    // Drop the warnings about a change if the definition is not written. They could be false,
+    // If the plan will not write the schedule's definition, drop the warnings about changing it. They could be false,
     // because the checker does not know when a stored interval started.
     if stays_gone || change.before.iter().any(|it| it.spec == after.spec) {
         warnings.retain(|it| !is_about_change(it));

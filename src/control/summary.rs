@@ -226,7 +226,7 @@ fn copy_for(api: &Api, call: &Call) -> Result<Arc<DryRunState>, Error> {
     })
 }
 
-/// Shows the plans that nobody can approve any more as stale.
+/// Marks as stale the plans that can no longer be approved, because a resource has changed since they were made.
 fn mark_overtaken(api: &Api, call: &Call, plans: &mut [v1::Plan]) -> Result<(), Error> {
     let is_waiting = |plan: &v1::Plan| plan.status == PlanStatus::AwaitingApproval;
     if !plans.iter().any(is_waiting) {

@@ -261,8 +261,9 @@ async fn restrict_queue(
         .map(drop)
 }
 
-/// Returns an invitation's secret. Only its hash is stored, so a request with an idempotency key derives it from the
-/// authority's private key, and any node can compute it again for a repeat. Without an authority, a repeat fails.
+/// Returns an invitation's secret. For a request with an idempotency key, the secret is derived from the certificate
+/// authority's private key. Only its hash is stored, so this lets any node compute it again for a repeated request.
+/// Otherwise the secret is random, so repeating a request fails in a cluster without an authority.
 fn secret_for(
     api: &Api,
     purpose: &WriteContext,

@@ -1,4 +1,5 @@
-//! Serialises the responses that every job causes, into buffers of their usual size.
+//! Serialises the most frequent responses, such as executions and leases, into buffers that are preallocated to their
+//! usual size.
 
 use serde::Serialize;
 
@@ -12,7 +13,7 @@ pub(crate) const LEASE_BYTES: usize = 640;
 /// The usual size of the result of a report or of a batch's item.
 pub(crate) const RESULT_BYTES: usize = 256;
 
-/// Returns the same as [`Reply::json`]. `capacity` is the expected size.
+/// Builds a JSON response like [`Reply::json`], in a buffer that is preallocated to `capacity` bytes.
 pub(crate) fn reply(
     status: u16,
     value: &impl Serialize,

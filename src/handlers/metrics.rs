@@ -244,7 +244,7 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
 }
 
 /// Adds metrics for each queue's unfinished executions and the age of its oldest ready one. Queues after the first
-/// [`QUEUES_MAX`] share one label, unless they have work.
+/// [`QUEUES_MAX`] are reported together as `_other`, except for a limited number of busy ones.
 fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let queues: Vec<(QueueNo, String)> = {
         let memory = api.replica.memory();

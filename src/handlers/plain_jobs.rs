@@ -107,7 +107,8 @@ impl Text {
     }
 }
 
-/// It names every field of a job, so that whoever adds one must decide here, and in [`claim`], whether responses show it.
+/// Whether an execution has not started and uses no rarer feature, so that the fast path can write it. The pattern
+/// lists every field: a new field fails to compile until this function and [`claim`] handle it.
 fn is_plain_and_new(row: &Execution) -> bool {
     let Execution {
         occurrence: None,
@@ -129,7 +130,7 @@ fn is_plain_and_new(row: &Execution) -> bool {
                 key_slots: None,
                 prefers: None,
                 notify: None,
-                // `new_execution` writes the remaining fields, or no response has them.
+                // The remaining fields are either written by `new_execution` or appear in no response.
                 kind: _,
                 payload: _,
                 priority: _,

@@ -10,8 +10,9 @@ pub(crate) fn has_revision_header(call: &Call) -> bool {
     matches!(call.expect(None), Ok(Expect::Revision(_)))
 }
 
-/// Logs the settings that the `PUT` route `route` has removed from `object`, such as "queue mail". The response does not
-/// get the warning, because programs send it back as their next request, which must have no unknown field.
+/// Logs the settings that a request to the `PUT` route `route` has removed from `object`, such as "queue mail". The
+/// warning is not added to the response, because programs send that response back as their next request, where an
+/// unknown field would be rejected.
 pub(crate) fn log_removed<T: Serialize>(
     call: &Call,
     route: &str,

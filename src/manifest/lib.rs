@@ -118,8 +118,8 @@ pub fn converted<W: DeserializeOwned, T>(
     issues.finish().map(|()| made)
 }
 
-/// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
-/// canonical form, which has no whitespace or defaults.
+/// Parses a manifest's `spec`. It checks the length roughly first, because a parsed `spec` takes up to 100 times the
+/// memory of its text. The exact limit applies later to the canonical form, which has no whitespace or defaults.
 ///
 /// # Errors
 /// `invalid_request` if the text is far too large, or cannot be parsed.
@@ -133,7 +133,7 @@ pub fn parsed(spec: &wire::Json) -> Result<Value, Error> {
         .map_err(|why| field_error("", "invalid", why.to_string()))
 }
 
-/// Whether the punctuation of the JSON `text` alone exceeds the limit of a `spec`.
+/// Whether the JSON `text` has so many brackets, commas and colons that they alone exceed the size limit of a `spec`.
 fn has_too_many_values(text: &str) -> bool {
     let (mut is_in_string, mut is_escaped, mut count) = (false, false, 0);
     for byte in text.bytes() {

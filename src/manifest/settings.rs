@@ -177,8 +177,9 @@ pub fn current(state: &MemoryState, name: &ResourceName, setting: Setting) -> Re
     })
 }
 
-/// For the rollback of a change from `before` to `after`: adds to the older `spec` the previous values of the settings that
-/// the change took over and altered. The rollback would otherwise leave them as they are.
+/// Prepares the older `spec` for rolling back a change from `before` to `after`. If the change altered a setting that
+/// `spec` does not manage, this adds the setting's value from `before`. The rollback would otherwise keep the new
+/// value.
 pub fn restore_into(spec: &mut String, kind: ResourceKind, before: &str, after: &str) {
     let (known, mut taken) = (
         Setting::managed_by(kind, spec),

@@ -130,7 +130,8 @@ impl Output {
         self.color
     }
 
-    /// Whether a person reads standard output: it is a terminal, or has colours for a pager.
+    /// Whether a person, and not a program, reads standard output. This is assumed if it is a terminal or if colours
+    /// are on, as for a pager.
     pub const fn is_for_display(&self) -> bool {
         self.is_terminal || self.color
     }
@@ -184,7 +185,7 @@ impl Output {
         }
     }
 
-    /// Prints the warnings that have waited, once the command has ended without an error object.
+    /// Prints the warnings that JSON output held back. Call this once the command has ended without an error object.
     pub fn release_warnings(&self) {
         let held = std::mem::take(&mut *self.held.lock());
         for it in held.iter().filter(|it| it.is_shown_after_success) {

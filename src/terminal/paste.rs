@@ -30,7 +30,7 @@ pub fn read(prompt: &str, output: &Output) -> io::Result<Vec<u8>> {
     Ok(pasted)
 }
 
-/// Returns the program's output, or `None` if it fails or is missing, as in a minimal image.
+/// Runs `stty` and returns its output. Returns `None` if it fails or is not installed, as in a minimal container image.
 fn stty(arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("stty");
     let done = command.args(arguments).stdin(Stdio::inherit()).output();

@@ -1,4 +1,5 @@
-//! Describes the work that a restored cluster would start, for the commands that restore and those that show a hold.
+//! Describes the work that a restored cluster would start. The restore commands print this, as do the commands that
+//! show a cluster on hold after a restore.
 
 use crate::output::Output;
 use punctual_base::width::to_u64;

@@ -100,11 +100,11 @@ fn without_position(text: &str) -> String {
 
 type JsonMembers<'a> = BTreeMap<MemberName<'a>, &'a RawValue>;
 
-/// The name of an object's member. It is borrowed unless it has escapes, which saves an allocation for each.
+/// The key of a JSON object's member. It borrows from the input unless the key has escapes, which saves an allocation.
 #[derive(serde::Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 struct MemberName<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Finds the last member with this name, without keeping the others.
+/// A visitor that finds the last member of a JSON object with the given key, without storing the other members.
 struct MemberFinder<'a>(&'a str);
 
 impl<'de> Visitor<'de> for MemberFinder<'_> {

@@ -25,12 +25,12 @@ pub enum IfMissing {
     Warn,
 }
 
-/// Fields that were added together. A client that sends one of them knows them all.
+/// A group of fields that were added to the API together. A client that sends one of them is assumed to know them all.
 #[derive(Debug)]
 pub struct NewerFields {
     /// The id of the `PUT` route.
     pub route: &'static str,
-    /// JSON pointers to members of the same object.
+    /// The fields' JSON pointers. They must all have the same parent object.
     pub pointers: &'static [&'static str],
     pub if_missing: IfMissing,
 }
@@ -60,7 +60,8 @@ pub const NEWER_FIELDS: &[NewerFields] = &[
     },
 ];
 
-/// Pointers to the fields with the rule `if_missing` that the body `json` lacks.
+/// Returns the JSON pointers of the newer fields of `route` that are missing from the body `json`. Only fields whose
+/// rule is `if_missing` are considered.
 #[must_use]
 pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static str> {
     let rows = NEWER_FIELDS.iter();
@@ -70,7 +71,7 @@ pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static 
         .collect()
 }
 
-/// Whether `json` is an object that a client has read and sends back.
+/// Whether `json` is an object that a client has read and is sending back, which its `revision` field shows.
 #[must_use]
 pub fn is_write_back(json: &[u8]) -> bool {
     body::member(json, "revision").is_some()
@@ -93,7 +94,8 @@ pub fn lost_by_write_back(
     lacking.collect()
 }
 
-/// The warning about those of the `lacking` fields that a write has removed. `fix` says how to get them back.
+/// Returns the warning `setting_removed` if a write has removed any of the fields in `lacking`, which its body omitted.
+/// `fix` tells the user how to get them back.
 #[must_use]
 pub fn setting_removed(
     lacking: &[&str],

@@ -185,7 +185,7 @@ pub struct ReachedLimit {
     pub scope: &'static str,
 }
 
-/// Applies the limit on messages, in case a message quotes input without
+/// Shortens a field error's pointer and message to the length limit, in case they quote input without
 /// [`excerpt`](punctual_base::excerpt::excerpt).
 fn short_field_error(error: FieldError) -> FieldError {
     FieldError {

@@ -31,7 +31,8 @@ use punctual_wire::limits::{self, Bound};
 
 /// Maximum number of unknown fields that are reported.
 const UNKNOWN_MAX: usize = 20;
-/// Above this size, a body can hold a string that takes too much memory to escape.
+/// Request bodies above this size get an extra check for long strings, because escaping such a string for an error
+/// message would take too much memory.
 const LARGE_BODY_BYTES: usize = 512 << 10;
 
 /// Fields that users often put one level too high, listed under the object that they belong in. For
@@ -212,7 +213,8 @@ macro_rules! forward {
     )*};
 }
 
-/// As `forward!`, for types that are never read from a string.
+/// Like `forward!`, for types that are never read from a string. The visitor `$only` rejects a string without quoting
+/// all of it in the error.
 macro_rules! forward_only {
     ($only:ident: $($method:ident($($type:ty),*);)*) => {$(
         fn $method<V: Visitor<'de>>(self, $(_: $type,)* visitor: V) -> Result<V::Value, D::Error> {

@@ -1,4 +1,5 @@
-//! Makes a person's link usable if it names a Kubernetes pod, as it does under the Helm chart without an ingress.
+//! Rewrites a sign-in link, or explains how to reach it, if its host is a Kubernetes pod. The Helm chart produces such
+//! links when there is no ingress.
 
 use crate::output::Output;
 

@@ -15,7 +15,7 @@ const PLAIN_HEADERS: [&str; 3] = ["accept", "content-type", "user-agent"];
 /// A field of a webhook's template holds a credential if its name contains one of these.
 const SECRET_WORDS: [&str; 5] = ["token", "key", "secret", "password", "authorization"];
 
-/// Where a `spec` can have the request of a notification without a channel.
+/// The paths in a `spec` at which a notification can define its own webhook instead of using a channel.
 const WEBHOOKS: [&str; 3] = ["notify.http", "brake.notify.http", "breaker.notify.http"];
 
 fn is_literal(value: &Value) -> bool {
@@ -57,15 +57,15 @@ fn is_credential(path: &str, value: &Value) -> bool {
     }
 }
 
-/// Whether the field of any `spec` at `path` holds a credential of a notification without a channel.
+/// Whether the `spec` field at `path` holds a credential in a notification's own webhook, such as `notify.http`.
 fn is_webhook_credential(path: &str, value: &Value) -> bool {
     let inner = |prefix: &&str| path.strip_prefix(*prefix)?.strip_prefix('.');
     let found = WEBHOOKS.iter().find_map(inner);
     found.is_some_and(|path| is_credential(path, value))
 }
 
-/// Warns about credentials in exported notifications that have their own webhook instead of a
-/// channel. A secret cannot stand for such a webhook's whole URL.
+/// Warns about credentials in exported notifications that have their own webhook instead of a channel. They cannot be
+/// replaced automatically, because such a webhook's whole URL cannot come from a secret.
 pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     let has_credential = |manifest: &&Manifest| {
         manifest.spec.text().contains("\"http\"") && {
@@ -134,8 +134,8 @@ fn more_warnings(count: usize) -> String {
     format!("warning: the same applies to {count} more")
 }
 
-/// Warns about the credentials in exported channels. With `replaces`, refers to secrets instead. Every such secret is
-/// named, because the user must store it.
+/// Returns warnings about the credentials in exported channels. If `replaces` is true, it replaces them with `${NAME}`
+/// references where it can, and names each secret that the user must now store.
 pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec<String> {
     let (mut notes, mut warnings, mut secrets) = (Vec::new(), Vec::new(), BTreeSet::new());
     for manifest in manifests {

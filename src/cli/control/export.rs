@@ -82,7 +82,7 @@ struct Declared {
 }
 
 impl Declared {
-    /// Describes the first few schedules, and counts the rest.
+    /// Returns a note for each of the first few declared schedules, and one more note that counts the rest.
     fn notes(all: &[Self], is_skipped: bool) -> impl Iterator<Item = String> {
         let mut notes = all.iter().map(|it| it.note(is_skipped)).collect();
         shorten(&mut notes, |rest| {

@@ -114,8 +114,8 @@ fn of_pg_cron(job: &Value, time_zone: &str, queue: &str, database: &str) -> Valu
     })
 }
 
-/// Rewrites the manifest of a command in Punctual so that it has the field `command`, optionally with another user.
-/// Returns `None` for any other schedule.
+/// Rewrites the manifest of a schedule whose command Punctual itself runs, so that it uses the field `command`. `user`,
+/// if given, replaces the command's user. Returns `None` for any other schedule.
 fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifest> {
     if manifest.provider.as_deref().is_some_and(|it| it != NATIVE) {
         return None;
@@ -147,7 +147,8 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
 /// Warns if no known worker can run the moved command. A nightly job may not run before its original is deleted, so a
 /// failed run would not undo the move.
 async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output) {
-    // The server checks the workers only for the field `command`.
+    // Convert the manifests first, because the server checks for a matching worker only if a schedule uses the field
+    // `command`.
     let commands = body.manifests.iter();
     let probe = CreatePlan {
         manifests: commands

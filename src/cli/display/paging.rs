@@ -39,7 +39,8 @@ pub(crate) struct PageArgs {
 }
 
 impl PageArgs {
-    /// Ends the list after this many pages, unless `--all` is given. For a filter that few of many items match.
+    /// Stops the list after `max` pages, unless `--all` is given. Use this for a filter that matches few items, which
+    /// could otherwise read a very long list to its end.
     pub(crate) fn limit_pages(&mut self, max: usize) {
         self.pages_max = (!self.all).then_some(max);
     }

@@ -35,7 +35,8 @@ const REQUEST_ITEMS: usize = 1_000;
 /// Size at which a request is full. It is far below the server's limit for a request body.
 const REQUEST_BYTES: usize = 2 << 20;
 const REJECTIONS_SHOWN: usize = 20;
-/// After this time without a response, the user may interrupt the command, and then needs its idempotency key.
+/// How long to wait for a response before printing the idempotency key. A user who interrupts a slow command needs that
+/// key to continue.
 const SLOW_RESPONSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -153,7 +154,7 @@ struct AddJobsSummary {
     added: usize,
     /// Jobs whose id or unique key belongs to an execution that already exists. They do not join a batch.
     existing: usize,
-    /// Lines that an earlier run has added. It is counted only with `--idempotency-key`.
+    /// The number of lines that an earlier run of the command already added. `None` without `--idempotency-key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     repeated: Option<usize>,
     rejected: Vec<Rejection>,
@@ -345,7 +346,8 @@ async fn check_form(
     Ok(())
 }
 
-/// Says how to continue. With JSON output, it becomes part of the error object, because scripts parse standard error.
+/// Tells the user how to continue after a failure. With JSON output, the advice goes into the error object, because
+/// scripts parse standard error.
 fn advise(output: &Output, detail: String) {
     let code = "jobs_missing".to_owned();
     match output.is_json() {
@@ -354,7 +356,7 @@ fn advise(output: &Output, detail: String) {
     }
 }
 
-/// Awaits `request`, and prints the notice if that takes long.
+/// Awaits `request`. If it is slow, prints the notice that gives the idempotency key.
 async fn noting_if_slow<T>(
     request: impl Future<Output = T>,
     notice: &mut Option<String>,

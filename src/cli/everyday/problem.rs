@@ -1,4 +1,5 @@
-//! Implements `punctual problem`, which lists and acknowledges the problems that need attention, and repeats their lost work.
+//! Implements `punctual problem`, which lists and acknowledges the problems that need attention, and reruns the work
+//! that failed or was missed because of them.
 
 mod rerun;
 
@@ -80,7 +81,7 @@ async fn acknowledge_matching(
     body.all = filter.all.then_some(true);
     let mut answer = client.acknowledge_problems(&body, filter.dry_run).await?;
     let (mut total, mut left) = (answer.value.acknowledged, u64::MAX);
-    // Stop if problems open as fast as they are acknowledged.
+    // Repeat only while the number of remaining problems falls. New problems could otherwise keep this loop running.
     while !filter.dry_run && (1..left).contains(&answer.value.more) {
         left = answer.value.more;
         answer = client.acknowledge_problems(&body, false).await?;

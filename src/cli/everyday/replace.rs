@@ -8,7 +8,8 @@ use punctual_client::{Answer, Client, Error};
 use punctual_wire::v1::{Schedule, ScheduleStatus};
 use punctual_wire::{Cancel, Overlap, ScheduleState, TriggerResult};
 
-/// `overlap` is the policy that `body` asks for.
+/// Triggers the schedule `name`, and cancels its unfinished runs that use an earlier definition. `overlap` is the
+/// overlap policy that `body` asks for.
 pub(super) async fn trigger(
     name: &str,
     body: Body,

@@ -107,8 +107,9 @@ fn is_failure(event: &str) -> bool {
     ["failed", "dead_lettered", "problem"].contains(&event)
 }
 
-/// Says how to stop repeating the tenant's alerts to the `covered` channels. All destinations share one list of events, so
-/// the result is `None` if every change would also lose a message.
+/// Returns advice on changing a schedule's `settings` so that the `covered` channels, which already get the tenant's
+/// alerts, are not alerted twice. Returns `None` if any such change would also drop another message, which can happen
+/// because all destinations share one list of events.
 fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String> {
     let events = settings.events().unwrap_or_default();
     let has_other_events = events.iter().any(|it| !is_failure(it) && it != "recovered");

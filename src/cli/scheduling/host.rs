@@ -16,9 +16,10 @@ use punctual_client::{Client, ListFilter};
 use punctual_problems::workers::{OFFLINE_AFTER, host_state};
 use punctual_wire::Host;
 
-/// Roughly how many schedules `host retire` lists as still targeting the host.
+/// Roughly the maximum number of schedules that `host retire` lists as still targeting the host.
 const NAMES_MAX: u32 = 20;
-/// `retire` searches this many pages, for each of which the server examines up to 10,000 schedules.
+/// Maximum number of pages that each search in `host retire` reads. For a page of schedules, the server examines up to
+/// 10,000.
 const PAGES_MAX: usize = 5;
 
 /// The subcommands of `punctual host`.

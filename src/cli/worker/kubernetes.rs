@@ -107,7 +107,7 @@ impl KubernetesArgs {
     }
 }
 
-/// The address that Kubernetes gives to every pod.
+/// The URL of the Kubernetes API server, from the environment variables that every pod gets. `None` outside a pod.
 fn in_cluster_url() -> Option<String> {
     let variable = |name: &str| std::env::var_os(name)?.into_string().ok();
     let host = variable("KUBERNETES_SERVICE_HOST")?;

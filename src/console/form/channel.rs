@@ -32,7 +32,7 @@ const OWN_FIELDS: [(&str, &str); 9] = [
     ("/body", "webhook"),
     ("/sign", "webhook"),
 ];
-/// The hints that depend on the type: the field, the types and the text.
+/// The input hints that depend on the channel's type, as (field, channel types, hint text).
 const HINTS: [(&str, &str, &str); 7] = [
     (
         "/url",

@@ -25,7 +25,8 @@ pub(crate) const ZONE: &str = "/rule/time_zone";
 const PARENTS: &str = "/after_schedules";
 /// The fields of a schedule that runs after other schedules.
 const PARENT_FIELDS: [&str; 4] = [PARENTS, "/run_if", "/parents_within", "/include_upstream"];
-/// The settings that only one kind of rule accepts, and that the form does not show.
+/// The settings that the form does not show and that only one kind of rule accepts, as (the rule's field, the setting's
+/// field).
 const HIDDEN_SETTINGS: [(&str, &str); 5] = [
     (EVERY, "/rule/anchor"),
     (CRON, "/rule/dialect"),
@@ -99,12 +100,12 @@ pub(super) fn initial(place: &str) -> Option<&'static str> {
     }
 }
 
-/// The values of the controls, as they were entered.
+/// The values entered in the controls that say when a schedule runs, such as the time of day and the weekdays.
 #[derive(Clone, Debug)]
 pub(super) struct RuleControls {
     mode: String,
     pub(super) time: String,
-    /// Positions in [`DAYS`].
+    /// The selected weekdays, as indexes into [`DAYS`].
     days: BTreeSet<usize>,
     date: String,
     pub(super) count: String,
@@ -182,7 +183,8 @@ impl RuleControls {
         })
     }
 
-    /// The field and the text that the controls stand for; `None` if the user types the rule into a field.
+    /// Converts the controls to a rule field and its text, such as `/rule/cron` and a cron expression. Returns `None`
+    /// if the user types the rule directly instead.
     fn rule(&self) -> Result<Option<(&'static str, String)>, &'static str> {
         let days = match self.mode.as_str() {
             "cron" | "other" => return Ok(None),
@@ -214,12 +216,12 @@ impl RuleControls {
         Ok(duration::format(Millis(u64::from(count) * size)))
     }
 
-    /// Whether the controls, and not a field, hold a cron expression.
+    /// Whether the time and day controls generate a cron expression. False if the user types the expression.
     pub(super) fn builds_cron(&self) -> bool {
         matches!(self.rule(), Ok(Some((CRON, _))))
     }
 
-    /// Why the controls do not give a rule.
+    /// The validation error if the controls' values do not form a valid rule.
     pub(super) fn error(&self) -> Option<FieldError> {
         self.rule().err().map(|why| invalid(WHEN, why.to_owned()))
     }
@@ -290,7 +292,8 @@ impl ActionContext<'_> {
         self.action.fields.iter().any(|field| field.place == CRON)
     }
 
-    /// Whether the schedule's cron expression has a syntax that the controls do not write.
+    /// Whether the schedule uses a cron dialect other than `unix`, which is the only one that the form's controls
+    /// generate.
     pub(super) fn has_other_dialect(&self) -> bool {
         at(&self.begin, "/rule/dialect").is_some_and(|it| !it.is_null() && it.text() != "\"unix\"")
     }

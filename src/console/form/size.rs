@@ -7,7 +7,7 @@ use super::{ActionContext, BEFORE, FormValues, plain};
 use crate::actions::{Action, FormField};
 use crate::visitor::{PageError, RequestContext};
 
-/// Maximum number of values. The largest form, a selection of executions, has a tenth of this.
+/// Maximum number of values in a submitted form. The largest form, a selection of executions, has a tenth of this.
 const VALUES_MAX: usize = 10_000;
 /// Maximum size of the entered values: four times the largest payload.
 const ENTERED_BYTES: usize = 1 << 20;
@@ -20,7 +20,8 @@ fn too_large() -> PageError {
     PageError::new(413, "The form is too large", detail)
 }
 
-/// Checks a request's body before it is parsed. An action's form can be longer, because it includes stored values.
+/// Rejects a submitted form that is too long or has too many values, before it is parsed. An action's form is exempt
+/// from the length limit, because it includes stored values.
 pub(crate) fn check_body(visitor: &RequestContext) -> Result<(), PageError> {
     let body = visitor.body();
     let action = visitor.path().strip_prefix("/do/").and_then(Action::named);

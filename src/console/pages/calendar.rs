@@ -16,7 +16,7 @@ use punctual_wire::v1::Execution;
 use crate::zones::read_local;
 
 pub(super) const DAY: Millis = Millis::days(1);
-/// The states that each counter includes, in the order of [`counts`].
+/// The execution states that count as succeeded, failed and cancelled, in the order of [`counts`].
 pub(super) const STATES: [&[ExecutionState]; 3] =
     [&[Succeeded], &[DeadLettered, Expired], &[Cancelled]];
 const MINUTE_MS: i64 = 60_000;
@@ -25,7 +25,7 @@ const MINUTE_MS: i64 = 60_000;
 pub(super) struct Day {
     pub(super) date: String,
     pub(super) span: Range<Timestamp>,
-    /// In the order of [`STATES`].
+    /// The numbers of succeeded, failed and cancelled runs, in the order of [`STATES`].
     pub(super) counts: [u32; 3],
     pub(super) worst_lateness_ms: u64,
     pub(super) is_estimated: bool,

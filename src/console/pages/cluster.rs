@@ -27,7 +27,7 @@ struct ClusterPage<'a> {
 }
 
 impl ClusterPage<'_> {
-    /// Whether a list shows fewer rows than its `count`.
+    /// Whether a list is truncated: it shows fewer rows than its total `count`.
     fn is_cut(shown: usize, count: &u64) -> bool {
         punctual_base::width::to_u64(shown) < *count
     }

@@ -203,8 +203,8 @@ async fn chosen_days(
     )
 }
 
-/// Whether a skip record has a time in `day`. A record stores only its first and last time, so the days
-/// between them count only if it has at least one time for each day.
+/// Whether a record of skipped runs includes a run on `day`. A record stores only its first and last time, so the days
+/// between them count only if it has at least as many runs as days.
 fn touches(skip: &OccurrenceRecord, day: &Range<Timestamp>) -> bool {
     let Some(from) = skip.nominal_at.or(skip.triggered_at) else {
         return false;

@@ -9,7 +9,7 @@ use super::{PagedList, ROWS, list, render};
 use crate::layout::Layout;
 use crate::visitor::{PageError, RequestContext};
 
-/// A token can have a hundred names in each list.
+/// Maximum number of names shown from each list in a token's scope, which can have a hundred.
 const NAMES_SHOWN: usize = 5;
 
 #[derive(Template)]

@@ -203,8 +203,8 @@ impl HealthLookup {
         names.filter(|name| seen.insert(*name)).cloned().collect()
     }
 
-    /// Returns the cause of each problem of a schedule group or of its queues. The group's own
-    /// problems come with a count.
+    /// Returns the cause of each problem that affects a schedule group or one of its queues. The group's own problems
+    /// also have a count; those of its queues have `None`.
     pub(super) fn of_group(
         &self,
         tenant: &str,

@@ -13,7 +13,7 @@ use crate::visitor::{PageError, RequestContext};
 
 /// Number of recent runs on a schedule's page.
 const HISTORY: &str = "10";
-/// Number of unfinished hosts that are checked to find out whether a run on every host is running.
+/// For a schedule that runs on every host: the maximum number of unfinished hosts that are checked for a running job.
 const OPEN_HOSTS: &str = "10";
 
 /// A run, or consecutive skipped runs. The details are empty if the execution is no longer stored.
@@ -101,7 +101,8 @@ async fn members(
     found.map(|page| page.items).unwrap_or_default()
 }
 
-/// Whether a host is running its job of `batch`. An open member can also be waiting for a host that is offline.
+/// Whether any host is running its job of `batch`. An unfinished job does not prove that, because it may be waiting for
+/// an offline host.
 async fn runs_on_a_host(visitor: &RequestContext, tenant: &str, batch: &str) -> bool {
     let open = members(visitor, tenant, batch, "open", OPEN_HOSTS).await;
     for id in open.into_iter().filter_map(|it| it.execution_id) {
@@ -141,7 +142,8 @@ pub(super) async fn is_running(visitor: &RequestContext, tenant: &str, schedule:
     found.is_some_and(|page| !page.items.is_empty())
 }
 
-/// Like [`is_running`], for a schedule that runs on every host. Its list of executions leaves out the hosts' jobs.
+/// Like [`is_running`], for a schedule that runs on every host. Such a schedule needs its own check, because its list
+/// of executions omits the jobs of the individual hosts.
 pub(super) async fn is_running_on_a_host(
     visitor: &RequestContext,
     tenant: &str,

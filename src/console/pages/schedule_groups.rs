@@ -11,7 +11,7 @@ use crate::visitor::{PageError, RequestContext};
 
 /// The parameter that holds the position in a tenant's list of groups.
 const CURSOR: &str = "group_cursor";
-/// Number of groups that each tenant shows on a page for all tenants.
+/// Number of schedule groups shown for each tenant when the page lists all tenants.
 const SHARE: &str = "10";
 
 pub(super) struct GroupRow {
@@ -21,7 +21,7 @@ pub(super) struct GroupRow {
     pub(super) address: String,
     /// The cause of each problem, and how many schedules have it if that is known.
     pub(super) problems: Vec<(String, Option<u64>)>,
-    /// The URL of the tenant's further groups.
+    /// The URL of the next page of the tenant's schedule groups.
     pub(super) more: Option<String>,
 }
 
@@ -61,7 +61,8 @@ pub(super) async fn read(
     Ok(rows)
 }
 
-/// The URL of the schedule with this key, or of their list if several groups have the key. A group's name finds the group.
+/// Returns the URL of the schedule with this key, or of a list if several groups have the key. If no schedule has the
+/// key but a group has that name, returns the group's URL.
 pub(super) async fn find(visitor: &RequestContext, tenant: &str, key: &str) -> Option<String> {
     let (path, query) = (of_tenant(tenant, "schedules"), [("schedule_key", key)]);
     let page: Page<Schedule> = visitor.try_get(&path, &query).await?;

@@ -83,7 +83,8 @@ pub(super) fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// The [`settings`], followed by those of the schedule's command. Variables are only named, because values can be long.
+/// Lists the schedule's [`settings`], followed by the settings of its command. Environment variables appear by name
+/// only, because their values can be long.
 pub(super) fn with_command(schedule: &Schedule) -> Vec<(&'static str, String)> {
     let is_command = schedule.kind.as_deref() == Some(command_job::KIND);
     let payload = super::schedules::payload_of(schedule).filter(|_| is_command);
@@ -153,7 +154,8 @@ fn with_defaults(schedule: &Schedule, status: &ScheduleStatus) -> Schedule {
     usual
 }
 
-/// Displays one of the [`settings`]. Only the rule has timestamps that are not a user's text.
+/// Formats the value of one of the [`settings`]. Timestamps are converted only in the rule, because in other settings
+/// they are part of text that the user wrote.
 pub(super) fn setting_text(name: &str, text: &str) -> Prose {
     match name {
         "rule" => Prose::of(text),

@@ -32,7 +32,8 @@ use crate::words;
 
 /// Number of upcoming runs on a schedule's page. All but the first three are folded away.
 const TIMES: &str = "10";
-/// A row shows only the cron expression if its description is longer.
+/// Maximum length of a rule's description in the list of schedules. If the description is longer, the row shows only
+/// the cron expression.
 const RULE_WORDS_BYTES: usize = 120;
 
 /// A schedule with the precomputed values for its table row.
@@ -60,7 +61,8 @@ impl ScheduleRow {
         self.schedule.schedule_key.as_deref().unwrap_or(&self.name)
     }
 
-    /// A cron expression and its time zone, in the words of the schedule's page, if those fit a row.
+    /// Describes the schedule's cron expression and time zone in words, as its own page does. Returns `None` if there
+    /// is no cron expression, or the description is too long for a table row.
     fn rule_in_words(&self) -> Option<String> {
         let rule = &self.schedule.rule;
         let mut spec = RuleSpec::new(When::Cron(rule.cron.clone()?));

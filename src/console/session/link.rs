@@ -1,8 +1,9 @@
 //! Signs a person in with the link from `punctual invite person`.
 //!
-//! Opening the link changes nothing, so a chat's preview cannot use it up. It gives the browser a random seed in a cookie,
-//! from which the session's token follows. So a browser that rejects cookies cannot waste the link, and after a double
-//! click or a failover, the same browser gets the same session from any node.
+//! Opening the link does not use it up, so a chat program's link preview is harmless. Opening it only stores a random
+//! seed in a cookie. The session's token is derived from that seed when the person confirms. A browser that rejects
+//! cookies therefore cannot waste the link. After a double click or a failover, the same browser gets the same session
+//! from any node.
 
 use askama::Template;
 use punctual_api::access::{Credential, new_secret};

@@ -34,8 +34,8 @@ pub(super) fn slots_wanted(memory: &MemoryState, no: QueueNo, now: Timestamp) ->
     wanted.min(limit).max(running)
 }
 
-/// For each queue, the time since which the longest-waiting job has been next in its sequence and
-/// due, but blocked by the job before it.
+/// For each queue, finds the jobs that are due and next in their sequence, but blocked by the job before them. Returns
+/// the time at which the longest such wait began.
 pub(super) fn oldest_in_sequences(
     replica: &Replica,
     now: Timestamp,

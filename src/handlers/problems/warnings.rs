@@ -80,8 +80,8 @@ fn tenants_with_host_runs(api: &Api, rights: &CallerPermissions) -> Vec<TenantId
         .collect()
 }
 
-/// Warns about busy queues that have no metric series of their own. A restricted token sees only
-/// the queues that hold jobs which it can access.
+/// Warns about busy queues that the metrics report only under `_other`. For a restricted token, it names only the
+/// queues that hold jobs which the token can access.
 fn omitted_queues(api: &Api, rights: &CallerPermissions) -> Option<Warning> {
     let (mut busy, memory) = (api.leader.busy_queues(), api.replica.memory());
     busy.omitted.retain(|no| {

@@ -94,7 +94,7 @@ impl GroupFilter {
         }
     }
 
-    /// Whether a schedule in [`Self::scope`] matches.
+    /// Whether a schedule from [`Self::scope`] also passes the `grouped` filter.
     pub(super) fn accepts(&self, row: &Schedule) -> bool {
         self.is_grouped
             .is_none_or(|wanted| wanted == row.spec.group.is_some())

@@ -234,7 +234,7 @@ fn is_new(row: &Execution) -> bool {
     row.state_since == row.created_at && row.attempts.is_empty() && !row.state.is_final()
 }
 
-/// Whether [`as_created`] would leave this row unchanged.
+/// Whether the execution is still as the log entry at `index` created it, so that [`as_created`] would not change it.
 #[must_use]
 pub fn is_as_created(row: &Execution, index: u64) -> bool {
     row.revision < Revision::new(index + 1, 0) && is_new(row)
@@ -252,8 +252,8 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
         row.revision = Revision::new(index, 0);
     }
     if !is_new(&row) {
-        // A member with a position above zero had to wait when it was created, unless it is a
-        // replay, which can go straight to the front.
+        // A job that was not first in its sequence had to wait when it was created. The exception is a replayed job,
+        // which can go straight to the front.
         if let Some(place) = &mut row.sequence {
             place.is_waiting |= place.position > 0 && row.replay_of.is_none();
         }

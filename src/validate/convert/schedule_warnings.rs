@@ -66,7 +66,7 @@ pub fn is_about_change(warning: &Warning) -> bool {
     ["occurrences_used_up", "past_time", "time_zone_change"].contains(&warning.code.as_str())
 }
 
-/// Warns if a new rule allows no more runs than the schedule has had.
+/// Warns if the schedule has already reached the `max_occurrences` of its new rule, and so will not run again.
 fn used_up(old: Previous<'_>, new: Definition<'_>) -> Option<Warning> {
     let (max, count) = (new.spec.rule.max_occurrences?, old.created_count);
     (count >= max && old.row.spec.rule != new.spec.rule).then(|| Warning {

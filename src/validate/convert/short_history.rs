@@ -42,9 +42,8 @@ pub fn stored_retention(memory: &MemoryState, name: &ResourceName) -> Option<Mil
     retention.succeeded
 }
 
-/// Whether the schedule would get the warning if its rule [is rare](is_rare). Schedules that
-/// application code declares never get it, because client libraries write every warning to the
-/// application's log.
+/// Whether the schedule would get the warning `short_history` if it ran [monthly or less often](is_rare). Schedules
+/// that application code declares never get it, because client libraries write every warning to the application's log.
 pub(super) fn may_surprise(schedule: Definition<'_>, retention_of: RetentionOf<'_>) -> bool {
     let spec = schedule.spec;
     let owner = Owner::of(&spec.template.labels, &spec.template.requires);

@@ -3,7 +3,7 @@
 use super::Error;
 use punctual_base::excerpt::excerpt;
 
-/// The size of the errors that a batch response shows in full.
+/// Once the errors in a batch response exceed this total size, later errors are shortened.
 const FULL_BYTES: usize = 1 << 20;
 /// The size of a field error's JSON without its pointer and message.
 const FIELD_BYTES: usize = 50;
@@ -15,8 +15,8 @@ pub struct BatchErrors {
 }
 
 impl BatchErrors {
-    /// Returns the next item's error. Once the limit is reached, it names only the first invalid field, and its texts are
-    /// shortened like quoted input.
+    /// Adds an item's error to the total size, and returns the error. Once the total exceeds the limit, each further
+    /// error keeps only its first invalid field, and its texts are shortened.
     pub fn fit(&mut self, mut error: Error) -> Error {
         if self.bytes <= FULL_BYTES {
             let fields = error.errors.iter();

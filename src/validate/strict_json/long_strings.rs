@@ -79,8 +79,8 @@ only! {
 /// names are all shorter than that limit.
 pub(super) struct ShortVariant<A> {
     pub(super) inner: A,
-    /// Whether to look for a string in `{"variant": "..."}`. This costs an allocation for every enum, so small bodies
-    /// skip it.
+    /// Whether to check for a long string given as the value of a unit variant, as in `{"variant": "..."}`. The check
+    /// costs an allocation for every enum, so small bodies skip it.
     pub(super) checks_value: bool,
 }
 
@@ -113,7 +113,8 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for ShortVariant<A> {
         if !self.checks_value {
             return self.inner.unit_variant();
         }
-        // The usual form, `"variant"`, has no value. It fails here without calling the seed.
+        // The usual form, `"variant"`, has no value. For that form, this read fails without setting `has_value`, and
+        // the error is ignored.
         let has_value = Cell::new(false);
         let read = self.inner.newtype_variant_seed(Null(&has_value));
         if has_value.get() { read } else { Ok(()) }

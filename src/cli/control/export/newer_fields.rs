@@ -1,6 +1,7 @@
 //! Exports the objects of a newer server, which have fields that this version does not know.
 //!
-//! Such a field of a `spec` stays in the file as the server sent it. Without it, adopting the file would reset the field.
+//! An unknown field inside a `spec` is written to the file as the server sent it. Otherwise, adopting the file would
+//! reset the field.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +74,7 @@ impl NewerFields {
         resources.insert(resource);
     }
 
-    /// The `spec` of a manifest for the object that the server has `sent`.
+    /// Converts `sent`, an object as the server returned it, to the `spec` of its manifest.
     pub(super) fn spec(
         &mut self,
         checker: &ManifestChecker,
@@ -120,8 +121,8 @@ impl NewerFields {
         Ok(spec.to_string())
     }
 
-    /// Notes the unknown fields beside `spec` in a page of stored manifests. They are left out, because this version could
-    /// not read a file that has them.
+    /// Records the unknown fields outside `spec` in a page of stored manifests, to warn about them later. The export
+    /// omits these fields, because this version could not read a file that has them.
     pub(super) fn check_stored(&mut self, page: &str, prefix: &str) {
         #[derive(serde::Deserialize)]
         struct Stored {
@@ -141,7 +142,7 @@ impl NewerFields {
         }
     }
 
-    /// One warning for each field.
+    /// Returns one warning for each unknown field that the export found.
     pub(super) fn warnings(&self) -> Vec<String> {
         let warning = |((field, is_kept), resources): (&(String, bool), &BTreeSet<String>)| {
             let first = resources.first().map_or("", String::as_str);

@@ -1,4 +1,5 @@
-//! Reads the settings that `export` writes only with `--all-settings`, and adds them to manifests or names them.
+//! Reads optional settings, such as circuit breakers, for `export`. With `--all-settings` they are added to the
+//! manifests. Otherwise, warnings list them.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ const READ_AT_ONCE: usize = 16;
 /// Maximum number of resources that one warning names.
 const NAMED_MAX: usize = 20;
 
-/// The fields of each resource's `spec` whose settings differ from the defaults.
+/// For each resource, the settings that differ from the defaults, keyed by their field in `spec`.
 type Found = BTreeMap<ResourceName, Map<String, Value>>;
 
 pub(super) struct SettingsExport<'a> {
@@ -30,7 +31,7 @@ pub(super) struct SettingsExport<'a> {
     /// resources.
     pub(super) managed: &'a BTreeMap<String, ResourceSpec>,
     pub(super) is_of_collection: bool,
-    /// Whether the settings are written. Otherwise they are only named.
+    /// Whether to write the settings into the manifests. If false, warnings only list them.
     pub(super) writes: bool,
 }
 
@@ -158,7 +159,8 @@ impl SettingsExport<'_> {
         }
     }
 
-    /// Adds the settings that no manifest manages yet to `manifests`, if they are to be written. Returns the others.
+    /// If `self.writes` is true, adds to `manifests` the settings that no manifest manages yet. Returns the settings
+    /// that were left out.
     pub(super) async fn run(
         &self,
         manifests: &mut Vec<Manifest>,
@@ -213,8 +215,8 @@ impl SettingsExport<'_> {
     }
 }
 
-/// Whether a circuit breaker's notification may have a hidden webhook. The server omits it without
-/// a trace for a token that cannot read payloads.
+/// Whether a circuit breaker's notification may have a webhook that the response does not show. The server silently
+/// omits the webhook if the token cannot read payloads.
 fn may_have_webhook(brake: &Value) -> bool {
     brake["notify"].is_object() && brake["notify"]["kind"].is_null()
 }
@@ -232,7 +234,7 @@ pub(super) fn engaged_warning(manifest: &Manifest) -> Option<String> {
     })
 }
 
-/// One warning for each field, with the resources that have it.
+/// Returns one warning for each setting that was left out of the export, listing the resources that have it.
 pub(super) fn warnings(left_out: &[LeftOut]) -> Vec<String> {
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for it in left_out {

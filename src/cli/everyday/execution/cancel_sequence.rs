@@ -1,7 +1,8 @@
 //! Implements `punctual execution cancel --sequence`, which cancels every unfinished job of a sequence.
 //!
-//! Invariant: jobs are cancelled one at a time from the last to the first, and a hold ends last. So no job runs after an
-//! earlier one was cancelled, even while workers take jobs, or if the command is interrupted.
+//! Invariant: jobs are cancelled one at a time from the last to the first, and a dead letter that blocks the sequence
+//! is discarded last. So no job runs after an earlier one was cancelled, even while workers take jobs, or if the
+//! command is interrupted.
 
 use serde::Serialize;
 

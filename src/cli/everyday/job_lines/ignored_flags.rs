@@ -1,5 +1,5 @@
-//! Names the flags that a file's lines override. A line's field replaces the flags' field as a whole, so a line with its
-//! own `retry` also loses `--max-attempts`.
+//! Warns about the flags that lines of a job file override. A field in a line replaces the whole field that the flags
+//! built, so a line with its own `retry` also loses `--max-attempts`.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,8 @@ impl IgnoredFlags {
         }
     }
 
-    /// With `has_file`, the defaults may also come from `--file`.
+    /// Returns one warning for each flag that a line overrides. If `has_file` is true, the warning adds that the value
+    /// may have come from `--file`.
     pub(super) fn warnings(&self, has_file: bool) -> impl Iterator<Item = String> {
         let or_file = match has_file {
             true => " (or its field in --file)",

@@ -34,7 +34,8 @@ pub(super) async fn schedules(
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
-    /// The server examines up to 10,000 schedules for each page.
+    /// Maximum number of pages that a search with `--host` reads without `--all`. The server examines up to 10,000
+    /// schedules for each page.
     const HOST_PAGES_MAX: usize = 20;
     let (command, host) = (args.command.as_deref(), args.host.as_deref());
     if host.is_some() {

@@ -170,7 +170,8 @@ pub(crate) async fn run(
     })
 }
 
-/// Ignores `suspend` for the schedules that are active. A CronJob that was suspended at its first import stays paused.
+/// Keeps already imported, active schedules active, even if their CronJob now has `suspend` set. A CronJob that was
+/// suspended at its first import stays paused.
 fn keep_active(files: &mut [ParsedFile], earlier: &PreviousImports) {
     let active = earlier
         .values()

@@ -94,7 +94,8 @@ impl<'a> ImportReport<'a> {
         [taken - there, here + there, ignored]
     }
 
-    /// Counts the accepted schedules, and the errors. Outside a crontab, a schedule has many lines, and may have several errors.
+    /// Returns the number of accepted schedules and the number of errors. Errors are not counted by schedule, because
+    /// outside a crontab one schedule spans many lines and can have several.
     fn schedule_counts(&self) -> [usize; 2] {
         let is_refused = |row: &&JobRow<'_>| row.outcome.is_some_and(|o| o.outcome.is_none());
         let there = self.rows.iter().filter(is_refused).count();

@@ -85,7 +85,7 @@ fn main_program(commands: &[Vec<String>]) -> &str {
     let programs = || commands.iter().filter_map(|words| program(words));
     let main = programs().find(|name| !PREPARATIONS.contains(name) && !REPORTS.contains(name));
     let first = programs().find(|name| !PREPARATIONS.contains(name));
-    // Name a script of several such commands `sh`, and not after its first `echo`.
+    // If a script has only commands such as `echo`, and more than one, name it `sh` instead of after its first command.
     let is_script = programs()
         .filter(|name| !PREPARATIONS.contains(name))
         .count()
