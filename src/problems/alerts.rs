@@ -38,9 +38,9 @@ type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
 /// seen open after it had reopened.
 type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
 
-/// Reads stored rows on demand for the alert rules.
+/// The stored state that the alert rules read on demand: deliveries, muted schedules and job logs.
 trait Rows {
-    /// The state of a message's delivery, unless it has finished.
+    /// The state of the job that delivers a message, or `None` if that job has finished.
     fn delivery(&self, tenant: TenantNo, id: &ExecutionId)
     -> Result<Option<ExecutionState>, Fault>;
     fn muted_until(&self, tenant: TenantNo, id: &ScheduleId) -> Result<Option<Timestamp>, Fault>;
@@ -240,7 +240,7 @@ impl AlertReview<'_> {
     }
 }
 
-/// The problems that the channels of `tenant` follow.
+/// Selects the problems that the channels of `tenant` subscribe to under its notification `settings`.
 fn followed<'a>(
     by_tenant: &BTreeMap<TenantNo, Problems<'a>>,
     tenant: TenantNo,

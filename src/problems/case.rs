@@ -1,8 +1,7 @@
-//! Defines a case: one affected job within a problem. A problem can gain cases after its first
-//! alert. A channel remembers the cases that it was told of as marks, which are hashes of job names
-//! and errors.
+//! Defines a case: one affected job within a problem. A problem can gain cases after its first alert. A channel
+//! remembers the cases that it was told of as marks, which are hashes of job names and errors.
 //!
-//! Invariant: channels store the hashes that this file computes. A change makes them report known jobs once more.
+//! Invariant: channels store these hashes. If the way they are computed changes, known jobs are reported again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,7 +19,7 @@ use punctual_state::problems::fingerprint;
 pub(crate) struct Case {
     /// The hash of the job's name.
     pub(crate) job: u64,
-    /// The hash of its error. `None` if the problem's cause explains the case, as a pause does.
+    /// The hash of the job's error. `None` if the problem's cause, such as a pause, is the whole explanation.
     pub(crate) error: Option<u64>,
     /// A hash of the cause, error and HTTP target. It is equal for cases that failed in the same
     /// way, even in different problems.
@@ -100,7 +99,7 @@ pub(crate) fn marks_of<'a>(name: &str, jobs: &'a FailedJobs) -> impl Iterator<It
 }
 
 impl Case {
-    /// Builds one case from the job and error in `problem`'s own description.
+    /// Builds a case (one affected job of a problem) from the job and error that `problem` itself describes.
     pub(crate) fn of(problem: &FoundProblem) -> Self {
         let shown = &problem.shown;
         let name = shown.schedules.first().or(problem.job.as_ref());
@@ -132,7 +131,7 @@ impl Case {
         }
     }
 
-    /// The only case of a schedule group's problem.
+    /// Builds one case that stands for all affected schedules of `group`, so that channels are told of them only once.
     pub(crate) fn of_group(problem: &FoundProblem, group: &Kind) -> Self {
         Self {
             error: None,
@@ -170,7 +169,8 @@ impl Case {
         Self::of_one_off(&own, &job.kind, has_mixed_errors)
     }
 
-    /// One case for each kind, program and status of the one-off jobs in the row `name`. `recent` are some of those jobs.
+    /// Splits the failed one-off jobs that `jobs` counts into cases: one for each combination of job kind, program and
+    /// status code. `name` is the key of that stored count. `recent` holds the details of some of the jobs.
     pub(crate) fn of_failed_jobs(
         problem: &FoundProblem,
         (name, jobs): (&str, &FailedJobs),
@@ -227,7 +227,7 @@ impl Case {
         all
     }
 
-    /// The case of one host in a failed run on every host.
+    /// Builds the case for one failed host of a run that was sent to every host.
     pub(crate) fn of_host(problem: &FoundProblem, host: FailedHost) -> Self {
         let name = format!("{} on {}", problem.shown.name, host.name);
         let mut own = problem.clone();

@@ -26,7 +26,7 @@ pub enum Expiring {
     /// The first of a node's certificates to expire.
     Certificate(u64),
     Token(TokenId),
-    /// A calendar's list of dates, with the last of them.
+    /// A calendar whose list of dates runs out. The date is the last one that it lists.
     Calendar(CalendarId, CivilDate),
     /// A release of the time zone data.
     ZoneData(String),
@@ -39,7 +39,7 @@ pub struct Deadline {
     /// The tenant that owns the calendar, where the caller needs it. Other deadlines belong to the
     /// whole cluster.
     pub tenant: Option<(TenantNo, TenantId)>,
-    /// When the deadline is, in calendar time like every `now` in this module.
+    /// When the deadline passes. Like every `now` in this module, it is calendar time, not the replicated log's time.
     pub at: Timestamp,
     pub has_passed: bool,
 }
@@ -96,7 +96,7 @@ impl Deadline {
         Self::if_near(Expiring::ZoneData(release.to_owned()), end, now)
     }
 
-    /// The kind and name of the thing, as the API and the metric show them.
+    /// The kind and name of the expiring object, such as `token` and its id, as the API and the metric show them.
     #[must_use]
     pub fn labels(&self) -> (&'static str, String) {
         match &self.of {
@@ -113,8 +113,8 @@ impl Deadline {
     }
 }
 
-/// Finds the deadlines of tokens, of the calendars that schedules use, and of the active time zone release. Those nearest
-/// to the present come first, so that forgotten ones do not hide them. Blocks on the store.
+/// Finds the deadlines of tokens, of the calendars that schedules use, and of the active time zone release. Sorts them
+/// by distance from now, so that long-past deadlines do not hide current ones. Blocks on the store.
 pub fn stored_deadlines(
     replica: &Replica,
     zone_release: Option<&str>,

@@ -89,10 +89,10 @@ pub struct Finding {
     pub is_consequence: bool,
     /// It concerns a run that is still open although a later one has succeeded.
     is_overtaken: bool,
-    /// The run that failed or was missed, if a rerun applies to this kind of finding.
+    /// The run that failed or was missed. `None` if `punctual problem rerun` does not apply to this kind of fault.
     pub(crate) lost: Option<Box<Lost>>,
-    /// Whether the finding is about an open run that uses an earlier definition of its schedule. A
-    /// rerun replaces such a run.
+    /// Whether the affected run is still open and uses an earlier definition of its schedule. `punctual problem rerun`
+    /// replaces such a run.
     pub(crate) is_outdated: bool,
 }
 

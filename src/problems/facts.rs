@@ -25,7 +25,7 @@ pub enum Access<'a> {
     /// The tenant's work in every queue.
     WholeTenant(&'a str),
     AllQueues,
-    /// The token is the caller's, or its parent.
+    /// See this token, because the caller uses either it or a token derived from it.
     OwnToken(&'a TokenId),
     Queue(&'a str, &'a str),
     Jobs(&'a str, &'a MemoryState, QueueNo),
@@ -42,7 +42,8 @@ pub struct JobFacts {
     pub list_bytes: usize,
     /// The parts of the memory budget that each tenant has used up.
     pub shortages: BTreeMap<TenantNo, Vec<Part>>,
-    /// See [`Observations`](crate::observations::Observations) for this field and the next two.
+    /// When the leader first saw each condition that must last before it is reported. This field, `excused` and
+    /// `fully_indexed` are copied from [`Observations`](crate::observations::Observations).
     pub first_seen: BTreeMap<(TenantNo, String), Timestamp>,
     pub excused: BTreeSet<(TenantNo, QueueNo)>,
     pub fully_indexed: BTreeSet<TenantNo>,
@@ -79,13 +80,13 @@ pub struct ClusterFacts {
 /// Why the cluster lacks a backup that it expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MissingBackup {
-    /// This node leads, and has no backup schedule.
+    /// The leader, which has this node id, has no backup schedule.
     NoSchedule(u64),
     /// A backup has been due for this long, and has neither succeeded nor failed.
     Overdue(Millis),
     /// The only copy of the newest backup was on a node that is no longer a member.
     OnRemovedNode { name: String, node: u64 },
-    /// Backups were uploaded before, but this node leads and has no command for that.
+    /// Backups were uploaded before, but the leader, which has this node id, has no `backup.command` to upload them.
     NoUpload(u64),
 }
 

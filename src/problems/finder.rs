@@ -79,11 +79,11 @@ pub struct Finder<'a> {
     /// The tenants to examine.
     pub tenants: BTreeMap<TenantNo, TenantId>,
     pub described: Described<'a>,
-    /// For each tenant, the problems that were only counted, because `described` did not select
-    /// them.
+    /// For each tenant, the problems of failed one-off jobs that were counted without reading their details.
+    /// `described` selects which problems are read in full.
     pub counted: BTreeMap<TenantNo, OnlyCounted>,
-    /// The tenants whose channels get news messages. For these, the finder also collects each
-    /// problem's cases, and samples the failures beyond [`EXAMINED_MAX`].
+    /// The tenants whose channels are also told of new failures within an open problem. For these tenants, the finder
+    /// collects each problem's affected jobs, and samples the failures beyond [`EXAMINED_MAX`].
     pub tenants_with_news: BTreeSet<TenantNo>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
@@ -103,15 +103,15 @@ pub struct Finder<'a> {
     obstructed: BTreeSet<(TenantNo, QueueNo)>,
     /// The late job that has waited longest in each queue, with the start of its wait.
     oldest_waiting: BTreeMap<(TenantNo, QueueNo), (Timestamp, ExecutionId)>,
-    /// The number of due members that wait for their turn in each queue's sequences.
+    /// For each tenant and queue, the number of due jobs that wait for earlier jobs of their sequence.
     in_sequences: BTreeMap<(TenantNo, QueueNo), u64>,
     /// The schedules that rely on the event `problem`, and have a late run that is no problem, with the cause of the wait.
     pub unreported_waits: BTreeMap<(TenantNo, ScheduleId), Wait>,
     /// The stored evidence that has turned out to be outdated.
     pub outdated: Vec<EvidenceChange>,
-    /// The deadlines that are not problems, nearest first.
+    /// The expiries, such as a token's, that the caller may see but that are not reported as problems. Nearest first.
     pub deadlines: Vec<Deadline>,
-    /// The examined tenants that have no dead letters from before the problem index.
+    /// The examined tenants whose dead letters are all counted in the problem index, because none predates that index.
     pub fully_indexed: BTreeSet<TenantNo>,
 }
 
@@ -332,8 +332,8 @@ impl<'a> Finder<'a> {
             || (tenant == NO_TENANT && !self.tenants_with_news.is_empty())
     }
 
-    /// Adds a case for each managed resource or plan in the problem. A new one is reported only
-    /// after it has been in the problem for `span`.
+    /// Adds each managed resource or plan of the problem to `problem.cases`, so that channels can be told of it. A new
+    /// one is reported only after it has been in the problem for `span`.
     fn add_members(&mut self, problem: &mut FoundProblem, span: Millis) {
         let Symptom::System(SystemSymptom::Managed(group)) = &problem.description.symptom else {
             return;

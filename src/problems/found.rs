@@ -27,16 +27,18 @@ pub(crate) enum Counted {
 /// examined.
 #[derive(Clone, Debug, Default)]
 pub struct LostWork {
-    /// Whether a rerun would repeat a run, replace an outdated one, or resume a schedule that paused itself.
+    /// Whether a rerun would repeat a schedule's failed or missed run.
     pub(crate) has_runs: bool,
+    /// Whether a rerun would replace an open run that uses an earlier definition of its schedule.
     pub(crate) has_outdated: bool,
+    /// Whether a schedule has paused itself after failures. A rerun can resume it.
     pub(crate) has_paused: bool,
     /// The time of the latest failure that was counted but not examined. A rerun that began after
     /// it has already covered those failures.
     pub(crate) unread_at: Option<Timestamp>,
     /// When the latest one-off job expired for lack of a worker, if a rerun can repeat it.
     pub(crate) expired_at: Option<Timestamp>,
-    /// The queues of the schedules and jobs.
+    /// The queues of the problem's affected schedules and jobs.
     pub queues: BTreeSet<QueueNo>,
 }
 
@@ -90,7 +92,7 @@ pub struct FoundProblem {
     pub(crate) job: Option<String>,
     /// The queue of the affected jobs, if they all have the same.
     pub queue: Option<QueueNo>,
-    /// The affected jobs. They are collected only for channels.
+    /// The affected jobs, one by one. They are collected only if a notification channel needs them.
     pub(crate) cases: Vec<Case>,
     pub(crate) group: Option<GroupPart>,
     pub lost: LostWork,

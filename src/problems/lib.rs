@@ -1,8 +1,8 @@
 //! Turns the stored state and the leader's [`facts`] into the list of problems that need attention.
 //!
-//! [`Finder`] looks for suspects, and [`Diagnosis`] examines each schedule or job. A problem has a [`Subject`], which
-//! determines its id, a cause with its [`Symptom`], and a [`NextStep`]. [`alerts`] decides what channels are told,
-//! and [`rerun`] finds a problem's lost work.
+//! [`Finder`] looks for schedules and jobs that may have a problem, and [`Diagnosis`] examines each one. A problem has
+//! a [`Subject`], which determines its id, a cause with its [`Symptom`], and a [`NextStep`]. [`alerts`] decides what
+//! channels are told. [`rerun`] finds the runs and jobs that failed or were missed because of a problem.
 //!
 //! Invariants:
 //! 1. The result depends only on the arguments. This crate reads no clock, sends no request and writes nothing.

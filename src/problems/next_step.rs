@@ -13,11 +13,11 @@ use punctual_wire::Concern;
 pub enum NextStep {
     /// The first step, and then the second.
     Then(Box<[Self; 2]>),
-    /// Repeat the problem's lost work. With `resumes`, also resume its schedules that paused themselves.
+    /// Repeat the problem's failed or missed runs. With `resumes`, also resume its schedules that paused themselves.
     Rerun {
         resumes: bool,
     },
-    /// Repeat failed one-off jobs, or look at them with the object's usual command and discard them.
+    /// Repeat the failed one-off jobs, or discard them. With a `Concern`, the advice names the command that lists them.
     RerunOrDiscard(Option<Concern>),
     /// Repeat the expired one-off jobs first, and then take the inner step. That step resolves the
     /// problem, after which they could no longer be rerun.
@@ -26,7 +26,8 @@ pub enum NextStep {
     WaitForRerun(OperationId),
     /// The schedule's missed run needs no rerun, or cannot have one, for this reason.
     LeaveRun(LeftOut),
-    /// Below feature level 8, repeat a run that has the present definition.
+    /// Replay `run`, which uses the schedule's current definition. This is advised where `problem rerun` is
+    /// unavailable, as it is below feature level 8.
     ReplayRun {
         run: ExecutionId,
         force: bool,
@@ -75,8 +76,8 @@ pub enum NextStep {
     RunFewerJobs(Box<Self>),
     CheckLostWorker(WorkerId),
     CancelIfStuck(ExecutionId),
-    /// Submit the job again after cancelling it. This must be said now, because a cancelled one-off
-    /// job is not listed as a problem.
+    /// Submit the job again after cancelling it. This is part of the advice to cancel, because no problem will remind
+    /// the user later: a cancelled one-off job is not listed.
     SubmitAgain,
     ShowRun(ExecutionId),
     ExplainRun(ExecutionId),
@@ -118,7 +119,8 @@ impl NextStep {
         Self::Then(Box::new([self, second]))
     }
 
-    /// Whether the step only says that the schedule's lost run needs no rerun, or cannot have one.
+    /// Whether the step advises against repeating the schedule's failed or missed run, because that is unnecessary or
+    /// impossible.
     pub(crate) fn leaves_run(&self) -> bool {
         match self {
             Self::Then(steps) => steps[1].leaves_run(),

@@ -35,8 +35,8 @@ pub struct Observations {
     pub old_outcomes_from: (TenantNo, Option<Vec<u8>>),
     /// The feature level at which that search began. A higher level indexes more, so the search begins again.
     pub old_outcomes_level: u16,
-    /// The tenants that have no dead letters from before the problem index. They cannot get any, so their history is not
-    /// searched again.
+    /// The tenants whose dead letters are all counted in the problem index. New dead letters are always counted there,
+    /// so the history of these tenants is not searched again.
     pub fully_indexed: BTreeSet<TenantNo>,
 }
 

@@ -30,7 +30,7 @@ use punctual_state::reader::lists::{
 };
 use punctual_state::replica::Replica;
 
-/// Number of schedules, holds or open executions that one page examines.
+/// Number of schedules, blocked sequences or open executions that one page of the search examines.
 const PAGE: usize = 1_000;
 
 /// A run or job that belongs to the problem.
@@ -39,14 +39,15 @@ pub struct FoundWork {
     pub schedule: Option<ScheduleId>,
     pub execution: Option<ExecutionId>,
     pub nominal_at: Option<Timestamp>,
-    /// Whether it is a member of a sequence that has continued without it.
+    /// Whether the job belongs to a sequence that has continued without it, so a repeat would run out of order.
     pub is_overtaken: bool,
     pub verdict: Result<RerunItem, LeftOut>,
-    /// The size of the rows that repeating it writes.
+    /// The approximate number of bytes that repeating this run or job writes to the store.
     bytes: usize,
 }
 
-/// Selects the lost work of `problem` for a bulk operation. Returns `None` if such a problem loses no work.
+/// Builds the selection with which a bulk operation repeats the failed or missed runs and jobs of `problem`. Returns
+/// `None` if this kind of problem has nothing to repeat.
 pub fn selection(
     replica: &Replica,
     problem: &FoundProblem,
@@ -107,11 +108,11 @@ pub struct Search<'a> {
     pub now: Timestamp,
     pub tenant: (TenantNo, TenantId),
     pub selection: &'a Selection,
-    /// The rerun that searches, or `None` for a preview.
+    /// The rerun operation that this search is for, or `None` for a preview.
     pub rerun: Option<&'a Operation>,
 }
 
-/// Schedules or dead letters, each with the position that follows it.
+/// A page of schedules or dead letters to examine. Each comes with the cursor at which the search continues after it.
 type Candidates<T> = ListPage<(Vec<u8>, T)>;
 
 fn with_positions<S, T>(
@@ -126,7 +127,8 @@ fn with_positions<S, T>(
 }
 
 impl Search<'_> {
-    /// Returns the work after `cursor`, which is empty for the first page. Blocks on the store.
+    /// Returns the next page of the problem's failed or missed runs and jobs. `cursor` is empty for the first page.
+    /// Blocks on the store.
     pub fn page(&self, cursor: &[u8], size: PageLimits) -> Result<ListPage<FoundWork>, Fault> {
         let (&index, position) = cursor.split_first().unwrap_or((&0, &[]));
         let after = Some(position).filter(|it| !it.is_empty());
@@ -218,7 +220,8 @@ impl Search<'_> {
         Ok(with_positions(names, named))
     }
 
-    /// Finds one schedule's part of the problem: its latest lost run, its outdated runs and its own pause.
+    /// Finds what a rerun of the problem must do for the schedule `id`: repeat its latest failed or missed run, replace
+    /// its open runs that use an earlier definition, and resume it if it paused itself.
     fn schedule(
         &self,
         work: &ProblemWork,
@@ -276,8 +279,8 @@ impl Search<'_> {
         Ok(all)
     }
 
-    /// Returns `None` if this rerun itself created the lost run. Otherwise it returns `lost`,
-    /// limited to the affected host if the problem is about one host.
+    /// Returns `None` if this rerun itself created the failed run `lost`. Otherwise returns `lost`, limited to the
+    /// affected host if the problem is about one host.
     fn unless_own_run(
         &self,
         diagnosis: &Diagnosis<'_>,
@@ -424,8 +427,9 @@ impl FoundWork {
     }
 }
 
-/// Examines candidates until the page is full. A candidate's work stays together, unless it is too much for any page. The
-/// problem then remains, and the next rerun finds the rest.
+/// Builds a page by calling `examine` on each candidate until the page is full. One candidate's runs are never split
+/// across pages. If they are too many for any page, the excess is left out. The problem then stays open, and the next
+/// rerun finds the rest.
 fn fill<T>(
     candidates: Candidates<T>,
     size: PageLimits,
@@ -457,7 +461,7 @@ fn fill<T>(
     })
 }
 
-/// Answers the leader's questions about problems.
+/// Lets the leader find the runs and jobs that a rerun repeats, and check whether a schedule's problem is acknowledged.
 pub struct Lookup;
 
 impl ProblemLookup for Lookup {

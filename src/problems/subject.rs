@@ -64,10 +64,13 @@ impl Scope {
     }
 }
 
+/// What a problem is about, such as one schedule or the workers of a queue. It determines the problem's id, so all
+/// faults with the same subject are reported as one problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     Schedule(TenantNo, ScheduleId),
-    /// The schedules of a group that have this error or, if they have none, this cause.
+    /// The schedules of a schedule group that fail with the same `error`. Schedules without an error are matched by
+    /// `cause` instead.
     Group {
         tenant: TenantNo,
         group: Kind,
@@ -83,7 +86,7 @@ pub enum Subject {
     /// Schedules that have been paused for long, without an end time.
     ForgottenPauses(TenantNo),
     ClusterPause,
-    /// The hold after a restore.
+    /// The cluster is on hold after a restore from backup, so no job starts.
     RestoreHold,
     /// A setting that stops jobs in any queue.
     Setting(ProblemCause, Scope),
@@ -104,7 +107,7 @@ pub enum Subject {
         queue: String,
         kind: String,
     },
-    /// The sequences that dead letters of this queue hold.
+    /// The sequences that are blocked by a dead letter in this queue.
     HeldSequences(TenantNo, String),
     /// The deadline of the token, calendar or time zone release with this name.
     Deadline(TenantNo, ProblemCause, String),
@@ -117,7 +120,7 @@ pub enum Subject {
     },
     /// One node or, without a number, the cluster.
     Node(Option<u64>, ProblemCause),
-    /// The damage and the repair of the node with this `node_id`.
+    /// The node with this `node_id` has found damaged data on its disk, or has repaired it.
     Damage(u64),
     Memory(TenantNo, Part),
     Crontab,

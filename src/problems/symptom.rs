@@ -92,7 +92,8 @@ pub enum Symptom {
         failures: u32,
     },
     Delayed(Millis, Delay),
-    /// Several schedules of a group have this cause. Of them, `paused` have paused themselves, and `retrying` still try.
+    /// Several schedules of a group have the same `cause`. `paused` counts those that have paused themselves, and
+    /// `retrying` those that are still retrying.
     InGroup {
         cause: ProblemCause,
         paused: u64,
@@ -105,7 +106,8 @@ pub enum Symptom {
         example: ExecutionId,
         symptom: Box<Self>,
     },
-    /// Workers keep giving one-off jobs back. The first such job was `example`, `age` ago.
+    /// Workers keep releasing one-off jobs unfinished. `example` is the first such job, and its releases began `age`
+    /// ago.
     PostponedJobs {
         kind: String,
         queue: String,
@@ -116,7 +118,7 @@ pub enum Symptom {
     RetryingJobs {
         queue: String,
     },
-    /// Dead letters hold `count` sequences. `example` is the key of one.
+    /// `count` sequences are blocked by a dead letter. `example` is the key of one of those sequences.
     HeldSequences {
         queue: String,
         example: String,

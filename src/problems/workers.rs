@@ -1,8 +1,8 @@
-//! Decides whether a worker can run a job, and whether workers and hosts are alive. Problems, explanations, warnings and
-//! the lists of workers and hosts only render these answers.
+//! Decides whether a worker can run a job, and whether workers and hosts are alive. Problems, explanations, warnings
+//! and the lists of workers and hosts all use this module, so they agree.
 //!
-//! A dead worker is noticed after [`GONE_AFTER`] if it holds no lease, after [`SILENT_AFTER`] if it promised heartbeats for
-//! its lease, and otherwise when its lease expires.
+//! A dead worker is noticed after [`GONE_AFTER`] if it holds no lease, after [`SILENT_AFTER`] if it promised heartbeats
+//! for its lease, and otherwise when its lease expires.
 
 #[cfg(test)]
 mod tests;
@@ -138,7 +138,7 @@ fn availability_of(
     }
 }
 
-/// The required labels of `job` that none of the workers that take its kind has.
+/// Returns the labels that `job` requires but no worker offers. Only the workers that accept the job's kind count.
 pub fn missing_labels<'a>(
     workers: &[&KnownWorker],
     job: Job<'a>,
@@ -180,7 +180,8 @@ fn leases<'a>(
         .filter(|lease| allows(worker, lease.tenant))
 }
 
-/// Whether a worker takes jobs from `queue`. If it has been busy since the election, only its leases show that.
+/// Whether a worker takes jobs from `queue`. If it has sent no claim to this leader yet, its queues are inferred from
+/// the leases that it holds.
 #[must_use]
 pub fn serves(worker: &KnownWorker, queue: &str, state: &MemoryState) -> bool {
     if worker.has_claimed {
@@ -284,8 +285,9 @@ impl HostState {
     }
 }
 
-/// The state of a host that was last recorded at `recorded_at`. A caller that knows all of the host's `workers` passes
-/// zero as `offline_after`, and any other passes [`OFFLINE_AFTER`].
+/// Returns the state of a host whose stored record was last updated at `recorded_at`. Without a recently seen worker,
+/// the host is offline once that record is `offline_after` old. Pass zero if `workers` is complete, and otherwise
+/// [`OFFLINE_AFTER`].
 pub fn host_state(
     recorded_at: Option<Timestamp>,
     workers: impl IntoIterator<Item = Contact>,
@@ -302,7 +304,8 @@ pub fn host_state(
     }
 }
 
-/// The workers that are in contact with the leader or hold leases, by queue. Those under `None` may serve any queue.
+/// The workers that are in contact with the leader or hold leases, indexed by queue. Workers that may serve any queue
+/// are indexed under `None`.
 #[derive(Debug, Default)]
 pub struct ConnectedWorkers {
     all: Vec<KnownWorker>,

@@ -217,7 +217,7 @@ pub(crate) fn note_end(
         }
         _ => MissCause::Cancelled,
     };
-    // A run that is cancelled during the hold after a restore was skipped on purpose. It may have
+    // While the cluster is on hold after a restore, cancelling a run skips it on purpose. The run may already have
     // finished after the backup was taken, so do not advise a rerun.
     let is_skipped = cause == MissCause::Cancelled && context.state.cluster.is_held();
     if is_skipped && miss_of_outcome(status).is_some() {
@@ -384,7 +384,8 @@ fn needs_watching(context: &Context<'_>, execution: &Execution, is_delayed: bool
     (is_wanted || may_have_hung) && context.has(PROBLEM_INDEX)
 }
 
-/// Indexes an execution that must run again or later, if that can become a problem. The caller writes its row.
+/// Adds a retried or postponed execution to the problem index, if it may become a problem. The caller must store
+/// `execution` afterwards.
 pub(crate) fn watch(context: &mut Context<'_>, execution: &mut Execution, is_delayed: bool) {
     if !execution.is_watched && needs_watching(context, execution, is_delayed) {
         execution.is_watched = true;
@@ -423,7 +424,7 @@ pub fn fingerprint(text: &str) -> u64 {
     xxhash_rust::xxh3::xxh3_64(text.as_bytes())
 }
 
-/// When a schedule's run ended, if it is one of the latest.
+/// When the schedule's run `id` ended. `None` if it is not among the recent outcomes that `status` keeps.
 #[must_use]
 pub fn end_of_run(status: &ScheduleStatus, id: &ExecutionId) -> Option<Timestamp> {
     let run = status.recent.iter().rfind(|it| it.execution == *id);

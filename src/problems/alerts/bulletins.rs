@@ -20,7 +20,7 @@ use punctual_model::alert::{AlertAction, AlertMessage, AlertTopic, DIGEST, NEWS}
 /// If one error occurs in more queues than this, or one job has more different errors than this,
 /// their lines are merged into one.
 const SIMILAR_LINES_MAX: usize = 20;
-/// If a queue has more lines than this, they are merged too.
+/// If the failures of one queue take more lines of a message than this, those lines are merged.
 const QUEUE_LINES_MAX: usize = 100;
 const SEPARATOR: &str = " | ";
 
@@ -49,8 +49,8 @@ impl Line<'_> {
     }
 }
 
-/// Joins the lines that have the same key, if there are more than `max` of them. `key` gets a line's first case, and whether
-/// the line is rare. `lines` are newest first.
+/// If more than `max` lines have the same key, merges them into one line. `key` is called with a line's newest failure
+/// and its `is_rare` flag. `lines` must be sorted newest first.
 fn join<'a, K: Ord>(
     lines: Vec<Line<'a>>,
     max: usize,
@@ -91,8 +91,8 @@ fn mark_rare(lines: &mut [Line<'_>]) {
     }
 }
 
-/// Merges similar cases into lines, and sorts the lines by priority, because a message may not hold
-/// them all.
+/// Merges similar failures into the lines of a message. Sorts the lines by priority, because the message may not have
+/// space for them all.
 pub(super) fn lines(mut items: Vec<Item<'_>>) -> Vec<Line<'_>> {
     items.sort_by_key(|it| Reverse(it.case.since));
     let line = |first| Line {
@@ -155,8 +155,8 @@ fn topic(name: String, cause: &str, count: usize) -> AlertTopic {
 }
 
 impl Review<'_> {
-    /// Builds the next news message, and returns it with the cases that it covers. Lines that do
-    /// not fit wait for a later message.
+    /// Builds the next message about failures that no alert has described, and returns it with the failures that it
+    /// covers. Lines that do not fit wait for a later message.
     pub(super) fn news_message<'a>(
         &self,
         lines: &[Line<'a>],
@@ -185,7 +185,8 @@ impl Review<'_> {
         Some((message, told))
     }
 
-    /// The daily message that replaces the reminders.
+    /// Decides whether to send, retry or forget the channel's digest. The digest is one daily message about all open
+    /// problems, which replaces the reminders about each of them.
     pub(super) fn digest(&self) -> Result<Option<(String, AlertAction)>, Fault> {
         let channel = self.channel;
         let action = match channel.bulletins.get(DIGEST) {

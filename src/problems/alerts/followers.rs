@@ -1,4 +1,4 @@
-//! Reads the channels that follow the list of problems, with what they have been told.
+//! Reads the notification channels that subscribe to problems, and the record of what each has been told.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ const ALERT_BYTES: u64 = 768;
 /// A channel may have this many open alerts, however little memory there is.
 const ALERTS_MIN: usize = 4;
 
-/// A channel that follows the list of problems, or still has open alerts.
+/// A notification channel that subscribes to problems, or has unsubscribed but still has open alerts.
 pub(super) struct Follower {
     pub(super) tenant: TenantNo,
     pub(super) id: ChannelId,
@@ -34,7 +34,7 @@ pub(super) struct Follower {
     pub(super) settings: Option<Notify>,
     /// The open alerts by problem id.
     pub(super) alerts: BTreeMap<String, OpenAlert>,
-    /// The latest news and the latest digest.
+    /// The channel's latest daily digest, and its latest news message (about failures that no alert has described).
     pub(super) bulletins: BTreeMap<String, OpenAlert>,
     /// The problems that the channel has been told of, by id.
     pub(super) heard: BTreeMap<String, HeardProblem>,
@@ -42,8 +42,8 @@ pub(super) struct Follower {
     pub(super) is_failing: bool,
     pub(super) log_lines: Option<u32>,
     pub(super) has_digest: bool,
-    /// When the channel's oldest open alert about a hung job was sent. A later dead letter may be
-    /// that same job, and then keeps the alert open.
+    /// When the channel's oldest open alert about a hung job was sent. If that job has since become a dead letter, the
+    /// alert must stay open, so dead letters from this time on are read in full.
     pub(super) hung_since: Option<Timestamp>,
 }
 
@@ -71,7 +71,7 @@ impl Follower {
         }
     }
 
-    /// Whether a day has passed since the latest digest, and since the message of some open alert.
+    /// Whether the daily digest may be due: none was sent in the last day, and some open alert is at least a day old.
     pub(super) fn may_need_digest(&self, now: Timestamp) -> bool {
         let is_old = |it: &OpenAlert| now.since(it.sent_at) >= REMIND_EVERY;
         self.has_digest
@@ -80,7 +80,7 @@ impl Follower {
     }
 }
 
-/// The channels that may need messages now. A muted channel catches up later.
+/// The notification channels that may need messages now. Muted channels are left out, and catch up when the mute ends.
 pub struct Followers {
     by_tenant: BTreeMap<TenantNo, Vec<Follower>>,
     /// The tenants for which every problem must be read in full, because a channel can still open
@@ -175,7 +175,7 @@ impl Followers {
         self.by_tenant.values().flatten()
     }
 
-    /// The tenants whose channels get news.
+    /// The tenants whose channels get news messages, which report failures that no alert has described.
     #[must_use]
     pub fn tenants_with_news(&self) -> BTreeSet<TenantNo> {
         let following = self
@@ -184,7 +184,8 @@ impl Followers {
         following.map(|it| it.tenant).collect()
     }
 
-    /// Whether some channel may need a message about these failed jobs. Most old ones only need to be counted.
+    /// Whether some channel may need a message about these failed jobs. If not, the caller can count their problem
+    /// without reading its details.
     #[must_use]
     pub fn may_need(&self, it: &CountedJobs<'_>) -> bool {
         let is_unheard = |channel: &Follower| {

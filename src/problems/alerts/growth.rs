@@ -8,12 +8,13 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_state::problems::groups::is_surge;
 
-/// The growth of each problem that a channel with the recommended rules follows, by that channel's tenant and problem id.
+/// Tracks the number of affected jobs or schedules of each problem, to detect sudden growth. The key is a channel's
+/// tenant and the problem's id. Only tenants that use the recommended alert rules have entries.
 pub type Growths = BTreeMap<(TenantNo, String), Growth>;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Growth {
-    /// The lowest count since `surged_at`.
+    /// The lowest number of affected jobs or schedules since `surged_at`, or since tracking began.
     low_count: u64,
     pub(super) first_seen: Timestamp,
     pub(super) surged_at: Option<Timestamp>,

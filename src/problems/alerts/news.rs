@@ -1,11 +1,12 @@
-//! Sends news: one message about the failures that a channel's alerts have not described, such as a
-//! new error in a problem that is already open.
+//! Sends news: one message about the failures that a channel's alerts have not described, such as a new error in a
+//! problem that is already open.
 //!
-//! A case is news if the channel has not heard of its problem, or has heard of neither its job nor its error in that
-//! problem. A schedule with a problem of its own is also news if its error changes. What a channel has heard is stored,
-//! so a new leader neither repeats nor loses news.
+//! A case is one affected job within a problem. It is news if the channel has not been told of the problem, or has been
+//! told of neither that job nor its error in the problem. A schedule with a problem of its own is also news if its
+//! error changes. What a channel has been told is stored, so a new leader neither repeats nor loses news.
 //!
-//! Invariant: a case counts as heard only once a message describes it or counts it. Until then, every round finds it again.
+//! Invariant: a case counts as reported only once a message describes it or counts it. Until then, every round finds it
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +19,21 @@ use punctual_base::fault::Fault;
 use punctual_base::time::Millis;
 use punctual_model::alert::{AlertAction, HeardProblem, NEWS};
 
-/// Minimum time between two messages with news.
+/// Minimum time between two news messages to one channel. News reports failures that no alert has described.
 const NEWS_EVERY: Millis = Millis::minutes(5);
 /// Maximum number of different errors that are reported for one failing schedule. Some errors
 /// differ in every run, and would otherwise cause a message each time.
 const ERRORS_MAX: usize = 5;
-/// For a problem of one-off jobs or of one schedule, a channel also remembers the hashes of past
-/// jobs and errors. They are dropped once it has more hashes than this.
+/// Limit on the stored hashes of the jobs and errors that a channel was told of for one problem. Above it, the hashes
+/// of those that have left the problem are dropped. Only problems of one-off jobs or of a single schedule keep such
+/// past hashes.
 const FORMER_MARKS_MAX: usize = 256;
 
-/// The rows to store or delete, by problem id.
+/// Changes to the record of what a channel has been told, by problem id. `None` deletes the problem's record.
 pub(super) type HeardChanges = Vec<(String, Option<HeardProblem>)>;
 type Marks = BTreeSet<u64>;
 
-/// Whether the problem is about one schedule, and not about the hosts of its run.
+/// Whether the problem is about a single schedule. A failure on particular hosts of a multi-host run does not count.
 fn is_of_schedule(problem: &FoundProblem) -> bool {
     matches!(problem.subject, Subject::Schedule(..))
         && problem.counted.is_none()
@@ -124,16 +126,17 @@ impl Review<'_> {
         Ok(changes)
     }
 
-    /// Whether the news can be postponed, because a summary alert has just counted these cases and
-    /// other alerts have named their errors. Sending it now would make news of a different failure
-    /// wait for [`NEWS_EVERY`].
+    /// Whether the message about the failures in `items` can be postponed. It can if a summary alert has just counted
+    /// them, and other alerts have named their errors. Sending it now would delay the message about a different failure
+    /// by [`NEWS_EVERY`].
     fn can_wait(&self, items: &[Item<'_>], actions: &Actions) -> bool {
         let (channel, sent) = (self.channel, sent_now(actions));
         let sent_at = |id: &str| match sent.contains(id) {
             true => Some(self.now),
             false => channel.alerts.get(id).map(|it| it.sent_at),
         };
-        // Cases that were already waiting for the next news must not wait twice.
+        // If the summary came within `NEWS_EVERY` of the previous news, these failures may have been delayed once
+        // already. Do not delay them again.
         let latest = channel.bulletins.get(NEWS);
         let is_new = sent_at(&Subject::Summary.id()).is_some_and(|at| {
             self.now.since(at) < NEWS_EVERY
@@ -147,7 +150,8 @@ impl Review<'_> {
         }
     }
 
-    /// What the channel will have heard of the listed problems once `actions` are done.
+    /// For each listed problem, returns the hashes of the jobs and errors that the channel will have been told of once
+    /// the messages in `actions` are sent.
     fn heard_after(&self, actions: &Actions) -> BTreeMap<&str, Marks> {
         let sent = sent_now(actions);
         let mut all = BTreeMap::new();

@@ -29,7 +29,8 @@ impl Review<'_> {
         alert.is_undelivered && (!self.channel.is_failing || self.now.since(alert.sent_at) >= pause)
     }
 
-    /// How to end an alert. Even if its latest message did not arrive, an earlier one may have.
+    /// Chooses whether an alert ends with a recovery message (`Close`) or silently (`Forget`). An undelivered alert
+    /// normally gets a recovery message too, because one of its earlier messages may have arrived.
     pub(super) const fn closing(&self, alert: &OpenAlert) -> AlertAction {
         // Below the feature level that retries deliveries, a recovery message to a failing channel
         // would only become a dead letter, so send none.

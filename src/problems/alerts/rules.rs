@@ -14,7 +14,7 @@ use punctual_model::problem::ProblemCause;
 use punctual_wire::ConcernObject as About;
 
 pub(super) const REMIND_EVERY: Millis = Millis::days(1);
-/// An open alert is repeated at most this often because its problem got worse.
+/// Minimum time before an open alert is sent again because its problem got worse.
 const UPDATE_EVERY: Millis = Millis::hours(1);
 /// Jobs and schedules that join a problem within this time after its alert count as the same
 /// outage, and cause no second alert.
@@ -38,7 +38,8 @@ impl Review<'_> {
         Ok((actions, heard))
     }
 
-    /// Whether the channel may be told of the problem, if nobody has acknowledged it.
+    /// Whether the channel may be told of the problem: it is not pending or muted, and is not this channel's own
+    /// failure. The caller checks acknowledgements.
     pub(super) fn is_reportable(&self, problem: &FoundProblem) -> bool {
         let is_own_failure = problem.cause() == Some(ProblemCause::Channel)
             && problem.shown.name == self.channel.id.as_str();
@@ -100,7 +101,8 @@ impl Review<'_> {
         self.growths.get(&(self.channel.tenant, id.to_owned()))
     }
 
-    /// Whether the count of a problem has multiplied in this round, and not just after the problem appeared.
+    /// Whether the number of jobs or schedules that the problem `id` affects has multiplied in this round. Growth
+    /// within `SAME_WAVE` of the problem's appearance is ignored, because it belongs to the first outage.
     pub(super) fn has_just_surged(&self, id: &str) -> bool {
         self.growth(id).is_some_and(|it| {
             it.surged_at == Some(self.now) && self.now > it.first_seen.plus(SAME_WAVE)
@@ -143,7 +145,7 @@ impl Review<'_> {
             || self.needs_new_delivery(alert)
     }
 
-    /// Whether it is time to close an alert whose problem is not listed.
+    /// Whether an alert may be closed, now that its problem is no longer in the list of problems.
     fn may_close(&self, id: &str, alert: &OpenAlert) -> Result<bool, Fault> {
         use ProblemCause::{Behind, Certificate, Compaction, Disk, Host, Memory, TooMany};
         let tenant = self.channel.tenant;
@@ -178,7 +180,8 @@ impl Review<'_> {
     }
 }
 
-/// Whether the alert `id` is about managed resources. They are grouped by their condition, which is also the alert's cause.
+/// Whether the alert `id` is about managed resources. The id of such an alert is derived from the resources' condition,
+/// which the alert stores as its cause.
 fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
     let subject = |tenant| Subject::Object {
         tenant,

@@ -19,7 +19,7 @@ use punctual_state::problems::end_of_run;
 use punctual_state::problems::groups::{is_moved, is_paused_by_user};
 use punctual_state::reader::StoredExecution;
 
-/// How many of a schedule's newest open runs are checked for a repeat of the lost run.
+/// How many of a schedule's newest open runs are checked to see whether one already repeats a failed or missed run.
 const REPEATS_EXAMINED: usize = 50;
 
 /// Why a rerun does not repeat a run.
@@ -92,7 +92,7 @@ impl Diagnosis<'_> {
         self.reader.cluster.has(PROBLEM_RERUNS) && name != Some(punctual_base::system::TENANT)
     }
 
-    /// Reads a run that may have left the history long ago.
+    /// Reads the finished run `id` of a schedule. Returns `None` if it is still open, or retention has removed it.
     pub(super) fn missed_run(
         &self,
         row: &Schedule,
@@ -243,7 +243,8 @@ impl Diagnosis<'_> {
         }))
     }
 
-    /// Whether a chained schedule's run for that time waits to be started.
+    /// Whether `row` is a chained schedule (it runs after parent schedules) whose run for the time `at` is waiting to
+    /// start.
     fn has_open_join(&self, row: &Schedule, at: Option<Timestamp>) -> Result<bool, Fault> {
         let Some(at) = at.filter(|_| row.spec.rule.parents().is_some()) else {
             return Ok(false);
@@ -270,8 +271,8 @@ impl Diagnosis<'_> {
         Ok(true)
     }
 
-    /// Decides what a rerun does about an open run with an earlier definition. `found` is the finding of the schedule's
-    /// open runs.
+    /// Decides whether a rerun replaces `run`, an open run that uses an earlier definition of its schedule. `found` is
+    /// the diagnosis of the schedule's open runs, which says whether one of them is hung.
     pub(crate) fn outdated_run(
         &self,
         row: &Schedule,

@@ -174,7 +174,8 @@ impl Diagnosis<'_> {
         (age >= limit).then(|| about(run, ProblemCause::Hung, Symptom::Hung(age), step))
     }
 
-    /// Under the recommended rules, reports a job without a schedule that workers have been giving back for too long.
+    /// Reports a one-off job that workers have been releasing unfinished for too long. It applies only to tenants that
+    /// use the recommended alert rules.
     pub(crate) fn given_back(&self, job: &Execution) -> Option<Finding> {
         let since = given_back_since(job)?;
         let age = self.now.since(since);

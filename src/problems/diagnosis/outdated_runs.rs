@@ -49,7 +49,7 @@ impl Diagnosis<'_> {
         self.outdated_among(row, status.open.iter().take(EXAMINED_MAX))
     }
 
-    /// Selects the outdated ones of the schedule's `open` runs.
+    /// Selects the runs in `open` that use an earlier definition of the schedule's job.
     pub fn outdated_among<'a>(
         &self,
         row: &Schedule,

@@ -1,4 +1,4 @@
-//! Decides which problem a schedule's finding belongs to. The list of problems, reruns and the
+//! Decides under which problem a schedule's fault (a `Finding`) is reported. The list of problems, reruns and the
 //! removal of completed schedules all use this module.
 
 use super::{Diagnosis, Finding, SharedCause};
@@ -21,7 +21,9 @@ pub(crate) struct ChainRoot {
 }
 
 impl Diagnosis<'_> {
-    /// The subject of the problem that a finding of the schedule `row` belongs to.
+    /// Decides under which problem the fault `found` of the schedule `row` is reported. That can be the schedule's own
+    /// problem, or one that it shares with its group, a parent or other schedules. The result determines the problem's
+    /// id.
     pub fn subject_of(
         &self,
         row: &Schedule,
@@ -35,7 +37,7 @@ impl Diagnosis<'_> {
         Ok(in_group.unwrap_or_else(|| found.subject(row.tenant, &row.id)))
     }
 
-    /// Renders the next step of a schedule's finding.
+    /// Returns the text that tells the user what to do about the fault `found` of the schedule `row`.
     pub fn advice(
         &self,
         row: &Schedule,
@@ -75,8 +77,8 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// For a schedule in a group, returns the subject of the group's problem, under which the
-    /// finding is reported. `None` if there is no group, or the finding already has a shared cause.
+    /// Identifies the schedule group's problem under which the fault `found` is reported. Returns `None` if the
+    /// schedule is in no group, or if the fault already belongs to a shared problem, such as a queue without workers.
     pub(crate) fn group_subject(
         &self,
         row: &Schedule,
@@ -99,9 +101,9 @@ impl Diagnosis<'_> {
         }))
     }
 
-    /// Adds the target server to the finding of a failing HTTP job. If the server accepts no
-    /// connections, all schedules that call it share one problem. Schedules in a group stay in the
-    /// group's problem, because each may call a different server.
+    /// If `found` is the failure of an HTTP job, adds the server that the job calls. If that server accepts no
+    /// connections, all schedules that call it share one problem. Schedules in a group stay in the group's problem,
+    /// because each may call a different server.
     pub(crate) fn with_target(
         &self,
         row: &Schedule,
@@ -131,8 +133,9 @@ impl Diagnosis<'_> {
         Ok(found)
     }
 
-    /// The host that the failed run of an edited schedule called. Correcting the URL must not change the problem's id,
-    /// because the advice names that id.
+    /// If the schedule has been edited, returns the host that its failed run called, which may differ from the current
+    /// URL's. The problem's id depends on the host. It must survive a correction of the URL, because the advice names
+    /// it.
     fn called_target(
         &self,
         row: &Schedule,

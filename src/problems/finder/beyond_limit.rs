@@ -12,9 +12,11 @@ use punctual_base::time::Timestamp;
 use punctual_state::problems::{ProblemRow, error_line, fingerprint};
 use punctual_state::reader::lists::ListReader;
 
-/// Maximum number of samples with the same queue and error, with the same queue, and in all.
+/// Maximum number of sampled failures that have the same queue and the same error.
 const SAME_ERROR_MAX: usize = 20;
+/// Maximum number of sampled failures from one queue.
 const SAME_QUEUE_MAX: usize = 200;
+/// Maximum number of sampled failures in total.
 const SAMPLES_MAX: usize = 1_000;
 
 struct Sample {
@@ -42,7 +44,8 @@ fn thin_out(samples: &mut Vec<Sample>) {
 }
 
 impl Finder<'_> {
-    /// Names the newest failures of each queue and error, among the rows after the row `last`.
+    /// Samples the problem index entries that sort after `last`, which would otherwise go unexamined. Returns the ids
+    /// of the most recently failed schedules or jobs for each queue and error.
     pub(super) fn samples_after(
         &self,
         tenant: TenantNo,

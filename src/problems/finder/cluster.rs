@@ -72,7 +72,7 @@ impl Finder<'_> {
         for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
             self.damage(name, &facts.nodes);
         }
-        // Several nodes usually detect the same other copy of the cluster, so report it only once.
+        // If a second copy of this cluster is running, several nodes usually detect it. Report it only once.
         let mut warnings = facts.nodes.iter().flat_map(|it| &it.warnings);
         if let Some((cause, text)) = warnings.find(|it| it.0 == ProblemCause::OtherCopy) {
             self.add_of_cluster(None, *cause, SystemSymptom::NodeWarning(text.clone()));
@@ -92,8 +92,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Adds the problem that the cluster is held after a restore. Every caller sees it, because the
-    /// hold stops every tenant's jobs.
+    /// Adds a problem if the cluster is on hold after a restore from backup. Every caller sees it, because the hold
+    /// stops every tenant's jobs.
     pub(super) fn restore_hold(&mut self) {
         let (since, is_paused) = {
             let cluster = &self.replica.memory().cluster;

@@ -54,7 +54,7 @@ impl Finder<'_> {
         Ok(())
     }
 
-    /// The groups that still have dead letters. `None` if there are too many to list.
+    /// The ids of the tenant's error groups that still have dead letters. `None` if there are too many to list.
     fn kept_groups(&self, tenant: TenantNo) -> Result<Option<BTreeSet<u64>>, Fault> {
         let (groups, is_whole) = ListReader::of(self.replica).dead_groups(tenant)?;
         Ok(is_whole.then(|| groups.into_iter().map(|(group, _)| group).collect()))
@@ -180,8 +180,8 @@ impl Finder<'_> {
         drop(memory);
         let listing = ListReader::of(self.replica);
         for tenant in Vec::from_iter(self.tenants.keys().copied().take(UNTRACKED_MAX)) {
-            // Skip tenants that are known to be fully indexed. The search costs one seek in every
-            // period of the history, even for an idle tenant.
+            // Skip the search if all of the tenant's dead letters are known to be in the problem index. It costs one
+            // seek in every period of the history, even for an idle tenant.
             let (mut groups, is_whole) = match self.facts.fully_indexed.contains(&tenant) {
                 true => (Vec::new(), true),
                 false => listing.dead_groups(tenant)?,

@@ -12,8 +12,9 @@ use punctual_state::problems::has_recommended_rules;
 use punctual_wire::ConcernObject as About;
 
 impl Finder<'_> {
-    /// Adds each deadline to the problems if the recommended rules apply to it, and otherwise to `self.deadlines`.
-    /// Certificates are missing here, because each node reports its own as a problem.
+    /// Finds the expiries of tokens, calendars and time zone data. Each becomes a problem if the recommended alert
+    /// rules apply to it, and otherwise goes into `self.deadlines`. Certificates are left out, because each node
+    /// reports its own as a problem.
     pub(super) fn stored_deadlines(&mut self, cluster: Option<&ClusterFacts>) -> Result<(), Fault> {
         let is_cluster_followed = cluster.is_some() && {
             let state = self.replica.memory();

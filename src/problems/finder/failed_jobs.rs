@@ -15,12 +15,12 @@ use punctual_model::problem::FailedJobs;
 use punctual_state::problems::ProblemRow;
 use punctual_state::reader::lists::ListReader;
 
-/// A stored count of dead letters that have no schedule.
+/// A stored count of failed jobs that belong to no schedule, with the names that identify it.
 pub struct CountedJobs<'a> {
     pub tenant: TenantNo,
-    /// The id of its problem.
+    /// The id of the problem that reports these jobs.
     pub id: &'a str,
-    /// The name of its row.
+    /// The name under which the count is stored in the problem index.
     pub name: &'a str,
     pub jobs: &'a FailedJobs,
 }
@@ -28,7 +28,7 @@ pub struct CountedJobs<'a> {
 /// Selects which problems of failed one-off jobs are read in full. The others are only counted.
 #[derive(Clone, Copy)]
 pub enum Described<'a> {
-    /// This many for each tenant, in the order of the list.
+    /// Read the first this many problems of each tenant, those with the most failed jobs first.
     First(usize),
     /// The problems for which the function returns `true`, up to [`EXAMINED_MAX`] for each tenant.
     Matching(&'a dyn Fn(&CountedJobs<'_>) -> bool),
@@ -39,7 +39,7 @@ pub enum Described<'a> {
 #[derive(Debug, Default)]
 pub struct OnlyCounted {
     pub count: u64,
-    /// Their ids, each with its number of jobs. Only [`Described::Matching`] computes them.
+    /// The number of failed jobs in each of these problems, by problem id. Only [`Described::Matching`] fills this in.
     pub ids: BTreeMap<String, u64>,
 }
 
@@ -50,7 +50,8 @@ impl Finder<'_> {
         self.counted.values().map(|it| it.count).sum()
     }
 
-    /// Returns the rows to describe, and counts the others.
+    /// Scans the tenant's stored counts of failed one-off jobs, and returns the ones to report in full, with their
+    /// names. Adds the remaining ones to `self.counted`.
     pub(super) fn chosen_rows(
         &mut self,
         tenant: TenantNo,
@@ -65,8 +66,8 @@ impl Finder<'_> {
         let mut first = BTreeMap::<((Reverse<u64>, Timestamp), String), FailedJobs>::new();
         let mut seen_queues = BTreeMap::new();
         let visit = |name: &str, jobs: FailedJobs| {
-            // Always read these rows in full: those without an error group, of provider steps, or
-            // with retrying jobs. They are few, and some are no longer a problem.
+            // Always read a row in full if it has no error group, counts Punctual's own provider jobs, or has jobs that
+            // are still retrying. Such rows are few, and some are no longer a problem.
             if jobs.error_group.is_none()
                 || jobs.job == punctual_base::system::STEP
                 || retrying.contains(name)

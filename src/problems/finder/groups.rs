@@ -22,14 +22,15 @@ use punctual_state::reader::lists::ListReader;
 /// Maximum number of schedules that a group's problem names in its description.
 const EXAMPLES_MAX: usize = 3;
 
-/// The sets of all groups, by tenant, group and name.
+/// The failing schedules of all schedule groups, sorted into sets that fail in the same way. The key is the tenant, the
+/// group and the set's name.
 pub(super) type SampledSets = BTreeMap<(TenantNo, Kind, String), SampledSet>;
 
 pub(super) struct SampledSet {
     stored: AffectedSet,
     surged_at: Option<Timestamp>,
     examined: u64,
-    /// How many of the examined schedules have each problem, by its id and their cause.
+    /// How many of the examined schedules have each problem. The key is the problem's id and the schedule's cause.
     hits: BTreeMap<(String, &'static str), u64>,
 }
 
@@ -104,21 +105,20 @@ fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
         _ if retrying > 0 && can_rerun => NextStep::FixRetrying,
         _ if retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
         _ if failed > 0 => NextStep::WaitForGroup,
-        // Keep the advice to rerun as it is, and not as an example, because a rerun covers the
-        // whole group.
+        // Do not present a rerun as an example for one schedule, because it covers the whole group.
         own if lost.has_runs && can_rerun => own,
         own => NextStep::ForExample(Box::new(own)),
     };
-    // Use one case for the whole group. The sampled schedules keep changing, and each would
-    // otherwise be reported as news.
+    // Give channels one case for the whole group. The sampled schedules keep changing, and each would otherwise be
+    // reported as a new failure.
     if !problem.cases.is_empty() {
         problem.cases = vec![Case::of_group(problem, &group.name)];
     }
 }
 
 impl Finder<'_> {
-    /// Chooses a sample to examine from each set of a group's failing schedules: those that have
-    /// been in the set longest.
+    /// Chooses which failing schedules of the tenant's schedule groups to examine, and adds them to `self.suspects`.
+    /// From each set of schedules that fail in the same way, it takes the few that have been in the set longest.
     pub(super) fn suspect_groups(&mut self, tenant: TenantNo) -> Result<(), Fault> {
         let mut sets = Vec::new();
         let visit = |name: &str, row: GroupProblems| {
@@ -167,8 +167,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Records that a sampled schedule has `problem`. [`Self::complete_groups`] extrapolates from
-    /// these counts to the rest of its set.
+    /// Records that a sampled schedule of a group has `problem`. From these counts, [`Self::complete_groups`] estimates
+    /// how many of the group's unexamined schedules have it too.
     pub(super) fn note_hit(
         &mut self,
         status: &ScheduleStatus,

@@ -1,4 +1,5 @@
-//! Makes a case of each host that failed in a run on every host, so that one host's old error does not hide another's.
+//! When a run on every host fails, lists each failed host separately. Channels are then told of a newly failing host
+//! even while another host's error is still open.
 
 use crate::FoundProblem;
 use crate::case::Case;
@@ -9,8 +10,8 @@ use punctual_model::execution::ExecutionState;
 use punctual_state::problems::error_line;
 use punctual_state::reader::StateReader;
 
-/// Returns one case for each failed host, if the finding is about a failed run on every host.
-/// Otherwise it returns none.
+/// If `found` is about a failed run that was sent to every host, returns one `Case` for each host that failed.
+/// Otherwise returns an empty list.
 pub(super) fn host_cases(
     reader: &StateReader<'_>,
     problem: &FoundProblem,

@@ -35,7 +35,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Whether the row `name` counts only provider steps that no longer matter. The leader then deletes the row.
+    /// Whether `failed` counts only failures of Punctual's own provider jobs that no longer matter, for example because
+    /// the provider was deleted. If so, the leader deletes this count, which is stored under `name`.
     pub(super) fn are_steps_made_good(
         &mut self,
         tenant: TenantNo,

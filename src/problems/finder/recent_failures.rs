@@ -22,12 +22,13 @@ use punctual_validate::convert::command_job::summary;
 /// How far back dead letters are read. This is much longer than the interval between news messages,
 /// so that none is missed.
 const RECENT: Millis = Millis::hours(1);
-/// Maximum number of queues that are searched in a tenant, and of dead letters that are read for each.
+/// Maximum number of a tenant's queues that are searched for recent dead letters.
 const QUEUES_MAX: usize = 10;
+/// Maximum number of dead letters that are read in the search of one queue.
 const READ_MAX: usize = 1_000;
 
-/// Whether the row `name` may count a recent failure besides the latest one, which is the only one
-/// that it describes.
+/// Whether `jobs` may include a recent failure other than its latest one. The count, which is stored under `name`, has
+/// the details of only the latest failure, so others must be read from the history.
 pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp) -> bool {
     jobs.count > 1
         && jobs.error_group.is_some()
@@ -35,12 +36,12 @@ pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp)
         && jobs.last_at.is_some_and(|at| now.since(at) <= RECENT)
 }
 
-/// One-off jobs by their queue, error group and web server.
+/// Recently failed one-off jobs, by queue, error group and (for HTTP jobs) the host that they call.
 #[derive(Default)]
 pub(super) struct RecentFailures(BTreeMap<(QueueNo, Option<u64>, Option<String>), Vec<FailedJob>>);
 
 impl RecentFailures {
-    /// Removes the jobs that the row `name` counts.
+    /// Removes and returns the recent failures that belong to `jobs`, the count that is stored under `name`.
     pub(super) fn take(&mut self, name: &str, jobs: &FailedJobs) -> Vec<FailedJob> {
         let target = target_in(name).map(str::to_owned);
         let key = (jobs.queue, jobs.error_group, target);

@@ -8,7 +8,7 @@ use punctual_model::operation::OperationState;
 use punctual_state::memory::MemoryState;
 
 pub(super) fn follow(state: &MemoryState, problems: &mut [FoundProblem]) {
-    // Operations are sorted by age, so the latest rerun of each problem remains.
+    // Operations are sorted oldest first, so the map built below keeps the latest rerun of each problem.
     let reruns = state.operations.values();
     let reruns =
         reruns.filter_map(|it| Some(((it.tenant, &it.spec.selection.problem.as_ref()?.id), it)));

@@ -1,7 +1,7 @@
-//! Finds the sequences that a dead letter holds. Those of one tenant and queue are one problem, because one outage can hold
-//! thousands.
+//! Finds the sequences (jobs that run in order) that are blocked by a dead letter. All such sequences of one tenant and
+//! queue form one problem, because one outage can block thousands.
 //!
-//! Invariant: a hold costs one row of a scan. Only a few holds of each queue are kept in memory or read again.
+//! Invariant: a blocked sequence costs one row of a scan. Only a few of each queue are kept in memory or read again.
 
 use std::collections::BTreeMap;
 

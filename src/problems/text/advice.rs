@@ -15,12 +15,12 @@ use punctual_wire::{Concern, Warning};
 
 /// How many of a job's required labels the advice names.
 const LABELS_NAMED: usize = 5;
-/// The start of the queue names of the libraries' outbox monitors, whose jobs only a relay runs.
+/// The name prefix of the queues for the client libraries' outbox checks. Only an outbox relay runs those jobs.
 const OUTBOX_MONITOR: &str = "outbox-relay-";
 /// How many outdated runs a warning names.
 const RUNS_NAMED: usize = 3;
 
-/// The tenant in which advice acts.
+/// The tenant that the commands in a problem's advice apply to. It decides whether they need `--tenant`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdviceTenant<'a> {
     /// Empty if the advice concerns no tenant.
@@ -57,7 +57,8 @@ pub fn next_step(
     joined(&next_step_parts(step, symptom, tenant, problem))
 }
 
-/// Says how to continue the sequence that a dead letter of `tenant` holds. `is_kept` is false once retention has removed it.
+/// Returns advice on how to continue a sequence that `dead_letter` blocks. `is_kept` is false once retention has
+/// removed the dead letter.
 #[must_use]
 pub fn continue_sequence(
     tenant: AdviceTenant<'_>,
@@ -188,8 +189,8 @@ impl Advice<'_> {
 
     fn inspect(&mut self, object: &Concern) -> &mut Self {
         let mut words = object.suggested_command();
-        // `suggested_command` omits the tenant `default`. Add it here if the command takes a
-        // tenant, which is the case if another tenant would change the command.
+        // `suggested_command` omits `--tenant default`, so add it here if the command takes a tenant. To find that out,
+        // check whether a different tenant changes the command.
         let elsewhere = Concern {
             tenant: Some(String::new()),
             ..object.clone()
@@ -506,7 +507,7 @@ impl Advice<'_> {
     }
 }
 
-/// Says why a rerun leaves a run out. It completes "because …".
+/// Says why a rerun does not repeat a run. The text is worded to follow "because".
 #[must_use]
 pub const fn left_out(why: LeftOut) -> &'static str {
     match why {

@@ -1,15 +1,16 @@
 //! Renders the lines of the messages that cover several problems: news and the daily digest.
 
-/// Maximum length of a line's first job and error, in bytes.
+/// Maximum length of the description (a job and its error) that starts a line of a message, in bytes.
 const DESCRIPTION_BYTES: usize = 200;
-/// Maximum length of the names of a line's other jobs, in bytes.
+/// Maximum total length of the names of similar failed jobs that follow a line's description, in bytes.
 const NAMES_BYTES: usize = 300;
 
 pub(crate) fn managed_member(name: &str, condition: &str) -> String {
     format!("{name} ({})", condition.replace('_', " "))
 }
 
-/// Describes the first of `count` similar cases, and names as many of the `others` as fit.
+/// Renders one line for `count` similar failures: the description `first`, then as many of the names in `others` as
+/// fit.
 pub(crate) fn bulletin_line(first: &str, others: &[&str], count: usize) -> String {
     let mut line = first.to_owned();
     if line.len() > DESCRIPTION_BYTES {

@@ -49,7 +49,7 @@ pub fn deadline_out(deadline: &Deadline) -> v1::Deadline {
     out
 }
 
-/// The warning of a calendar whose dates end, and of its schedules.
+/// Builds the warning that a calendar's list of dates is running out. It is shown for the calendar and its schedules.
 #[must_use]
 pub fn holidays_warning(deadline: &Deadline) -> Warning {
     Warning {

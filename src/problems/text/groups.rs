@@ -13,7 +13,7 @@ pub(super) fn quoted(key: &str) -> String {
     format!("{:?}", shorten(key, KEY_CHARACTERS))
 }
 
-/// Names `count` schedules of a group.
+/// Returns the subject of a sentence about a group's affected schedules, such as "12 schedules of group reports".
 pub(super) fn who(group: &GroupPart, count: u64, has_examples: bool) -> String {
     let examples = Vec::from_iter(group.examples.iter().map(|it| quoted(it))).join(", ");
     let name = &group.name;

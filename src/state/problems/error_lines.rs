@@ -27,7 +27,8 @@ impl ReportedError {
     }
 }
 
-/// Describes an execution's latest error in one line. A run on every host has no attempts, and reports in `result`.
+/// Describes an execution's latest error in one line. A run that was sent to every host has no attempts of its own, so
+/// its error is read from `result`.
 #[must_use]
 pub fn error_line(execution: &Execution, result: &[u8]) -> String {
     let json = match execution.attempts.last() {
@@ -49,12 +50,13 @@ pub fn error_line(execution: &Execution, result: &[u8]) -> String {
     line
 }
 
-/// The exit statuses, HTTP statuses and error codes in an error. Unlike other numbers, they tell causes apart.
+/// Extracts the exit statuses, HTTP statuses and error codes from an error line. Unlike other numbers, such as ids,
+/// they distinguish one cause of failure from another.
 #[must_use]
 pub fn statuses(line: &str, level: u16) -> String {
     const INTRODUCTIONS: [&str; 4] = ["status", "http", "code", "errno"];
     const LONGEST: usize = 3;
-    // The address in a URL is no status.
+    // Skip URLs, so that the `127` in `http://127.0.0.1` is not taken for an HTTP status.
     let words = line.split_whitespace().filter(|it| !it.contains("://"));
     let words = words.flat_map(|word| word.split(|it: char| !it.is_alphanumeric()));
     let mut previous = "";
@@ -74,8 +76,8 @@ pub fn statuses(line: &str, level: u16) -> String {
     Vec::from_iter(statuses).join(" ")
 }
 
-/// Leaves out the words with digits, such as ids and times, which differ between failures with one cause. The [`statuses`]
-/// stay.
+/// Reduces an error line to a form that is equal for failures with the same cause. It drops the words with digits, such
+/// as ids and times, but keeps the [`statuses`].
 #[must_use]
 pub fn pattern(line: &str, level: u16) -> String {
     let statuses = statuses(line, level);

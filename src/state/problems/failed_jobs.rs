@@ -15,8 +15,8 @@ use punctual_store::{Family, keys};
 
 /// The messages that found no channel are counted under this prefix and the channel's name.
 const MISSING_CHANNEL: &str = "channel:";
-/// Maximum number of job kinds in a row's `earlier_kinds`. Beyond that, a kind is known only while
-/// its job is the row's latest.
+/// Maximum number of job kinds that `FailedJobs::earlier_kinds` remembers. A further kind is forgotten as soon as a job
+/// of another kind fails.
 const EARLIER_KINDS_MAX: usize = 64;
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
@@ -41,7 +41,8 @@ pub fn counts_runs(name: &str) -> bool {
     name.split('-').nth(1) == Some("1")
 }
 
-/// Whether the counted jobs can have unrelated errors, because their tenant had too many groups of dead letters.
+/// Whether the counted jobs can have unrelated errors. That happens when a tenant has too many groups of dead letters,
+/// and further errors share one overflow group.
 #[must_use]
 pub fn has_mixed_errors(jobs: &FailedJobs) -> bool {
     jobs.error_group == Some(OVERFLOW_GROUP)
@@ -85,7 +86,7 @@ fn is_expired_job(done: &FinalExecution) -> bool {
         && !job.template.labels.contains_key(UNLISTED_LABEL)
 }
 
-/// Whether `done` is a job of the sort that the row `row` counts.
+/// Whether the finished job `done` matches the `FailedJobs` count that is stored under the name `row`.
 #[must_use]
 pub fn is_counted_in(row: &str, done: &FinalExecution) -> bool {
     (is_expired_job(done) && row == name_of_expired(done.execution.queue))
@@ -100,7 +101,8 @@ fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8
     is_counted.then(|| key(job.tenant, &name_of_expired(job.queue)))
 }
 
-/// The name of the row that counts `done`, if it is a dead letter. A host's job is part of its run, and is not counted.
+/// The name of the `FailedJobs` count that the dead letter `done` belongs to. `None` if it is no dead letter or is not
+/// counted, like one host's job in a run on every host.
 fn name_of(done: &FinalExecution, by_target: bool) -> Option<String> {
     let job = &done.execution;
     // The test of a channel reports its failure to the person who asked for it.
@@ -165,9 +167,9 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
-/// Whether somebody has acknowledged the problem of a completed schedule. It misses problems that
-/// several schedules share, so from feature level 8 the leader puts the answer into the command
-/// instead.
+/// Whether somebody has acknowledged the problem of a completed schedule. This check overlooks problems with a shared
+/// cause, such as a queue without workers. So from feature level 8, the leader checks instead and puts the result into
+/// the command.
 pub(crate) fn is_acknowledged(
     context: &Context<'_>,
     schedule: &Schedule,

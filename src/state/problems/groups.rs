@@ -29,17 +29,21 @@ use punctual_store::{Family, keys};
 
 pub use error_shapes::merged_error;
 
-/// Maximum number of sets in one group. A schedule that fits none of them is indexed on its own.
+/// A group's failing schedules are sorted into at most this many sets, each of which fails in one way. A schedule that
+/// would need a further set gets its own entry in the problem index.
 const SETS_MAX: usize = 100;
-/// Maximum number of runs that a schedule's evidence lists. Further runs are indexed on their own.
+/// Maximum number of retried or postponed runs in a schedule's `watched_runs`. Each further run gets its own entry in
+/// the problem index.
 const WATCHED_RUNS_MAX: usize = 20;
 /// The condition of a schedule whose run has been retried or postponed, but not yet often enough to be a problem.
 const WATCHED: &str = "watched";
-/// An error surges when it affects this many times as many schedules as at its low point, and at least [`SURGE_MIN`].
+/// An error counts as a new outage when the number of schedules that it affects reaches this multiple of its lowest
+/// value, and is at least [`SURGE_MIN`].
 const SURGE_FACTOR: u64 = 20;
 const SURGE_MIN: u64 = 100;
 
-/// Whether a problem that has counted as few as `low_count` jobs or schedules is a new outage at `count`.
+/// Whether a problem's growth from `low_count` to `count` affected jobs or schedules is large enough to be a new
+/// outage.
 #[must_use]
 pub fn is_surge(low_count: u64, count: u64) -> bool {
     count >= low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN)
@@ -52,14 +56,16 @@ pub fn is_moved(schedule: &Schedule, nominal_at: Option<Timestamp>) -> bool {
     matches!(schedule.spec.rule.when, When::At(at) if nominal_at.is_some_and(|own| own != at))
 }
 
-/// Names the problem of a group's schedules, for [`super::problem_id`]. `cause` counts only if there is no `error`.
+/// Builds the text that [`super::problem_id`] hashes into the id of a schedule group's problem. `cause` is used only if
+/// there is no `error`.
 #[must_use]
 pub fn group_subject(tenant: TenantNo, group: &Kind, error: Option<u64>, cause: &str) -> String {
     let fault = error.map_or_else(|| cause.to_owned(), |it| format!("{it:016x}"));
     format!("{} group {group} {fault}", tenant.0)
 }
 
-/// Whether somebody has paused the schedule. In a group, that takes it out of the group's problems and replays.
+/// Whether a user has paused the schedule, as opposed to the schedule pausing itself after failures. Such a schedule is
+/// left out of its group's problems and replays.
 #[must_use]
 pub fn is_paused_by_user(status: &ScheduleStatus) -> bool {
     matches!(&status.state, ScheduleState::Paused(it) if it.by != PAUSED_BY_ITSELF)
@@ -134,8 +140,8 @@ pub(super) fn load(
     Ok(context.get(Family::Live, &key)?.unwrap_or_default())
 }
 
-/// Writes a group's row, or deletes it if no schedule is left. First it drops empty sets and unused
-/// errors, and records any surge of an error.
+/// Stores the summary of a group's failing schedules, or deletes it if none is left. First drops its empty sets and
+/// unused errors, and records the time if an error suddenly affects many more schedules.
 fn store(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -176,7 +182,7 @@ fn subtract(row: &mut GroupProblems, member: &SetMember) {
     }
 }
 
-/// Removes a schedule from its set.
+/// Removes a schedule from its group's count of failing schedules, and deletes the matching entry in the problem index.
 pub(super) fn leave(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -204,8 +210,8 @@ pub(super) fn release_runs(
     }
 }
 
-/// Moves a schedule that may have a problem into the set of its group that matches its condition. A
-/// schedule without a group is in no set.
+/// Counts a schedule that may have a problem together with the schedules of its group that fail in the same way, and
+/// removes it from its previous count. A schedule without a group is not counted.
 pub(super) fn assign(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -255,8 +261,8 @@ pub(super) fn assign(
     store(context, tenant, group, row)
 }
 
-/// Records an unsuccessful attempt in the evidence of the run's schedule, if that has a group. The caller writes the
-/// run's row.
+/// If the run's schedule is in a group, records the run's unsuccessful attempt in the schedule's `watched_runs`. The
+/// caller must store `run` afterwards.
 pub(crate) fn watch_run(
     context: &mut Context<'_>,
     run: &mut Execution,
@@ -289,7 +295,7 @@ pub(crate) fn watch_run(
     schedules::store_status(context, &schedule, &status)
 }
 
-/// Removes the runs that are no longer open from a schedule's evidence. The caller writes `status`.
+/// Removes the runs that have ended from the schedule's `watched_runs`. The caller must store `status` afterwards.
 pub(crate) fn forget_ended_runs(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -14,7 +14,7 @@ pub(super) fn has_alarm(status: &ScheduleStatus) -> bool {
     status.alarm.is_some_and(|alarm| alarm.due_key.is_none())
 }
 
-/// Whether the index must list the schedule.
+/// Whether the schedule may have a problem, so that the problem index must list it.
 fn is_troubled(status: &ScheduleStatus, evidence: &ScheduleEvidence) -> bool {
     evidence.miss.is_some()
         || evidence.announced.is_some()
@@ -23,7 +23,8 @@ fn is_troubled(status: &ScheduleStatus, evidence: &ScheduleEvidence) -> bool {
         || has_alarm(status)
 }
 
-/// Edits a schedule's evidence and brings the index in line with it. The caller writes `status`.
+/// Applies `edit` to the schedule's record of failed and missed runs, and updates the problem index to match. The
+/// caller must store `status` afterwards.
 pub(crate) fn update(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -63,7 +64,8 @@ pub(crate) fn update(
     Ok(())
 }
 
-/// Brings the index in line with a schedule whose group, queue or state has changed. The caller writes both rows.
+/// Updates the problem index after a schedule's group, queue or state has changed. The caller must store `schedule` and
+/// `status` afterwards.
 pub(crate) fn reindex_as(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -82,8 +84,9 @@ pub(crate) fn reindex_as(
     Ok(())
 }
 
-/// Stores `evidence` in `status` if it is still needed. Also adds or removes the schedule's own
-/// index row, which it has if it may have a problem and is in no set of a group.
+/// Puts `evidence`, the record of failed and missed runs, into `status` if it is still needed. Also adds or removes the
+/// schedule's own entry in the problem index. A schedule has that entry if it may have a problem and is not counted
+/// with its group.
 pub(super) fn keep_evidence(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -118,7 +121,8 @@ pub(crate) fn index_pause(context: &mut Context<'_>, schedule: &Schedule, is_pau
     }
 }
 
-/// Brings the index in line with an edit of `former`. The caller writes both rows.
+/// Updates the problem index after an edit has changed `former` into `schedule`. The caller must store `schedule` and
+/// `status` afterwards.
 pub(crate) fn note_edit(
     context: &mut Context<'_>,
     former: &Schedule,

@@ -11,7 +11,7 @@ use crate::problems::fingerprint;
 use punctual_base::feature::ERROR_STATUSES;
 use punctual_model::problem::ErrorShape;
 
-/// Stands for all errors beyond the first [`ERRORS_MAX`] of a group.
+/// The error id that all further errors share once a group has [`ERRORS_MAX`] different ones.
 const OTHER_ERRORS: u64 = 0;
 const ERRORS_MAX: usize = 10;
 const WORDS_MAX: usize = 16;
@@ -19,10 +19,11 @@ const WORDS_MAX: usize = 16;
 const ANY: u64 = 0;
 /// The wildcard for any number of words that differ between users. A shape has at most one gap.
 const GAP: u64 = 1;
-/// Minimum number of fixed words that a shape needs before its wildcards match other lines.
+/// An error pattern matches other error lines only if at least this many of its words are not wildcards.
 const FIXED_MIN: usize = 2;
 
-/// The statuses that groups recognise below feature level 8. They miss one that a bracket or a full stop follows.
+/// Extracts the status codes from an error line in the way that schedule groups do below feature level 8. It misses a
+/// code that is followed by a bracket or a full stop, as in `(status 502)`.
 fn statuses_before_level_8(line: &str) -> String {
     let plain = line.split([' ', ':', '=', ',']).filter(|it| !it.is_empty());
     let statuses = plain.clone().zip(plain.skip(1)).filter(|(before, word)| {
@@ -45,7 +46,7 @@ fn words(line: &str, level: u16) -> Vec<u64> {
     // A line that was cut short ends in a part of a word.
     let whole = message.strip_suffix('…').and_then(|it| it.rsplit_once(' '));
     let message = normalize(whole.map_or(message, |it| it.0));
-    // Email addresses, URLs, paths and host names.
+    // Email addresses, URLs, paths and host names differ between users, so they become wildcards.
     let is_name = |word: &str| word.trim_end_matches('.').contains(['@', '/', '.']);
     let rest =
         message
@@ -62,7 +63,7 @@ fn fixed_words(words: &[u64]) -> usize {
     words.iter().filter(|it| **it != ANY).count()
 }
 
-/// Whether a line with these `words` is a case of `shape`.
+/// Whether an error line with these word hashes matches the pattern `shape`, which may contain wildcards.
 fn fits(shape: &[u64], words: &[u64]) -> bool {
     let mut parts = shape.split(|it| *it == GAP);
     if let Some((start, end)) = parts.next().zip(parts.next()) {
@@ -75,8 +76,8 @@ fn fits(shape: &[u64], words: &[u64]) -> bool {
         && pairs.all(|(known, word)| *known == ANY || known == word)
 }
 
-/// Merges two shapes into one, with a [`GAP`] where they differ. Returns `None` unless they have
-/// the same error type and share at least half of the shorter message.
+/// Merges two error patterns (lists of word hashes) into one, with a [`GAP`] where they differ. Returns `None` unless
+/// they have the same error type and share at least half of the shorter message.
 fn common_shape(a: &[u64], b: &[u64]) -> Option<Vec<u64>> {
     let is_same = |(a, b): &(&u64, &u64)| a == b && **a != GAP;
     let (start, a) = a.split_at_checked(a.iter().zip(b).take_while(is_same).count())?;
@@ -98,7 +99,7 @@ pub fn merged_error(errors: &BTreeMap<u64, ErrorShape>, id: u64) -> u64 {
     first.map_or(id, |(id, _)| *id)
 }
 
-/// Returns the id of the error that `line` is a case of, and adds the error if it is new.
+/// Returns the id of the known error that matches `line`. If none matches, adds a new one to `errors`.
 pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str, level: u16) -> u64 {
     let words = words(line, level);
     let id = fingerprint(&format!("{words:?}")).max(OTHER_ERRORS + 1);
