@@ -245,8 +245,8 @@ fn hosts_left_out(workers: &[KnownWorker], job: Job<'_>) -> Option<String> {
     })
 }
 
-/// The workers that the leader has seen, and the recorded workers of the hosts for which the queue's commands are meant.
-/// Those hosts may be switched off at the moment.
+/// Returns the workers that the leader has seen, plus the stored workers of the hosts that `queue` targets. The stored
+/// ones are included because those hosts may be switched off at the moment.
 fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<KnownWorker> {
     let is_for_all = queue == ALL_HOSTS_QUEUE;
     let mut workers = api

@@ -1,4 +1,5 @@
-//! Warns about schedules that are accepted below their feature level, but that the older release cannot edit or export.
+//! Warns about schedules that would hinder a downgrade: the cluster accepts them before it reaches the feature level
+//! that they need, but the older release cannot edit or export them.
 
 use serde::Deserialize;
 
@@ -10,8 +11,8 @@ use punctual_wire::{self as wire, Warning};
 /// How many schedules one warning names.
 const NAMED_MAX: usize = 5;
 
-/// The warning about a schedule whose `notify` has only `after_failures`, while the cluster can still be downgraded. The
-/// caller must not hold the state lock.
+/// Returns the warning for a schedule whose `notify` has only `after_failures`, or `None` if the feature level already
+/// supports that. The caller must not hold the state lock.
 pub(crate) fn threshold_warning(api: &Api) -> Option<Warning> {
     let has_finished = api
         .replica

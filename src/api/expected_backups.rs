@@ -21,8 +21,8 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    /// The first scheduled time after the latest attempt, as users see it. `None` if the schedule has ended. The first
-    /// backup is due at once, so that a wrong setting shows immediately.
+    /// Returns the first scheduled backup time after the latest attempt, on the clock shown to users, or `None` if the
+    /// schedule has ended. The very first backup is due at once, so that a wrong setting shows immediately.
     #[must_use]
     pub fn next(&self, cluster: &ClusterState) -> Option<Timestamp> {
         let latest = cluster.failed_backup.as_ref();
@@ -33,7 +33,8 @@ impl BackupSchedule {
         fire.map(|it| it.nominal)
     }
 
-    /// When the leader should start a backup, as users see it. That can be before the schedule's next time.
+    /// Returns when the leader should start the next backup, on the clock shown to users. A retry or an admin's request
+    /// can make this earlier than the next scheduled time.
     #[must_use]
     pub fn due_at(&self, cluster: &ClusterState) -> Option<Timestamp> {
         if cluster.is_held() {
@@ -83,7 +84,8 @@ pub fn are_expected(api: &Api) -> bool {
 /// Says why an expected backup is missing, apart from a failed attempt. Only the leader can tell.
 #[must_use]
 pub fn missing(api: &Api) -> Option<MissingBackup> {
-    // The hold is a problem of its own, and explains why no backup is taken.
+    // Report nothing while the cluster is held after a restore. The hold is reported as a separate problem, which
+    // already explains why no backup is taken.
     if !are_expected(api) || api.replica.memory().cluster.is_held() {
         return None;
     }

@@ -41,7 +41,7 @@ pub struct InvitationText {
     /// The [`fingerprint`] of the authority's certificate. Empty if the cluster has no authority of its own.
     pub fingerprint: String,
     pub secret: String,
-    /// The name of the invited host. With neither this nor `person`, a node is invited.
+    /// The name of the invited host. If both this and `person` are `None`, the invitation is for a node.
     pub host: Option<String>,
     pub tenant: Option<String>,
     pub person: Option<String>,
@@ -58,7 +58,8 @@ impl InvitationText {
             self.host,
             self.tenant
         ]);
-        // A release that knows only five fields rejects a sixth, so it cannot mistake a person's invitation for a node's.
+        // Only a person's invitation has a sixth field. Older releases accept exactly five fields, so they reject it
+        // instead of mistaking it for a node's invitation.
         if let (Some(person), Some(fields)) = (&self.person, fields.as_array_mut()) {
             fields.push(person.as_str().into());
         }
@@ -71,8 +72,8 @@ impl InvitationText {
         format!("{console}/sign-in/{}", self.encode())
     }
 
-    /// Returns the token with which a device uses this invitation. The device keeps its random `seed`, so that the cluster
-    /// recognises it after an interruption.
+    /// Derives a device's API token from this invitation's secret and the device's random `seed`. The device saves the
+    /// seed, so that a retry after an interruption presents the same token and the cluster recognises the device.
     #[must_use]
     pub fn token(&self, seed: &str) -> String {
         let digits = crate::access::hash(&format!("{seed} {}", self.secret))
@@ -129,7 +130,8 @@ pub fn fingerprint(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(bytes))
 }
 
-/// The public half of the recovery key in the text of an authority's file, if complete backups are on.
+/// Extracts the public recovery key from the text of the certificate authority's file. Returns `None` if the file has
+/// none, which means that complete backups are off.
 #[must_use]
 pub fn recovery_recipient(pem: &str) -> Option<&str> {
     let mut lines = pem.lines().map(str::trim);
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn an_invitation_is_found_in_quotes_mail_and_wrapped_lines() {
-        // The names' lengths give each of base64's three endings.
+        // These three name lengths cover the three ways in which base64 text can end.
         for link in ["a", "ab", "abc"].map(link) {
             let lines = link.as_bytes().chunks(38).map(String::from_utf8_lossy);
             let lines = Vec::from_iter(lines);

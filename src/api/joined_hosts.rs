@@ -1,4 +1,5 @@
-//! Lists the invited hosts that have joined, and warns about those that a run on every host leaves out.
+//! Lists the invited hosts that have joined. Warns about those whose worker has never connected, because commands that
+//! run on every host skip them.
 
 use crate::Api;
 use punctual_base::command_job::{host_of, host_queue};
@@ -20,7 +21,8 @@ pub fn joined_hosts(api: &Api, tenant: &str) -> Vec<String> {
         .collect()
 }
 
-/// Names the tenant's joined hosts that have no recorded worker. The caller must not hold the state lock.
+/// Returns a warning that names the tenant's hosts that have joined, but whose worker has never connected. The caller
+/// must not hold the state lock.
 #[must_use]
 pub fn never_connected_warning(api: &Api, tenant: &str) -> Option<Warning> {
     let no = api.replica.memory().tenant_numbers.get(tenant).copied()?;

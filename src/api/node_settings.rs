@@ -15,7 +15,7 @@ use crate::{Api, forward};
 use punctual_base::ticks::next_tick;
 use punctual_wire::v1::DifferingSettings;
 
-/// The internal path of a report. Only other nodes can reach it.
+/// The internal path at which the leader receives a node's settings. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-settings";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node resends unchanged settings. A leader that restarts forgets them but can keep
@@ -30,7 +30,7 @@ pub struct NodeSettings {
     pub shared: BTreeMap<String, Option<String>>,
     /// `None` if the node has no backup settings.
     pub backup: Option<InheritedBackup>,
-    /// The keys that are set here, and that a joining node does not get.
+    /// The configuration keys that are set on this node, but are not passed on to a joining node.
     pub left_out: Vec<String>,
     /// The files that settings outside `[backup]` refer to.
     pub files: Vec<String>,
@@ -44,7 +44,7 @@ pub struct InheritedBackup {
     pub has_schedule: bool,
     /// The table `[backup]`, in TOML.
     pub table: String,
-    /// The files that it refers to.
+    /// The paths of the files that the `[backup]` table refers to.
     pub files: Vec<String>,
 }
 
@@ -91,7 +91,8 @@ impl KnownSettings {
         own.or_else(|| self.of_members(api, |_, it| it.console_url.clone()).pop())
     }
 
-    /// The members whose settings differ from this node's. A key that only one of two releases knows does not count.
+    /// Lists the members whose settings differ from this node's. Only keys that both nodes report are compared, because
+    /// the nodes may run different releases.
     #[must_use]
     pub fn differences(&self, api: &Api) -> Vec<DifferingSettings> {
         let own = Arc::clone(&self.own.lock());

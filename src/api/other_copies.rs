@@ -1,8 +1,9 @@
 //! Finds out whether another copy of this cluster is running, as after a restore beside the original.
 //!
 //! Invariants:
-//! 1. Only the restored cluster stops uploading. It knows the original by the cluster id in its backup.
-//! 2. A held cluster does not announce itself, so a drill opens no problem in the original.
+//! 1. Only the restored cluster stops uploading backups. It recognises the original by the cluster id in its backup.
+//! 2. A cluster that is held after a restore does not announce itself, so a restore drill raises no problem in the
+//!    original.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub struct OtherCopies {
 }
 
 impl OtherCopies {
-    /// Describes the copy that this node knows to be running.
+    /// Returns a warning with the address of another running copy of this cluster, if this node knows of one.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let original = self.original.lock().join(", ");
@@ -93,7 +94,8 @@ pub async fn check_upload(api: &Api) -> Result<(), String> {
     ))
 }
 
-/// Looks for the original while this node leads. Runs until it is dropped.
+/// While this node is the leader, regularly checks whether the cluster that this one was restored from is still
+/// running. Runs until it is dropped.
 pub async fn watch_original(api: Arc<Api>) {
     loop {
         if api.leader.is_leading() {

@@ -274,7 +274,7 @@ fn compile_with(
         })
 }
 
-/// Warns about each calendar whose dates end before the schedule does.
+/// Warns about each calendar whose listed dates, such as holidays, run out before the schedule ends.
 fn calendar_warnings(data: &CalendarData, row: &Schedule, now: Timestamp) -> Vec<wire::Warning> {
     let rule = &row.spec.rule;
     let deadline = |name: &String| {

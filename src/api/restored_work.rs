@@ -1,7 +1,7 @@
 //! Lists the work that a restored cluster would start.
 //!
-//! Invariant: no job is read. Their numbers come from the counters in memory, and missed runs from the keys of overdue
-//! timers, so the list stays quick however much work there is.
+//! Invariant: individual jobs are never read, so listing stays fast however much work there is. Job counts come from
+//! the counters in memory. Missed runs are found from the keys of overdue timers.
 
 use std::cmp::Reverse;
 use std::ops::{ControlFlow, Deref};
@@ -30,10 +30,11 @@ use punctual_wire::v1::{MissedRuns, UnfinishedChange, UnfinishedJobs};
 const TIMERS_MAX: usize = 1_000_000;
 /// Maximum number of missed times that are counted for one schedule.
 const MISSED_MAX: u64 = 10_000;
-/// Maximum number of firings that are planned for one schedule. Each starts up to 60 runs.
+/// Maximum number of firings to simulate when counting the runs that one schedule would start. Each firing starts up to
+/// 60 runs.
 const FIRINGS_MAX: usize = 20;
 
-/// What to list. The times are on the cluster's replicated clock.
+/// The parameters for listing a restored cluster's pending work. The times are on the cluster's replicated clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Listing {
     pub restored_at: Timestamp,
@@ -224,7 +225,8 @@ impl Listing {
     }
 }
 
-/// Counts the runs that the leader would create, by planning the same firings.
+/// Adds to `runs.would_start` the runs that the leader would create for the schedule's missed times. It counts them by
+/// planning the firings as the leader does.
 fn count_starts(
     runs: &mut MissedRuns,
     schedule: &Schedule,

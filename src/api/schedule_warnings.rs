@@ -30,7 +30,8 @@ pub fn of_replacement(
     of_change(previous, new, api.leader.now().shown(), retention_of)
 }
 
-/// The warnings about a schedule that a request has just saved. `has_changed` is false if it already had this definition.
+/// Returns the warnings about a schedule that a request has just saved. `has_changed` is false if the request left the
+/// schedule's definition as it was.
 pub fn of_saved(
     api: &Api,
     call: &Call,

@@ -21,6 +21,8 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// Reads the hosts and tokens that are valid at `now` from the backup in `path`.
+    ///
     /// # Errors
     /// If the backup in `path` is unreadable.
     pub fn of(path: &Path, now: Timestamp) -> Result<Self, Fault> {

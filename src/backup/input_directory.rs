@@ -151,7 +151,8 @@ fn temporary_directory() -> Result<Temporary, Fault> {
     })
 }
 
-/// Deletes the copies that this user's interrupted commands have left, because a repeat needs their space.
+/// Deletes the temporary backup copies that this user's interrupted commands left in `parent`, because a retry needs
+/// the disk space.
 fn remove_abandoned(parent: &Path) {
     let user = nix::unistd::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use punctual_raft::{NodeAddress, names_a_host};
 
-/// The limit for the whole check, because a lost data centre can take its DNS servers with it.
+/// The timeout for the whole check, including DNS lookups. Lookups can hang if the DNS servers were lost together with
+/// the old cluster.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The address at which to probe a node. It prefers the peer address, because the API's URL may be

@@ -4,8 +4,9 @@
 //!
 //! Invariants:
 //! 1. A node never has the secret half of the recovery key.
-//! 2. Anyone can encrypt to the public half. So nothing is trusted until the authority that the key pins has signed it.
-//! 3. The signature covers the data too, because hosts run the commands in it without being asked again.
+//! 2. Anyone can encrypt to the public half. So a backup is trusted only if it is signed by the certificate authority
+//!    whose fingerprint is in the recovery key.
+//! 3. The signature also covers the data, because hosts run the commands in it without further confirmation.
 
 mod bundle;
 mod files;
@@ -46,8 +47,8 @@ const SIGNATURE: &str = "recovery.sig";
 const BUNDLE_BYTES_MAX: u64 = 128 << 20;
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Makes this node's backups complete, if its authority has a recovery key. Returns the task that watches
-/// `backup.files`.
+/// If this node has a recovery key, turns on complete backups, which also hold the certificate authority and the
+/// settings. Returns a task that regularly checks the paths in `backup.files`.
 pub fn complete_backups(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()> {
     let inviter = api.inviter.get();
     let has_key = inviter.is_some_and(|it| recovery_recipient(&it.authority).is_some());

@@ -73,7 +73,7 @@ pub struct Restored {
     pub manifest: Manifest,
     /// The changes that turned the restored state into a new cluster.
     pub renewed: RestorePlan,
-    /// The work that the cluster starts, at once or after its hold.
+    /// The work that the restored cluster will start, either at once or, if it is held, when an admin lets it continue.
     pub work: RestoredWork,
     pub is_held: bool,
     /// The addresses of the nodes in the backup.
@@ -85,11 +85,11 @@ pub struct Restored {
 pub struct RestoreOptions<'a> {
     /// A secret to add as an admin token.
     pub admin: Option<&'a str>,
-    /// Whether the cluster starts held.
+    /// Whether the restored cluster starts no jobs until an admin runs `punctual restore continue`.
     pub is_held: bool,
 }
 
-/// Checks that a node with these settings can start held.
+/// Checks that these settings allow the feature level that a restore with `--hold` needs.
 ///
 /// # Errors
 /// [`RestoreError::LevelTooLowToHold`].

@@ -139,7 +139,8 @@ impl BackupScheduler {
         }
     }
 
-    /// The directory to record with a backup that stays on this node.
+    /// Returns the absolute path of the backup directory, to be recorded with a backup that stays on this node. Returns
+    /// `None` if the feature level is too low to record it.
     fn kept_in(&self) -> Option<String> {
         let is_recorded = (self.api.replica.memory().cluster).has(feature::EXPECTED_UPLOADS);
         let directory = std::path::absolute(&self.directory).ok()?;

@@ -1,5 +1,5 @@
-//! Answers on the API's port while a damaged node has no API. `/healthz` passes, because a supervisor that restarted the
-//! node would take its vote away. Every other request gets 503.
+//! Serves the API's port while the node's data is damaged and the real API cannot run. `/healthz` succeeds, so that a
+//! supervisor does not restart a node that may still be voting. Every other request gets 503.
 
 use std::convert::Infallible;
 use std::sync::Arc;

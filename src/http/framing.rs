@@ -90,8 +90,8 @@ impl RequestFramer {
         };
     }
 
-    /// Consumes a whole line, or else text up to the next line ending, or one byte of that ending. Returns the number of
-    /// bytes consumed.
+    /// Consumes the next piece of a text line, and returns its length in bytes. A line that has arrived whole is one
+    /// piece. Otherwise, a piece is the text before the line ending, or a single CR or LF.
     fn text(&mut self, bytes: &mut [u8]) -> usize {
         let was_returned = std::mem::take(&mut self.after_cr);
         match bytes {

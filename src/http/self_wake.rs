@@ -14,8 +14,8 @@ use std::task::{Context, Wake, Waker};
 use hyper::body::{Body, Frame};
 
 thread_local! {
-    /// `Some` while this thread takes a frame of a request's body. It becomes `Some(true)` if a
-    /// wake-up is held back meanwhile.
+    /// Tracks the wake-ups that are suppressed while this thread polls a request body for a frame. It is `None` outside
+    /// such a poll, and `Some(true)` once a wake-up has been suppressed.
     static HELD_BACK: Cell<Option<bool>> = const { Cell::new(None) };
 }
 

@@ -27,7 +27,8 @@ use crate::request_reader::parse_error_response;
 const AHEAD_MAX: usize = 64 * 1024;
 /// Maximum number of bytes of a rejected request that are read and discarded before closing.
 pub(super) const LINGER_BYTES: usize = 64 << 20;
-/// A response up to this size is sent as one piece: copying it costs less than the kernel's path for `writev`.
+/// A response up to this size is copied into one buffer before it is sent, because the copy is cheaper than a vectored
+/// write (`writev`).
 const JOINED_BYTES: usize = 2_048;
 
 #[derive(Debug)]

@@ -77,7 +77,8 @@ impl CertificateFiles {
         })
     }
 
-    /// Loads what [`Self::read`] returned. With a `name`, it accepts only a certificate for that name.
+    /// Loads a certificate from the PEM texts that [`Self::read`] returned. If `name` is given, the certificate must be
+    /// valid for that host name.
     fn load_for(
         &self,
         texts: &Result<PemContents, String>,
@@ -178,7 +179,7 @@ pub struct Tls {
     reminded: Mutex<Option<Timestamp>>,
     /// If set, the certificate must be valid for this name.
     name: Option<String>,
-    /// Another certificate, for the clients that ask for its `name`.
+    /// A second certificate, which is presented to clients that request its host name through SNI.
     additional: Option<Arc<Self>>,
 }
 
@@ -192,8 +193,8 @@ impl Tls {
         error.map_or(Ok(tls), Err)
     }
 
-    /// Like [`Self::open`]. With a `name`, it accepts only certificates for that name, also when it reloads. If the files
-    /// are unusable, it also returns the problem, and has no certificate until [`Self::reload`] finds one.
+    /// Like [`Self::open`], but if `name` is given, accepts only certificates for that host name, including on reloads.
+    /// If the files are unusable, it returns the error too, and has no certificate until [`Self::reload`] loads one.
     #[must_use]
     pub fn open_for(files: CertificateFiles, name: Option<&str>) -> (Self, Option<String>) {
         let texts = files.read();
@@ -213,7 +214,7 @@ impl Tls {
         (tls, error)
     }
 
-    /// Presents `additional`, from [`Self::open_for`], to the clients that ask for its name.
+    /// Adds a second certificate, opened with [`Self::open_for`], for clients that request its host name through SNI.
     #[must_use]
     pub fn with_additional(self, additional: Option<Arc<Self>>) -> Self {
         Self { additional, ..self }

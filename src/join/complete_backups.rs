@@ -30,7 +30,7 @@ pub(crate) fn existing_node(machine: &Machine) -> Result<Node, Failure> {
     })
 }
 
-/// Adds the daily schedule, unless there is a schedule already. Returns whether it did.
+/// Adds a daily backup schedule to `settings`, unless they have a schedule already. Returns whether it added one.
 pub(crate) fn make_daily(
     settings: &mut BackupConfig,
     directory: Option<&Path>,
@@ -52,7 +52,7 @@ pub(crate) fn make_daily(
     Ok(false)
 }
 
-/// Gives an existing node the schedule and the key, where it lacks them.
+/// Turns on complete backups on an existing node: adds a daily schedule and a recovery key, if either is missing.
 pub(crate) fn turn_on(
     machine: &mut Machine,
     node: &mut Node,
@@ -117,7 +117,7 @@ fn issue_key(
     Ok(())
 }
 
-/// Prints a new key, or says that the earlier one stays.
+/// Prints the new recovery key. If `key` is `None`, tells the user that the node already has one.
 pub(crate) fn show_key(machine: &mut Machine, key: Option<&RecoveryKey>, output: &Output) {
     let word = key.map(RecoveryKey::reveal);
     output.note(match word {

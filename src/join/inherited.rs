@@ -16,7 +16,8 @@ pub(crate) fn default_backup_directory(machine: &Machine) -> PathBuf {
     }
 }
 
-/// Saves `table`, which is `[backup]` in TOML. Without one, removes the file of this machine's earlier node.
+/// Saves `table`, a `[backup]` table in TOML, as this node's default backup settings. If `table` is `None`, removes any
+/// defaults that an earlier node left on this machine.
 pub(crate) fn write_backup_defaults(
     machine: &Machine,
     table: Option<&str>,

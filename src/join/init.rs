@@ -261,7 +261,8 @@ async fn set_up(
     }
     machine.write(CONFIG, &text, Access::Config)?;
     restoring.as_ref().map(finish).transpose()?;
-    // The key comes last, so that no failure leaves a key in effect that was never shown.
+    // Create the recovery key last, so that a failure in another step cannot leave a key in use that the user never
+    // saw.
     if args.backups.is_some() {
         let needs_key = node.authority.recovery_recipient.is_none();
         let new_key = needs_key.then(|| RecoveryKey::issue(&mut node.authority));

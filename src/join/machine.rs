@@ -83,7 +83,7 @@ pub(crate) struct Machine {
     pub(crate) data_dir: PathBuf,
     /// With the package: the user and group of the node.
     service_user: Option<(u32, u32)>,
-    /// Further fields of the JSON result.
+    /// Extra fields that setup steps add to the command's JSON output, such as `recovery_key`.
     pub(crate) result_fields: serde_json::Map<String, Value>,
     _lock: File,
 }
@@ -93,7 +93,7 @@ impl Machine {
         Self::open_in(UNITS.iter().any(|unit| Path::new(unit).exists()))
     }
 
-    /// Opens the user's own directory, even if the package is installed.
+    /// Opens the current user's own configuration directory, even if the Debian package is installed.
     pub(crate) fn of_user() -> Result<Self, Failure> {
         Self::open_in(false)
     }
@@ -283,7 +283,7 @@ fn chown_all(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     lchown(path, Some(owner.0), Some(owner.1))
 }
 
-/// The words that start this program, for the commands that it prints.
+/// Returns the program path and arguments that start this program, for use in the commands shown to the user.
 pub(crate) fn program() -> Vec<String> {
     use punctual_node::platform::{installed_command, words_of};
     installed_command().map_or_else(|_| vec!["punctual".to_owned()], |it| words_of(&it))

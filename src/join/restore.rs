@@ -45,7 +45,8 @@ pub(crate) fn prepare_for_restore(machine: &Machine, data_dir: &Path) -> Result<
     }
 }
 
-/// Lets a node start in the restored directory. Until then, the command can be repeated from the beginning.
+/// Marks the restore as finished, so that a node can start in the data directory. Before this call, an interrupted
+/// restore can be repeated from the beginning.
 pub(crate) fn finish(data: &DataDir) -> Result<(), Failure> {
     data.restored()
         .map_err(|why| Failure::other(why.to_string()))
@@ -89,8 +90,9 @@ fn failed(why: &dyn std::fmt::Display) -> Failure {
 }
 
 impl Backup {
-    /// Checks a backup for a restore into `data_dir`. With a key, also returns its authority and settings. Without one,
-    /// `signer` is the file of the authority whose signature the backup needs.
+    /// Opens the backup in `path`, and checks that it can be restored into `data_dir`. With a recovery `key`, it also
+    /// returns the backup's certificate authority and settings. Without a key, `signer` is the file of the certificate
+    /// authority that must have signed the backup.
     pub(crate) fn open(
         machine: &Machine,
         data_dir: &Path,
@@ -119,8 +121,8 @@ impl Backup {
         Ok((backup, bundle))
     }
 
-    /// Also adds this machine's admin token, because the old ones may have been lost with their machines. The caller
-    /// must [`finish`] the restore.
+    /// Restores the backup into the data directory. Also adds this machine's admin token, because the old admin tokens
+    /// may have been lost with their machines. The caller must then [`finish`] the restore.
     pub(crate) fn restore(
         &self,
         machine: &Machine,
@@ -174,8 +176,8 @@ impl Backup {
         Ok(data)
     }
 
-    /// Says whether hosts and applications find and trust `node` by themselves, and otherwise how to reconnect them. The
-    /// old `members` are known only with the recovery key.
+    /// Tells the user whether hosts and applications will reconnect to the restored `node` automatically, and if not,
+    /// how to reconnect them. `members` are the old cluster's nodes, which are known only with the recovery key.
     pub(crate) fn name_clients(
         &self,
         machine: &mut Machine,

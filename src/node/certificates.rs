@@ -16,7 +16,7 @@ pub(super) struct Certificates {
     pub(super) peers: Option<Arc<Tls>>,
     /// The additional certificate that `clients` presents for the console's name.
     console: Option<Arc<Tls>>,
-    /// Why `console` could not be loaded at first.
+    /// The error from loading the console's certificate at startup, if that failed.
     pub(super) console_error: Option<String>,
     pub(super) authority: Option<Arc<Authority>>,
 }

@@ -10,8 +10,8 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// Name of the marker file that exists while a restore is in progress and the data is incomplete.
 const RESTORING: &str = "restoring";
-/// The entries that a restore writes, besides temporary files. A repeat deletes no others, because a user may have
-/// put them there.
+/// The files and directories that a restore creates in the data directory, apart from temporary files. A repeated
+/// restore deletes nothing else, because other entries may be the user's.
 const RESTORED: [&str; 7] = [
     "state",
     "log",

@@ -22,7 +22,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Embedding {
     /// A queue, and the id of its only worker.
     pub only_worker: (&'static str, &'static str),
-    /// The outcomes that the worker's predecessors saved, but may not have reported, each with its worker's id.
+    /// Job outcomes that earlier runs of the worker saved but may not have reported, each with the id of the worker
+    /// that saved it.
     pub saved_outcomes: Vec<(String, ReportItem)>,
     /// Whether to accept every lasting step of the wall clock.
     pub follows_clock: bool,

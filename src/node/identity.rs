@@ -25,8 +25,9 @@ use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::identity::NodeIdentity;
 
-/// How many invitations a node with `[[peers]]` ignores. A node that starts late also gets one, but keeps its id, and the
-/// leader soon stops inviting it. More mean that the node has lost its data and that its `[[peers]]` are outdated.
+/// How many of the leader's invitations to rejoin are ignored by a node that has `[[peers]]`. A node that merely starts
+/// late is invited too, but only briefly, and must keep its id. If the invitations continue, the node has lost its data
+/// and its `[[peers]]` are outdated.
 const INVITATIONS_IGNORED: u32 = 10;
 
 pub(super) const fn has_generated_id(config: &ServeConfig) -> bool {
@@ -189,8 +190,9 @@ async fn join_by_peers(config: &ServeConfig, node: &TokioNode) {
     futures::future::join(asking, founding).await;
 }
 
-/// Joins a node that knows no member as the replacement of a voter with the same `node_id`. On the leader's first
-/// invitation, it restarts with a generated id. On the next, it asks to replace the voter.
+/// Waits for the leader's invitations, so that a node that knows no members can replace the voter with the same
+/// `node_id`. On the first invitation, the node restarts with a generated Raft id. On the next, it asks to replace the
+/// voter.
 async fn join_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     loop {
         let invitation = node.invitation().await;

@@ -236,8 +236,8 @@ pub fn wrong_files(config: &ServeConfig) -> Vec<BadSetting> {
     token.into_iter().chain(shown).chain(issuers).collect()
 }
 
-/// Returns a warning for each configured certificate that expires soon, that clients would reject, or that the node would
-/// leave out.
+/// Returns a warning for each configured certificate that expires soon, that clients would reject, or that the node
+/// cannot load.
 #[must_use]
 pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String> {
     match Certificates::open(config) {

@@ -200,7 +200,8 @@ fn start_tasks(
     tasks.into_iter().map(AbortOnDrop::from).collect()
 }
 
-/// Starts flushing the state, and watching the disk and damaged data.
+/// Starts the background tasks that flush the state, watch free disk space, react to damage, and delete damaged data
+/// after a repair.
 fn start_maintenance(
     config: &ServeConfig,
     reserve: u64,

@@ -47,7 +47,8 @@ pub fn running_command() -> io::Result<Command> {
     }
 }
 
-/// Like [`running_command`], but starts the file that is installed now, and also works in another process.
+/// Like [`running_command`], but uses the program's installed path. The command therefore starts the version that is
+/// installed now, and another process can run it too.
 ///
 /// # Errors
 /// The program's file cannot be found.

@@ -1,8 +1,8 @@
 //! Handles failures to read this node's state.
 //!
-//! A damaged block makes the same requests, or the leader's loop, fail forever. So a member of a cluster lets the others
-//! lead, and [`crate::rescue::watch`] repairs or stops it once they can work without it. A single node keeps serving the readable data, unless its leader loop needs
-//! the damaged rows.
+//! A damaged block makes the same requests, or the leader's loop, fail forever. So a damaged member of a cluster lets
+//! the other nodes lead. Once they can work without it, [`crate::rescue::watch`] repairs or stops it. A single node
+//! keeps serving the readable data, unless its leader loop needs the damaged rows.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

@@ -3,7 +3,8 @@
 //! After a fatal fault, the process re-executes itself, which closes the damaged databases. The new process serves no
 //! requests. It votes if only the state is damaged, and otherwise just asks the other nodes what to do.
 //!
-//! Invariant: every other start tries the state again, so a fix of the disk or of Punctual takes effect.
+//! Invariant: any start other than this re-execution tries to open the state again, so that fixing the disk or
+//! upgrading Punctual takes effect.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt as _;
@@ -34,7 +35,7 @@ use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::log::peer_positions::PeerLogPositions;
 use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, SavedMembers};
 
-/// Passes the damage to the re-executed process.
+/// The environment variable that describes the damage to the re-executed process.
 pub(super) const DAMAGE_ENV_VAR: &str = "_PUNCTUAL_DAMAGE";
 /// The prefix in [`DAMAGE_ENV_VAR`] if the node was already running when it found the damage. That
 /// decides the exit status.
@@ -72,8 +73,8 @@ fn applied(saved: &SavedMembers) -> AppliedPosition {
     }
 }
 
-/// Re-executes the process if `fault` is damage, and other voters exist. Otherwise, returns the error with the steps for
-/// the operator, or `None` if it is no damage.
+/// Re-executes the process if `fault` shows damaged data and the cluster has other voters. If the process is not
+/// re-executed, returns an error message with recovery steps, or `None` if `fault` does not show damage.
 pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<String> {
     let damage = diagnose(fault)?;
     // The lock makes other threads with the same fault wait for the restart.
@@ -211,8 +212,9 @@ impl Rescue<'_> {
     async fn await_remedy(&self) -> Result<Remedy, NodeError> {
         let local = self.local_peer()?;
         let is_authenticated = crate::identity::is_authenticated(&local);
-        // Every handshake compares the cluster id and the data directory id, so that a node with another cluster's data
-        // gets no permit. One of them is enough, and a node that has only just joined has not saved the cluster id yet.
+        // A node with another cluster's data must not get permission to repair itself. Every handshake checks the
+        // cluster id and the data directory id, and either is enough for that. Accept either, because a node that has
+        // only just joined has not saved the cluster id yet.
         let ids = &local.directory_ids;
         let is_cluster_known = ids.cluster() != 0 || !ids.is_new();
         let obstacle = || match is_cluster_known {
@@ -233,7 +235,8 @@ impl Rescue<'_> {
         Ok(absentee.await_remedy(&obstacle).await)
     }
 
-    /// Returns the node's Raft id and directory ids. If the file `births` is damaged, they are new and only in memory.
+    /// Returns the node's Raft id and the data directory ids. If the file that stores the directory ids (`births`) is
+    /// damaged, generates new values for both, and keeps them only in memory.
     fn ids(&self) -> Result<(u64, DirectoryIds), NodeError> {
         let (path, may_vote) = (self.data.path(), self.damage.part == DamagedPart::State);
         let own = NodeIdentity {
@@ -276,7 +279,8 @@ impl Rescue<'_> {
         })
     }
 
-    /// Runs Raft without a state. Returns `None` if that is not possible.
+    /// Runs Raft without the damaged state store, so that the node can still vote until it repairs itself or stops.
+    /// Returns `None` if Raft cannot run that way.
     async fn vote(
         &self,
         local: LocalPeer,
@@ -318,8 +322,8 @@ impl Rescue<'_> {
     }
 }
 
-/// Restarts the process as usual once the cluster has had no working leader for a while, since the fault may have passed.
-/// Returns only if that fails.
+/// Restarts the process normally once the cluster has had no working leader for `RETRY_STATE_SECONDS`, because this
+/// node's state may be readable again. Returns an error message only if the restart fails.
 async fn retry_state_if_needed(node: &TokioNode) -> String {
     let mut seconds = 0;
     while seconds < RETRY_STATE_SECONDS {

@@ -49,7 +49,7 @@ const OWN_FILES: [&str; 14] = [
 ];
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Returns a database of the data directory that is a link or a mount point.
+/// Returns the name of a database directory (`state` or `log`) that is a symbolic link or a mount point, if any.
 fn database_elsewhere(directory: &Path) -> Option<&'static str> {
     let device = fs::metadata(directory).ok()?.dev();
     ["state", "log"].into_iter().find(|name| {
@@ -75,7 +75,8 @@ pub(super) fn note_mounts(directory: &Path) {
     }
 }
 
-/// Why the data in this node's directory cannot be set aside and copied again.
+/// Returns the reason, if any, why this node cannot move its damaged data aside and fetch a fresh copy from the
+/// cluster.
 pub(super) fn obstacle(config: &ServeConfig) -> Option<String> {
     let directory = &config.data_dir;
     if let Some(name) = database_elsewhere(directory) {
@@ -114,7 +115,8 @@ fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Commits the repair. The process must then restart, because it may have the data open.
+/// Commits to a repair by creating the directory `repairing-OLD_ID-NEW_ID`. The process must then restart to move the
+/// data, because it may have the databases open.
 pub(super) fn begin(directory: &Path, old: u64, new: u64) -> io::Result<()> {
     fs::create_dir(directory.join(format!("{UNFINISHED}{old}-{new}")))?;
     sync(directory)
@@ -159,7 +161,8 @@ fn copies(directory: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// On a voter, notes when it rejoined, and deletes the copies that have been kept for long enough.
+/// Deletes the set-aside copies of damaged data once `REPAIR_INTERVAL` has passed since the node became a voter again.
+/// Call it only on a voter, because the first call records `now` as that time.
 fn sweep(directory: &Path, now: Timestamp) -> io::Result<()> {
     for copy in copies(directory) {
         let text = fs::read_to_string(copy.join(REJOINED)).unwrap_or_default();
@@ -175,7 +178,8 @@ fn sweep(directory: &Path, now: Timestamp) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs until no damaged copy is left. A new one appears only at a start.
+/// Deletes the damaged data that repairs have set aside, once it has been kept long enough. Returns when none is left,
+/// because data is set aside only at startup.
 pub(super) async fn delete_copies(
     directory: PathBuf,
     consensus: Arc<dyn Consensus>,

@@ -12,8 +12,8 @@ use punctual_config::{PACKAGED_BACKUPS, ServeConfig};
 /// lacks one, or a cluster restored from its backup, does not know the name that clients use.
 const SET_ON_ALL_OR_NONE: [&str; 2] = ["api_hosts", "console_url"];
 
-/// Makes `config` the settings that this node reports and backs up. They must not have been fitted to this machine's
-/// disk, because other machines get them. It looks at files, so call it where blocking is allowed.
+/// Sets the settings that this node reports to the leader and stores in backups. Other machines use them too, so pass
+/// `config` as it was before any adjustment to this machine's disk. Blocks on the file system.
 pub(super) fn publish(config: &ServeConfig, api: &Api) {
     let mut settings = summarise(config);
     if let Some(inviter) = api.inviter.get() {
@@ -58,7 +58,8 @@ fn summarise(config: &ServeConfig) -> NodeSettings {
     }
 }
 
-/// The value of `key`, without the differences that `init` and `join` themselves make between machines.
+/// Returns the value of `key` in a form that can be compared across nodes. Expected differences, such as each machine's
+/// default backup directory, are removed.
 fn comparable(key: &Key, config: &ServeConfig) -> Option<String> {
     let directory = config.backup.directory.as_deref();
     let is_default =

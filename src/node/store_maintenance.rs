@@ -27,7 +27,8 @@ pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
 /// The state is also flushed to disk after this many applied changes. A command with a hundred leases counts as a
 /// hundred.
 pub(super) const FLUSH_WEIGHT: u64 = 120_000;
-/// The factor for [`FLUSH_WEIGHT`] during a burst, which a flush slows down. A restart must replay that much more.
+/// During a burst of jobs, [`FLUSH_WEIGHT`] is multiplied by this factor, because a flush would slow the burst down.
+/// The cost is that a restart has more to replay.
 const BURST_FACTOR: u64 = 2;
 /// How often the files of expired history are deleted.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);

@@ -13,7 +13,7 @@ pub(super) struct TokenFile {
 }
 
 impl TokenFile {
-    /// Fails if the file is unusable and the node has no data.
+    /// Reads `admin_token_file`. An unusable file is an error if the node has no data yet, and otherwise a warning.
     pub(super) fn read(config: &ServeConfig) -> Result<Self, String> {
         match given_token(config) {
             Ok(token) => Ok(Self {

@@ -1,7 +1,8 @@
-//! Tells proven damage from other faults, remembers it, and words the advice for the operator.
+//! Distinguishes proven data corruption from other faults, records it, and builds the advice for the operator.
 //!
-//! [`diagnose`] reads the fault's text, because RocksDB and openraft pass on nothing else. Code that uses the state marks
-//! its faults with [`of_state`], so all other damage counts as damage to the log, which is the safe mistake.
+//! [`diagnose`] matches on the fault's text, because RocksDB and openraft pass on nothing else. Code that uses the
+//! state store marks its faults with [`of_state`]. Unmarked corruption is attributed to the log. That is the safe
+//! assumption, because a node with a damaged log does not vote.
 
 use std::sync::{Arc, OnceLock};
 
@@ -46,7 +47,8 @@ pub fn unreadable(fault: &Fault) -> Fault {
     ))
 }
 
-/// Marks a fault of the state store as such, if it proves damage.
+/// If a state store error proves corruption, converts it to the fatal error from `unreadable`. Returns other errors
+/// unchanged.
 #[must_use]
 pub fn of_state(fault: Fault) -> Fault {
     match is_proven(&fault.to_string()) {
@@ -55,7 +57,8 @@ pub fn of_state(fault: Fault) -> Fault {
     }
 }
 
-/// Says which part of the data directory a fatal fault concerns. Returns `None` if other data would not help.
+/// Works out which part of the data directory is damaged, given a fatal fault. Returns `None` if replacing the node's
+/// data would not fix the fault.
 #[must_use]
 pub fn diagnose(fault: &Fault) -> Option<Damage> {
     let why = fault.to_string();
@@ -69,7 +72,8 @@ pub fn diagnose(fault: &Fault) -> Option<Damage> {
     Some(Damage { part, why })
 }
 
-/// The error with the steps for the operator. `may_empty` says whether the other voters are a majority without this node.
+/// Builds the error message that tells the operator how to recover. It advises emptying the data directory only if
+/// `may_empty` is set, which means that the other voters are a majority without this node.
 #[must_use]
 pub fn advice(damage: &Damage, may_empty: bool) -> String {
     let text = match damage.why.contains(REJOIN_INSTRUCTIONS) {
@@ -107,7 +111,8 @@ impl DamageRecord {
         self.met.get().is_some() && self.files.damage().is_some()
     }
 
-    /// Saves the membership, so that the node can find the others and vote without its state. Blocks.
+    /// Saves the cluster's membership outside the state store, so that the node can find the other nodes and vote even
+    /// if the store is damaged. Blocks on disk I/O.
     pub(super) fn save_members(&self, applied: AppliedPosition, cluster: u64) -> Result<(), Fault> {
         let (Some(position), Some(membership)) = (applied.position, applied.membership) else {
             return Ok(());
@@ -122,7 +127,8 @@ impl DamageRecord {
 }
 
 impl SendGate {
-    /// Remembers a failed read of the state if it proves damage, and returns whether it does. Blocks.
+    /// Returns whether a failed read of the state store proves corruption, and if so, records the damage. Blocks on
+    /// disk I/O.
     pub(super) fn note_failed_read(&self, fault: &Fault) -> bool {
         let is_damage = self.note_damage(fault);
         if is_damage {
@@ -149,8 +155,8 @@ impl SendGate {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Reports a failed read of the state. If it proves damage, the node lets others lead, [`Self::await_remedy`] takes
-    /// over, and this returns `true`. Blocks.
+    /// Reports a failed read of the state store, and returns whether it proves corruption. If so, the node lets other
+    /// nodes lead, and [`Self::await_remedy`] decides whether it repairs itself or stops. Blocks on disk I/O.
     #[must_use]
     pub fn note_failed_read(&self, fault: &Fault) -> bool {
         self.shared.gate.note_failed_read(fault)

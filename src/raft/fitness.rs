@@ -1,4 +1,5 @@
-//! Decides who may lead. [`Symptoms::unfit`] says why a node should not, and [`successor`] to whom it hands over.
+//! Decides which nodes are fit to be the leader. [`Symptoms::unfit`] returns the reason why a node should not lead, and
+//! [`successor`] chooses the voter that takes over from an unfit leader.
 //!
 //! | Reason | As the leader | As a follower |
 //! |---|---|---|
@@ -30,22 +31,23 @@ use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
 use super::transport::{ConnectionKind, PeerTransport};
 
-/// A member counts as fit again once it has answered this many polls without repeating its reason.
+/// A member that reported itself unfit to lead counts as fit again after it answers this many polls without repeating
+/// the report.
 const REPORT_POLLS: u32 = 3;
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// Why a node should not lead, from the mildest reason to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unfit {
-    /// Its free disk space fell below `disk_reserve`.
+    /// The node's free disk space fell below `disk_reserve`.
     LowSpace,
-    /// Its free disk space fell below a quarter of `disk_reserve`.
+    /// The node's free disk space fell below a quarter of `disk_reserve`.
     NoSpace,
-    /// The clocks of a majority contradict its clock.
+    /// The node's clock disagrees with the clocks of a majority of the voters.
     Clock,
-    /// Part of its state cannot be read.
+    /// Part of the node's state store cannot be read.
     Damaged,
-    /// It runs without its state, only to vote.
+    /// The node runs without its state store, only to vote.
     NoState,
     DiskStalled,
 }
@@ -109,12 +111,12 @@ impl Symptoms {
     }
 }
 
-/// The members that responded, each with its reason if it is unfit.
+/// Maps each member that responded to the reason why it should not lead, or to `None` if it is fit.
 pub(super) type Reports = BTreeMap<u64, Option<Unfit>>;
 
-/// Chooses the voter that an unfit leader hands over to. `own` is the reason why the leader is
-/// unfit, and `others` are the other voters. `is_majority` judges a set of voters, and `keeps_up`
-/// says whether one has the leader's log.
+/// Chooses the voter that an unfit leader hands over to. `own` is the reason why the leader is unfit, and `others` are
+/// the other voters. `is_majority` says whether the voters that match a predicate are a majority. `keeps_up` says
+/// whether a voter has caught up with the leader's log.
 pub(super) fn successor(
     own: Unfit,
     others: &Reports,
@@ -139,7 +141,7 @@ pub(super) fn successor(
     able.min_by_key(|(_, unfit)| **unfit).map(|(id, _)| *id)
 }
 
-/// This node's symptoms, and the reasons that the other members have reported.
+/// Tracks why this node, or any other member, should not be the leader.
 #[derive(Default)]
 pub(super) struct Fitness {
     own: Mutex<Symptoms>,
@@ -208,7 +210,7 @@ impl Fitness {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Whether another node is the leader, and has a state.
+    /// Whether another node is the leader, and is running with its state store instead of only voting.
     #[must_use]
     pub fn follows_leader_with_state(&self) -> bool {
         let shared = &self.shared;
@@ -223,7 +225,8 @@ impl<R: NodeRuntime> RaftNode<R> {
     }
 }
 
-/// Tells `nodes` this node's reason, and returns the reports of those that respond.
+/// Tells `nodes` whether this node is fit to lead (`own` is the reason if not). Returns the same information about each
+/// node that responds.
 pub(super) async fn exchange(
     transport: &dyn PeerTransport,
     own: Option<Unfit>,
@@ -261,8 +264,9 @@ pub(super) fn respond<R: NodeRuntime>(
     Reply::Fitness(fitness.own())
 }
 
-/// Ends a round of polls of the members `others`. `answered` is the part of them that responded, and `off` the part whose
-/// clocks differ from this node's. The reason of a silent member stays, because nothing shows that it has ended.
+/// Updates which nodes are unfit to lead, after a round of polls to the members `others`. `answered` are the members
+/// that responded, and `off` are those whose clocks differ from this node's. An unfit member that did not respond stays
+/// unfit, because nothing shows that it has recovered.
 pub(super) async fn after_polls<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     others: &BTreeMap<u64, NodeAddress>,

@@ -301,10 +301,12 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
-    /// Reports that the state failed a check, such as a backup's. If that proves damage, the node lets others lead. Blocks.
+    /// Reports that a check of the state store, such as a backup's verification, has failed. If the fault proves
+    /// corruption, the node lets other nodes lead. Blocks on disk I/O.
     fn note_failed_check(&self, _fault: &Fault) {}
 
-    /// Sets the callback that commits the permission for another node's repair. Without it, none is granted.
+    /// Sets the callback with which the leader commits a damaged node's permission to repair itself. Until the callback
+    /// is set, no repair is permitted.
     fn set_permit_writer(&self, _writer: repair::PermitWriter) {}
 
     /// Whether the network drops this node's attempts to connect to `node`.

@@ -22,8 +22,8 @@ use punctual_base::time::Millis;
 
 /// A request may take this many times as long as the measured speed predicts.
 const MARGIN: u64 = 3;
-/// A request may be this many times as large as the largest that has succeeded. A request that times out keeps the link
-/// busy until the kernel has sent all of it, so sizes grow in steps.
+/// A request may be this many times as large as the largest one that has succeeded. Sizes grow gradually, because a
+/// request that times out still keeps the link busy until the kernel has sent all of it.
 const GROWTH: u64 = 4;
 /// The longest extension of a deadline. The largest entry needs this long at 70 kbit/s.
 const LONGEST_EXTENSION: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ struct Link {
     bytes_per_second: u64,
 }
 
-/// The measured links to the other nodes. The measurements outlast a term.
+/// The measured speed of the network link to each other node. The measurements are kept across Raft terms.
 pub(super) struct LinkSpeeds {
     links: Mutex<BTreeMap<u64, Link>>,
     unmeasured: Link,

@@ -76,7 +76,8 @@ pub(super) enum Request {
     Reach { node: u64, peer: String },
     /// Asks the leader to store new addresses for a member. Since 0.4.0.
     SetAddress(super::addresses::AddressChange),
-    /// Says why the sender should not lead, and asks the receiver for the same. Since 0.7.0.
+    /// Tells the receiver whether the sender is unfit to lead and why, and asks for the receiver's fitness. Since
+    /// 0.7.0.
     Fitness(Option<super::Unfit>),
     /// A damaged node asks the leader for permission to repair itself. Since 0.7.0.
     Repair(super::repair::RepairRequest),

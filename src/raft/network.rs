@@ -234,7 +234,9 @@ impl<R: NodeRuntime> PeerClient<R> {
             .transport
             .call(to, address, kind, request, within)
             .await;
-        // If the link were too slow, the earlier requests would show it. Their bytes must not make one loss look slow.
+        // If this request failed while earlier ones were in flight, do not use it to measure the link's speed. Counting
+        // their bytes would make one lost request look like a slow link, which the earlier requests would reveal
+        // anyway.
         let measured = if answer.is_err() && ahead > 0 {
             0
         } else {

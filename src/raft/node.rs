@@ -45,7 +45,7 @@ pub struct RaftDependencies {
     pub log: Arc<dyn LogStore>,
     /// The saved record of how far the other nodes' logs have reached.
     pub peer_progress: PeerLogPositions,
-    /// The saved record of this node's damage, and of the members.
+    /// The files that record this node's data damage and the cluster's members, outside the state store.
     pub recovery: Arc<RecoveryFiles>,
     pub machine: Arc<dyn ReplicatedStateMachine>,
     pub transport: Arc<dyn PeerTransport>,

@@ -11,8 +11,9 @@
 //! | Another part is damaged, or there is no stand-in | [`Absentee::await_remedy`], without Raft |
 //! | [`Remedy::Repair`] | Stop Raft, set the data aside, and call [`crate::RaftNode::join_as_voter`] under a [`crate::replacement_id`] |
 //!
-//! The node first asks the leader for a trial. If that passes, it stops voting and acknowledging, and asks for the
-//! permit, which [`permit`] commits. If it gets none, it takes part again.
+//! The node first asks the leader for a trial, which checks the request without committing anything. If the trial
+//! passes, the node stops voting and acknowledging entries, and asks for the real permit, which [`permit`] commits. If
+//! the node gets no permit, it takes part in Raft again.
 //!
 //! Invariant: a node that gets [`Remedy::Repair`] has not taken part in Raft since before its permit was proposed.
 //!
@@ -52,15 +53,16 @@ pub enum Permission {
     Granted,
     /// The responder is not the leader. Holds the leader's peer address, if known.
     Elsewhere(Option<String>),
-    /// The obstacle should pass by itself.
+    /// The repair is not possible yet, for the given reason, which should go away by itself.
     Wait(String),
-    /// The obstacle needs an operator.
+    /// The repair is not possible, for the given reason, until an operator intervenes.
     Refused(String),
     /// The node has repaired itself recently.
     TooSoon,
 }
 
-/// Checks a permit against the replicated state. Unless its second argument asks for a trial, it also commits the permit.
+/// A callback that checks against the replicated state whether a node may repair itself, and commits the permission to
+/// the log. If the second argument is `true`, it only checks.
 pub type PermitWriter =
     Arc<dyn Fn(PermitRepair, bool) -> BoxFuture<'static, Permission> + Send + Sync>;
 
@@ -229,8 +231,8 @@ impl Applicant<'_> {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Waits until this node has found damage, and may repair itself or should stop. Meanwhile, it goes on voting. After
-    /// [`Remedy::Repair`], it no longer takes part in Raft.
+    /// Waits until this node has found damaged data and it is decided whether the node repairs itself or stops. The
+    /// node keeps voting while it waits. After [`Remedy::Repair`] is returned, it no longer takes part in Raft.
     pub async fn await_remedy(&self, obstacle: Obstacle<'_>) -> Remedy {
         let (shared, mut logged) = (&self.shared, String::new());
         let record = &shared.gate.damage;
@@ -269,7 +271,8 @@ impl<R: NodeRuntime> RaftNode<R> {
 pub struct Absentee<'a> {
     pub damage: &'a Damage,
     pub saved: &'a SavedMembers,
-    /// If the node's identity is damaged, this connects under a new [`crate::replacement_id`], with the cluster's id.
+    /// The transport to the other nodes. If this node's identity is damaged, the transport uses a new
+    /// [`crate::replacement_id`] and the saved cluster id.
     pub transport: &'a dyn PeerTransport,
     pub settings: &'a RaftSettings,
 }

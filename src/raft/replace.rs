@@ -210,8 +210,8 @@ pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Asks the nodes at the peer addresses `others` in turn, until this node is a voter. The addresses in an invitation
-    /// take their place, because `others` may be outdated.
+    /// Asks the nodes at the peer addresses `others`, one after another, to add this node, until it is a voter. If the
+    /// leader has sent an invitation, the addresses in it are used instead, because `others` may be outdated.
     ///
     /// # Errors
     /// Returns the internal id of a running node that has the same `node_id`.

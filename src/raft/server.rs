@@ -53,11 +53,12 @@ const MEMBER_LEAP_MAX: u64 = 1 << 32;
 pub(super) struct PeerServer<R: NodeRuntime> {
     shared: Arc<SharedRaftState<R>>,
     incoming: Arc<SnapshotReceiver<R>>,
-    /// For each kind of connection, closes when the [`Turn`] of the latest request ends.
+    /// For each kind of connection, a channel that closes when the latest request drops its [`Turn`].
     latest_turns: Mutex<BTreeMap<ConnectionKind, oneshot::Receiver<()>>>,
 }
 
-/// Each request runs in its own task. The next request of the same kind waits until this is dropped.
+/// A guard that keeps requests in their order of arrival, although each runs in its own task. The next request on the
+/// same kind of connection waits until this guard is dropped.
 type Turn = Option<oneshot::Sender<()>>;
 
 impl<R: NodeRuntime> PeerServer<R> {
@@ -69,7 +70,8 @@ impl<R: NodeRuntime> PeerServer<R> {
         }
     }
 
-    /// Returns a new request's turn, and the end of the previous one. Only appends and snapshots need an order.
+    /// Returns the ordering guard for a new request, and a channel that closes when the previous request drops its
+    /// guard. Only appends and snapshots need ordering, so other requests get `(None, None)`.
     fn take_turn(&self, kind: ConnectionKind) -> (Turn, Option<oneshot::Receiver<()>>) {
         if !matches!(kind, ConnectionKind::Log | ConnectionKind::Snapshot) {
             return (None, None);
@@ -145,7 +147,8 @@ async fn respond<R: NodeRuntime>(
     request: Request,
     turn: Turn,
 ) -> Reply {
-    // No other request may keep its turn while it waits, as the end of a snapshot does for the installation.
+    // Only appends and snapshot chunks keep their ordering guard. Other requests can wait a long time, for example for
+    // a snapshot to be installed, and must not hold up later ones.
     let turn = turn.filter(|_| {
         matches!(
             request,

@@ -211,7 +211,7 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
     }
 }
 
-/// Returns `false` if an earlier chunk is missing.
+/// Adds a received chunk to the snapshot. Returns `false` without adding it if an earlier chunk is missing.
 fn accept(
     transfer: &mut IncomingSnapshot,
     file: usize,

@@ -1,4 +1,4 @@
-//! Stands in for a state that cannot be used, so that a node with an intact log can still vote and store entries.
+//! Replaces an unusable state machine, so that a node with an intact log can still vote and store log entries.
 //!
 //! It tracks only the applied position and the membership. It starts from the [saved members](RecoveryFiles), which are
 //! written before every purge of the log, so the log holds all later changes.
@@ -18,7 +18,8 @@ use punctual_store::log::recovery_files::RecoveryFiles;
 use punctual_store::log::{LogBody, LogRecord, LogStore};
 use punctual_store::{Checkpoint, CheckpointFile, MemStore, StagingArea, View};
 
-/// A state machine without a state. Pass it to [`crate::RaftNode::start`] with the same `files` and `log`.
+/// A placeholder state machine that stores no data, for a node whose state store is damaged. Pass it to
+/// [`crate::RaftNode::start`] with the `files` and `log` that it was opened with.
 pub struct StandIn {
     files: Arc<RecoveryFiles>,
     applied: Mutex<AppliedPosition>,
@@ -36,7 +37,8 @@ fn saved(files: &RecoveryFiles) -> AppliedPosition {
 }
 
 impl StandIn {
-    /// Returns `None` if node `id` does not know its cluster's members for certain.
+    /// Creates a stand-in from the membership saved in `files`. Returns `None` if that membership is missing, belongs
+    /// to a node other than `id`, or is older than the entries purged from `log`.
     #[must_use]
     pub fn open(id: u64, files: &Arc<RecoveryFiles>, log: &dyn LogStore) -> Option<Self> {
         let (members, purged) = (files.members()?, log.status().ok()?.purged);

@@ -65,7 +65,7 @@ pub(super) struct StateMachineAdapter<R> {
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
-    /// Applies large entries, so that Raft's own thread stays free.
+    /// The thread that applies large entries, so that Raft's own thread stays free.
     thread: WorkThread,
     pub(super) gate: Arc<super::step_down::SendGate>,
     runtime: PhantomData<fn() -> R>,

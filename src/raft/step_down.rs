@@ -1,4 +1,5 @@
-//! Makes a leader that cannot serve give way. Raft alone keeps it, because its heartbeats stop followers from voting.
+//! Makes a leader step down if it cannot serve requests. Raft alone would keep it as leader, because its heartbeats
+//! stop the followers from starting an election.
 //!
 //! | Fault | Action |
 //! |---|---|
@@ -141,7 +142,8 @@ struct LeaderCheck {
     /// The end of the log at the previous check.
     last_log: Option<u64>,
     transferred_at: Option<Instant>,
-    /// When this node last handed over because it was unfit, and how long it must wait before it does so again.
+    /// When this node last handed over leadership because it was unfit to lead, and how long it must wait before it
+    /// does so again.
     handed_over: Option<(Instant, Duration)>,
 }
 

@@ -161,7 +161,7 @@ pub(super) async fn flush_records(api: &Api) {
     }
 }
 
-/// Like [`flush_records`], for the uses of tokens that will expire.
+/// Like [`flush_records`], but writes only the buffered uses of tokens that have an expiry.
 pub(super) async fn flush_expiring(api: &Api) {
     let used = std::mem::take(&mut *api.access.expiring.lock());
     if !used.is_empty() {

@@ -261,7 +261,8 @@ impl Api {
         purpose: &WriteContext,
         command: Command,
     ) -> impl Future<Output = Result<Result<WriteResult, Refusal>, Error>> {
-        // A command is large. Inside the future, it would be copied again by every async function that calls this one.
+        // Move the command to the heap before creating the future. A command is large, and every async caller would
+        // copy it again if the future held it inline.
         let commands = forced(call, command).map(|it| vec![self.envelope(call, purpose, it)]);
         async move {
             let commands = commands?;

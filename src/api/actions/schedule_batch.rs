@@ -41,7 +41,7 @@ pub struct BatchContext<'a> {
     pub skips_before: Option<Timestamp>,
     /// New schedules start paused.
     pub create_paused: bool,
-    /// How the open executions of the schedules in `delete` are cancelled, if they are.
+    /// How to cancel the open executions of the schedules that the request deletes. `None` does not cancel them.
     pub cancel_open: Option<wire::CancelMode>,
 }
 

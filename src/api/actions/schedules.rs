@@ -91,9 +91,9 @@ pub(super) fn read_existing(
     Ok((no, reader.schedule(no, id)?))
 }
 
-/// Whether a due occurrence must be fired or skipped before the schedule changes. Always `false` in a dry run, where
-/// nothing fires; the edited schedule's next time is still later than that occurrence. Nor does anything fire in a held
-/// cluster.
+/// Whether the schedule has a due occurrence that must be fired or skipped before the schedule changes. Always `false`
+/// in a dry run and while the cluster is held after a restore, because nothing fires then. In a dry run, the edited
+/// schedule's next time is still later than that occurrence.
 pub fn is_due(api: &Api, call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.dry_run.is_none()
         && status.next.is_some_and(|next| next.due_at <= now)
@@ -387,7 +387,8 @@ fn build_command(
     })
 }
 
-/// The skip record for the occurrences that an edit discards, such as with `pending=drop`: those that are due by `until`.
+/// Builds the skip record for the occurrences that an edit discards, for example with `pending=drop`. The record covers
+/// all occurrences that are due by `until`. Returns `None` if there are none.
 fn dropped_record(
     api: &Api,
     call: &Call,

@@ -1,4 +1,5 @@
-//! Keeps the order of a sequence's members within one request, and checks who may end a hold.
+//! Keeps the jobs of a sequence (its members) in order within one request. Also checks who may unblock a sequence that
+//! a dead letter holds.
 //!
 //! A list of submissions reaches the log in order, but can span log entries, so a quota can reject one member and accept
 //! the next. A retry would then put the rejected member behind its successor. So each member names the idempotency key
@@ -16,7 +17,8 @@ use punctual_model::command::Idempotency;
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// The idempotency keys that link the members of each sequence in a request, by the index of the item.
+/// The idempotency keys that link each job in a request to the previous job of the same sequence. Both maps are keyed
+/// by the job's index in the request.
 #[derive(Default)]
 pub(super) struct MemberLinks {
     /// The keys of the members that have a successor. A key is generated if the client sent none.
@@ -53,8 +55,8 @@ fn generated_key(api: &Api) -> Idempotency {
     }
 }
 
-/// Whether the caller can access the queue of the dead letter with this id, if that dead letter holds a sequence. `None`
-/// if it holds none. A hold outlasts its dead letter, so reading the execution does not answer this.
+/// If the dead letter `id` holds (blocks) a sequence, returns whether the caller can access the dead letter's queue.
+/// Otherwise returns `None`. The queue is read from the sequence, because a hold can outlast the execution.
 pub(super) fn allows_hold(
     api: &Api,
     call: &Call,
@@ -67,7 +69,8 @@ pub(super) fn allows_hold(
     Ok(hold.map(|it| call.rights.allows_work_in(&reader, it.queue)))
 }
 
-/// Whether discarding this id would end a hold in a queue that the caller cannot access.
+/// Whether the dead letter `id` blocks a sequence and is in a queue that the caller cannot access. Discarding the dead
+/// letter would unblock that sequence.
 pub(super) fn holds_out_of_reach(
     api: &Api,
     call: &Call,

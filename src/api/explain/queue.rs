@@ -169,7 +169,8 @@ struct QueueScan<'a> {
 }
 
 impl QueueScan<'_> {
-    /// The tenants that the caller can access and that have waiting jobs, with the numbers of ready and parked ones.
+    /// Returns `(tenant, ready jobs, parked jobs)` for each tenant that has jobs waiting in this queue and that the
+    /// caller can access.
     fn tenants(&self) -> impl Iterator<Item = (TenantNo, u64, u64)> {
         let reader = &self.sight.reader;
         let by_tenant = reader.tenant_counts(self.queue);
@@ -180,8 +181,8 @@ impl QueueScan<'_> {
         reached.map(|(tenant, counts)| (tenant, counts.ready, counts.parked))
     }
 
-    /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
-    /// Also returns the jobs whose keys the scan did not reach.
+    /// Groups the waiting jobs by their requirements, largest group first, for the tenants that the caller can access.
+    /// The scan is limited, so the second list has an entry for each tenant whose parked jobs it could not group.
     fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
         let by_tenant = Vec::from_iter(self.tenants().take(limits::EXPLAIN_TENANTS.longest()));
         let share = limits::EXPLAIN_READY.longest() / by_tenant.len().max(1);

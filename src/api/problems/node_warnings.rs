@@ -51,7 +51,7 @@ impl NodeReports {
     }
 }
 
-/// The deadline of this node's certificates, if it is near.
+/// Returns the expiry of this node's certificates as a `Deadline`, if one has expired or will expire soon.
 #[must_use]
 pub fn certificate_deadline(api: &Api) -> Option<Deadline> {
     let node = punctual_raft::configured_id(api.consensus.status().id);

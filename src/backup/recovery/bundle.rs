@@ -13,7 +13,7 @@ use punctual_http::tls::authority::Authority;
 const AUTHORITY: &str = "authority.pem";
 const SETTINGS: &str = "punctual.toml";
 const ABOUT: &str = "about.toml";
-/// Holds the other files, under their absolute paths.
+/// The directory in the archive that holds the files named by the settings, each under its absolute path.
 const FILES: &str = "files";
 
 /// Everything besides the data that is needed to restore a cluster: its certificate authority,
@@ -24,7 +24,7 @@ pub struct Bundle {
     pub settings: String,
     pub files: Files,
     pub members: Vec<Member>,
-    /// For each file that the settings name and the bundle lacks, the reason.
+    /// One error message for each file that the settings name but that could not be added to the bundle.
     pub left_out: Vec<String>,
 }
 
@@ -42,8 +42,8 @@ struct About {
 }
 
 impl Bundle {
-    /// Reads the files that `settings` name. An unreadable one is left out, because the data must still be backed up,
-    /// above all from the last surviving node.
+    /// Builds a bundle, and reads into it the files that `settings` name. An unreadable file is left out instead of
+    /// failing the backup, because the data must still be saved, especially if this is the last surviving node.
     pub(super) fn collect(
         authority: Authority,
         settings: String,
@@ -72,6 +72,8 @@ impl Bundle {
         Ok(bundle)
     }
 
+    /// Parses the settings in the bundle.
+    ///
     /// # Errors
     /// If a newer release wrote settings that this one does not know.
     pub fn config(&self) -> Result<ServeConfig, String> {

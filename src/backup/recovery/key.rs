@@ -52,7 +52,7 @@ impl RecoveryKey {
         }
     }
 
-    /// The secret word that the user saves.
+    /// Returns the key as text, including its secret half, for the user to save.
     #[must_use]
     pub fn reveal(&self) -> String {
         format!("{}.{}", self.identity.to_string().expose_secret(), self.pin)

@@ -40,7 +40,8 @@ fn message(hash: Sha256) -> Vec<u8> {
     [CONTEXT, &hash.finalize()[..]].concat()
 }
 
-/// A checkpoint with the two files of a complete backup. It must be read once, in order.
+/// A checkpoint extended with the encrypted bundle and the signature, which make it a complete backup. The signature is
+/// computed while the files are read, so they must be read once, in order.
 pub(super) struct SignedCheckpoint {
     data: Arc<dyn Checkpoint>,
     files: Vec<CheckpointFile>,
@@ -134,7 +135,8 @@ impl Checkpoint for SignedCheckpoint {
     }
 }
 
-/// Reads the whole backup in `path`. A file that does not match its checksum is an error.
+/// Checks whether `authority` signed the backup in `path`. Reads the whole backup, and fails if a file does not match
+/// its checksum.
 pub(super) fn is_signed_by(
     path: &Path,
     manifest: &Manifest,

@@ -29,7 +29,8 @@ const BACKDATE: Millis = Millis::days(1);
 pub struct Authority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
-    /// The public half of the recovery key. It is stored with the authority, so that every node that gets one has both.
+    /// The public half of the recovery key, to which backups are encrypted. It is stored in the authority's file, so
+    /// that every node that receives the authority also receives this key.
     pub recovery_recipient: Option<String>,
 }
 
@@ -120,7 +121,8 @@ impl Authority {
         &self.certificate
     }
 
-    /// Signs a message. It must begin with a fixed text, so that the signature cannot pass for a certificate's.
+    /// Signs a message with the authority's private key. The caller must start the message with a fixed prefix, so that
+    /// the signature cannot be mistaken for a certificate's signature.
     ///
     /// # Errors
     /// If the system has no random numbers.

@@ -1,9 +1,10 @@
 //! Puts the files of a complete backup back.
 //!
 //! Invariants:
-//! 1. No file of this machine is replaced by another content.
-//! 2. With the package, this runs as root, so it writes only inside the settings' directory.
-//! 3. A file or directory that cannot have its old place goes below `restored`, and the settings follow it.
+//! 1. An existing file on this machine is never overwritten with different content.
+//! 2. With the Debian package, this code runs as root, so it writes only inside the configuration directory.
+//! 3. A file or directory that cannot be restored to its old path goes below `restored`, and the settings are updated
+//!    to name the new path.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -40,7 +41,8 @@ impl Moves {
         self.0.push((old, new));
     }
 
-    /// Replaces the old paths in a path or in a command's argument. The longest one that matches applies.
+    /// Replaces the old node's paths in `text` with their new locations. `text` is a path or a command's argument. If
+    /// several old paths match, the longest one is used.
     pub(super) fn apply(&self, text: &str) -> String {
         let is_in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
         let (mut changed, mut rest, mut is_in_word) = (String::new(), text, false);

@@ -13,8 +13,8 @@ use punctual_config::keys::keys;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
-/// Writes the backup's files. Returns the text of the node's configuration, which lacks `[backup]` as on a node that has
-/// joined, and all its settings.
+/// Restores the files in `bundle`, and returns the new node's configuration as text and in parsed form. Only the parsed
+/// form includes `[backup]`, because that table is kept in a separate file, as on a node that has joined.
 pub(crate) fn settings(
     machine: &Machine,
     bundle: &Bundle,
@@ -78,7 +78,8 @@ pub(crate) fn settings(
     Ok((text, config))
 }
 
-/// Removes the keys that belong to the old machine, and makes the others name their files' new places.
+/// Removes the settings that apply only to the old machine, and updates the file paths in the remaining settings to
+/// their new locations.
 fn adapt(table: &mut Table, moves: &Moves) {
     for key in keys() {
         let (section, name) = match key.path.split_once('.') {

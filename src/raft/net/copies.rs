@@ -17,18 +17,19 @@ use super::peer_identity::LocalPeer;
 use super::stream::plain;
 use punctual_base::rt::Runtime;
 
-/// Nodes greet each other every ten seconds, so a copy that has been silent for this long has stopped.
+/// How long another copy of the cluster counts as running after the last contact. Nodes contact each other every ten
+/// seconds, so a copy that is silent for this long has stopped.
 const REMEMBERED_FOR: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A probe comes from an id that no member has, so the listener neither rejects nor records it.
+/// The sender id of a probe. No member has this id, so the listener neither rejects nor records the probe.
 const NO_MEMBER: u64 = ANY_NODE;
 
-/// When and where this node last met another copy of its cluster. Clones share their content.
+/// The time and address of this node's last contact with another copy of its cluster. Clones share the same value.
 #[derive(Clone, Debug, Default)]
 pub struct CopyMeetings(Arc<Mutex<Option<(Instant, String)>>>);
 
 impl CopyMeetings {
-    /// Describes the address of a copy that was met recently.
+    /// Returns the address of another copy of this cluster, if there was contact with it within `REMEMBERED_FOR`.
     #[must_use]
     pub fn recent(&self) -> Option<String> {
         let (at, place) = self.0.lock().clone()?;
@@ -41,16 +42,19 @@ impl LocalPeer {
         self.secrets.are_set() || self.tls.is_some()
     }
 
-    /// Records a handshake in which both sides proved their secret, and found different clusters.
+    /// Records that another copy of this cluster runs at `place`. Call it after a handshake in which both sides
+    /// authenticated, but had different cluster ids.
     pub(super) fn note_copy(&self, place: String) {
         if self.can_recognise_copies() {
             *self.copies.0.lock() = Some((Instant::now(), place));
         }
     }
 
-    /// Whether a node of the copy with the id `cluster` listens at `address`. That node neither logs nor stores the probe.
+    /// Whether the node at `address` belongs to the cluster with the id `cluster`. That node neither logs nor stores
+    /// the probe.
     pub async fn finds_copy(&self, cluster: u64, address: &str, rt: &dyn Runtime) -> bool {
-        // The listener tells its cluster's id to a caller that has none yet.
+        // Send cluster id 0, as a node that has not joined yet does. The other node then responds with its own cluster
+        // id.
         let hello = HandshakeHello {
             cluster_id: 0,
             ..self.probe(rt)

@@ -27,19 +27,22 @@ pub(super) struct Append {
     prev: Option<Position>,
     last: Option<Position>,
     bytes: u64,
-    /// Whether only the first entries fit. openraft then starts a new stream for the rest.
+    /// Whether the append was cut short to suit the link's speed. openraft then starts a new stream for the remaining
+    /// entries.
     is_partial: bool,
 }
 
 impl Append {
-    /// `ahead` is the size of the appends that are still in flight.
+    /// Sends the append and waits for the follower's response. `ahead` is the size in bytes of the earlier appends that
+    /// are still in flight.
     pub(super) async fn send<R: NodeRuntime>(
         self,
         client: &PeerClient<R>,
         ahead: u64,
     ) -> AppendResponse<R> {
         let within = match client.kind {
-            // A missed deadline closes the connection, and so fails the votes and polls that share it.
+            // On the control connection, allow as long as for a vote. A missed deadline closes the connection, which
+            // would also fail the votes and polls that share it.
             ConnectionKind::Control => client.settings.vote_deadline(),
             _ => client.settings.append_deadline(),
         };
@@ -47,8 +50,9 @@ impl Append {
         match (reply.await?, self.prev) {
             (Reply::Appended(None), _) => Ok(Ok(self.last.as_ref().map(from_position))),
             (Reply::Appended(Some(upto)), _) => Ok(Ok(upto.as_ref().map(from_position))),
-            // This append may have overtaken an earlier one, for example on a new connection. If that one succeeded,
-            // openraft would conclude that the follower has lost entries. The next stream finds a real conflict again.
+            // Report the conflict as a network error, because this append may have overtaken an earlier one, for
+            // example on a new connection. If the earlier one succeeded, openraft would conclude that the follower has
+            // lost entries. If the conflict is real, the next stream of appends finds it again.
             (Reply::Conflict, _) if ahead > 0 => {
                 let why = "the append arrived before an earlier one";
                 Err(RPCError::Network(NetworkError::from_string(why)))
@@ -64,7 +68,7 @@ impl Append {
 }
 
 impl<R: NodeRuntime> PeerClient<R> {
-    /// Takes as many of the entries as the link's speed allows, and at least one.
+    /// Builds an append from as many of the entries in `rpc` as the link's speed allows, and at least one.
     pub(super) fn prepare_append(&self, rpc: AppendEntriesRequest<TypeConfig<R>>) -> Append {
         let (space, count) = (self.speeds.piece_bytes(self.to), rpc.entries.len());
         let (mut records, mut bytes) = (Vec::with_capacity(count), 0);

@@ -38,7 +38,8 @@ impl<'a, T> Pipeline<'a, T> {
         self.bytes
     }
 
-    /// Whether `client` may send another request. A slow link gets few bytes, because heartbeats wait behind them.
+    /// Whether `client` may send another request now. Fewer bytes may be in flight on a slow link, because heartbeats
+    /// have to wait behind them.
     pub(super) fn has_space<R>(&self, client: &PeerClient<R>) -> bool {
         self.is_empty()
             || (client.kind != ConnectionKind::Control

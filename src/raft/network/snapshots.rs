@@ -16,14 +16,15 @@ use punctual_base::fault::Fault;
 use punctual_base::width::{to_u64, to_usize};
 use punctual_store::Checkpoint;
 
-/// How often a lost chunk is sent again. Without retries, a large snapshot might never cross an unreliable link.
+/// How many times a lost chunk is resent. Without retries, a large snapshot might never cross an unreliable link.
 const RETRIES: u32 = 2;
 
 /// A chunk with the result of its first attempt, and whether earlier chunks were in flight at that time.
 type SentChunk<R> = (Request, Result<Reply, RpcFailure<R>>, bool);
 
 impl<R: NodeRuntime> PeerClient<R> {
-    /// Records damage in this node's snapshot, so that another node leads. Any other failed read stops the node.
+    /// Handles the result of reading this node's snapshot. If the read failed because of corruption, records the damage
+    /// so that another node takes over as leader. Any other read error stops this node.
     fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, RpcFailure<R>> {
         read.map_err(|fault| {
             if !R::blocking(|| self.gate.note_failed_read(&fault)) {
@@ -92,7 +93,8 @@ impl<R: NodeRuntime> PeerClient<R> {
         for (number, file) in checkpoint.files().iter().enumerate() {
             let mut offset = 0u64;
             while offset < file.len {
-                // After a loss, the receiver rejects all later chunks. They are repeated before a new one is sent.
+                // Set while chunks are being resent. After a lost chunk, the receiver rejects all later ones, so they
+                // must be resent before any new chunk.
                 let mut is_repeating = false;
                 while (is_repeating || !pipeline.has_space(self))
                     && let Some(sent) = pipeline.next().await
@@ -128,7 +130,8 @@ impl<R: NodeRuntime> PeerClient<R> {
         Ok(())
     }
 
-    /// Repeats a chunk if it was lost, or may have arrived after a lost one. Returns whether it did so.
+    /// Checks the result of sending a chunk. Resends the chunk if it was lost, or may have been rejected because an
+    /// earlier one was lost. Returns whether it was resent.
     async fn finish_chunk(
         &self,
         session: u64,

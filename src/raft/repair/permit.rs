@@ -107,8 +107,9 @@ fn obstacle<R: NodeRuntime>(
     }
 }
 
-/// Waits until a majority without `node` has the log beyond `end`. The commit already implies that, unless `node` still
-/// acknowledges entries, for example from a second process.
+/// Waits until a majority of the voters, not counting the damaged `node`, have log entries after index `end`.
+/// Committing the permit normally guarantees that, but `node` may still be acknowledging entries, for example from a
+/// second process.
 async fn confirm<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     before: &ConsensusStatus,

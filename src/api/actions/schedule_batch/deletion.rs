@@ -64,7 +64,7 @@ pub(super) async fn delete(
     cancel_open: Option<punctual_wire::CancelMode>,
 ) -> ItemResult {
     let call = batch.call;
-    // As in a `DELETE`, a schedule in a queue that the token cannot access does not exist.
+    // Treat a schedule as missing if the token cannot access its queue, as a single `DELETE` request does.
     let is_reached = read_existing(api, call, &batch.tenant, &id)?
         .1
         .is_some_and(|(row, _)| call.rights.allows_work_in(&api.state(call), row.queue));

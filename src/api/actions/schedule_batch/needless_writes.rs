@@ -1,4 +1,5 @@
-//! Finds the items of a batch that need not be stored. An application may write all its users' schedules at every start.
+//! Finds the schedules in a batch request that need no write, because they are unchanged or have no future run. This
+//! matters because an application may send all its users' schedules every time it starts.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use punctual_validate::convert::schedule::ValidatedSchedule;
 use punctual_validate::problem::Error;
 use punctual_wire::v1;
 
-/// What happens to an item instead of being stored.
+/// The action to take for a batch item whose definition will not be stored.
 pub(super) enum Instead {
     Nothing(ItemOutcome),
     /// Delete the stored schedule. The new definition has no future run, and the old one must not
@@ -106,7 +107,7 @@ pub(super) fn decide(
     }
 }
 
-/// An item that the caller may write.
+/// A schedule from a batch request that has passed the validation and permission checks, or whose rule has ended.
 struct Item {
     /// The validated definition. `None` if the rule ends before its first run, which makes it
     /// invalid.
@@ -146,7 +147,8 @@ impl Item {
         Some(Self { new, is_over })
     }
 
-    /// Decides about an item whose rule differs from the stored one.
+    /// Decides whether to skip an item whose rule differs from the stored one, or to delete the stored schedule.
+    /// Returns `None` if the item must be written as usual.
     fn instead_of_changing_rule(&self, row: &Schedule, status: &ScheduleStatus) -> Option<Instead> {
         let may_still_run = status.next.is_some()
             || matches!(status.state, ScheduleState::Paused(_))

@@ -24,10 +24,10 @@ const QUIET: Duration = Duration::from_millis(250);
 const QUIET_WHILE_IDLE: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// A ping waits behind the append that was sent before it. The append's deadline allows for the link's speed, so the
-/// connection is doubted only this long before that deadline.
+/// While an append is in flight, an unanswered ping is tolerated until this long before the append's deadline. The ping
+/// is queued behind the append, and that deadline already allows for the link's speed.
 const BEFORE_DEADLINE: Duration = Duration::from_millis(1_250);
-/// No link is assumed to need longer for a byte, which makes it about 70 kbit/s.
+/// The time to send one byte over the slowest supported link, about 70 kbit/s.
 const SLOWEST_BYTE_MICROS: u64 = 115;
 /// Handshake timeout of the second connection.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -93,7 +93,8 @@ async fn ping(connection: Arc<Connection>, expected: Instant) {
         .await;
 }
 
-/// The time until which a slow link explains why a connection is silent.
+/// Returns the time until which the connection's silence is tolerated, because its appends may still be crossing a slow
+/// link.
 fn trusted_until(connection: &Connection, kind: ConnectionKind) -> Instant {
     let pending = connection.pending.lock();
     let appends = pending.values().filter(|_| kind == ConnectionKind::Log);
