@@ -1,4 +1,4 @@
-//! Writes decimal numbers without `std::fmt`, which costs several times as much. Every response has about twenty of them.
+//! Writes decimal numbers without `std::fmt`, which is several times slower. Every response has about twenty numbers.
 
 /// The number of decimal digits of `number`.
 pub(crate) fn count(number: u64) -> usize {

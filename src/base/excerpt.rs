@@ -26,8 +26,8 @@ pub fn shorten(text: &str, characters: usize) -> Cow<'_, str> {
     }
 }
 
-/// Shortens a message or a JSON pointer to [`MESSAGE_BYTES`]. It removes the middle, because a message starts with its
-/// subject and ends with the fix.
+/// Shortens a message or a JSON pointer to [`MESSAGE_BYTES`]. It removes the middle, because a message starts by naming
+/// what is wrong and ends with the fix.
 #[must_use]
 pub fn short_message(message: String) -> String {
     let max = MESSAGE_BYTES.longest();

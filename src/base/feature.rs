@@ -176,8 +176,8 @@ pub const HIDDEN_RESPONSES: Feature = Feature(6);
 /// Paused schedules, missing channels and restarted hung jobs are indexed. Alerts have a first line, and tenants can choose
 /// the recommended rules for them.
 pub const RECOMMENDED_ALERTS: Feature = Feature(6);
-/// The leader deletes the count of failed provider steps once later operations have succeeded in
-/// their place.
+/// The leader deletes the count of failed calls to an external scheduler (provider) once later operations on the same
+/// jobs have succeeded.
 pub const STEPS_MADE_GOOD: Feature = Feature(7);
 /// Manifests can hold concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels.
 pub const MANAGED_SETTINGS: Feature = Feature(7);
@@ -185,35 +185,39 @@ pub const MANAGED_SETTINGS: Feature = Feature(7);
 pub const AUDITED_EDITS: Feature = Feature(7);
 /// The cluster remembers that it expects scheduled backups, and whether each backup was uploaded.
 pub const EXPECTED_BACKUPS: Feature = Feature(7);
-/// The cluster stores what each channel was already notified of, so that it can send only what is
-/// new. The count of failed jobs remembers their kinds, and when the latest one ended.
+/// The cluster stores what each channel was already notified of, so that it can send only what is new. For that, a
+/// count of failed jobs also stores their kinds, and when the latest job ended.
 pub const ALERT_NEWS: Feature = Feature(7);
-/// A token records who created it, and a token that expired while in use is kept for a while.
+/// A token records who created it. A token that expired while in use is kept for a while, so that it can be reported.
 pub const TOKEN_RECORDS: Feature = Feature(7);
-/// A job without a schedule is indexed if workers keep giving it back.
+/// A job without a schedule is added to the problem index if workers keep postponing it.
 pub const POSTPONED_JOBS: Feature = Feature(7);
 /// A schedule can belong to a schedule group, and have a key in it.
 pub const SCHEDULE_GROUPS: Feature = Feature(7);
-/// Jobs can run in strict order within a key, and debouncing can have a longest wait.
+/// Jobs with the same sequence key run in strict order. A debounced submission can limit its delay with `max_wait`.
 pub const SEQUENCES: Feature = Feature(7);
 
-/// One bulk operation can repeat the lost work of a problem.
+/// `punctual problem rerun` can repeat a problem's failed or missed runs in one bulk operation.
 pub const PROBLEM_RERUNS: Feature = Feature(8);
-/// The cluster remembers that it expects uploads of its backups, and where each backup lies. Admins can request a backup.
+/// The cluster records whether its backups should be uploaded, and the directory of each backup. Admins can also
+/// request a backup.
 pub const EXPECTED_UPLOADS: Feature = Feature(8);
 /// The cluster can permit a damaged node to repair itself.
 pub const SELF_REPAIR: Feature = Feature(8);
-/// Schedules, groups and one-off jobs find the same statuses in their errors, also after the word `error`.
+/// Status codes are extracted from error messages in the same way for schedules, schedule groups and one-off jobs. An
+/// HTTP status after the word `error`, as in `error: 403`, also counts.
 pub const ERROR_STATUSES: Feature = Feature(8);
-/// An external job with a write that the cluster does not know, as after a restore, is quarantined instead of overwritten.
+/// If a job in an external scheduler is newer than the cluster's record of it, as after a restore, the job is
+/// quarantined instead of overwritten.
 pub const NEWER_EXTERNAL_JOBS: Feature = Feature(8);
 /// Followers tell the leader when they meet another copy of the cluster.
 pub const OTHER_COPIES: Feature = Feature(8);
 /// The command that removes a completed schedule says whether the schedule's problem is acknowledged.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
-/// The cluster records its latest restore, which can hold it.
+/// The cluster records its latest restore from a backup. A restore can hold the cluster, so that no job starts until an
+/// admin continues it.
 pub const RESTORE_RECORDS: Feature = Feature(8);
-/// A paused schedule remembers the bulk operation that paused it, so that a bulk resume can select by that.
+/// A paused schedule records which bulk operation paused it, so that a bulk resume can undo exactly that operation.
 pub const BULK_PAUSES: Feature = Feature(8);
 /// Every node handles appends and snapshot chunks in their order of arrival, so the leader can have several in flight.
 pub const PIPELINED_REPLICATION: Feature = Feature(8);

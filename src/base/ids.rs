@@ -182,8 +182,8 @@ impl QueueId {
 }
 
 impl ScheduleId {
-    /// The name of the schedule that has this key in this schedule group. The client libraries compute the same name, so
-    /// it can never change.
+    /// Derives a schedule's id from its schedule group and its key in that group. The client libraries compute the same
+    /// id, so the algorithm must never change.
     #[must_use]
     pub fn of_key(group: &Kind, key: &str) -> Self {
         let hash = Sha256::new()
@@ -194,7 +194,8 @@ impl ScheduleId {
         Self(SmolStr::new(format!("{prefix}{hash:032x}")))
     }
 
-    /// The text with which [`Self::of_key`] begins for every key of a group, so that lists can skip all of them at once.
+    /// The prefix of every id that [`Self::of_key`] derives for `group`. Lists use it to skip all those schedules at
+    /// once.
     #[must_use]
     pub fn group_prefix(group: &Kind) -> String {
         let readable = |c: char| match c.is_ascii_alphanumeric() {

@@ -150,7 +150,8 @@ where
     rx.await.ok()
 }
 
-/// Runs a stream of blocking work in order, on one thread that starts with the first work and ends with this value.
+/// Runs blocking tasks in order on one dedicated thread. The thread starts with the first task, and ends after this
+/// value is dropped.
 ///
 /// A thread from the pool would be a different one each time. Its CPU cache and its allocator's free lists would be cold.
 #[derive(Default)]
@@ -161,7 +162,7 @@ impl WorkThread {
     pub fn spawn(&mut self, runtime: &tokio::runtime::Handle, work: Box<dyn FnOnce() + Send>) {
         let queue = self.0.get_or_insert_with(|| {
             let (queue, queued) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
-            // Unlike a plain thread, this one is awaited when the runtime shuts down.
+            // Use `spawn_blocking` instead of a plain thread, so that the runtime waits for it at shutdown.
             runtime.spawn_blocking(move || queued.into_iter().for_each(|work| work()));
             queue
         });

@@ -77,8 +77,8 @@ pub fn replace_controls(line: &str) -> String {
     line.replace(is_control, "\u{fffd}")
 }
 
-/// Writes each [direction control](is_direction_control) as an escape such as `\u202e`. JSON keeps its value, and so do
-/// double-quoted strings in YAML.
+/// Writes each [direction control](is_direction_control) as an escape such as `\u202e`. The escape does not change the
+/// value of a JSON string or a double-quoted YAML string.
 #[must_use]
 pub fn escape_direction_controls(text: &str) -> Cow<'_, str> {
     if text.is_ascii() || !text.contains(is_direction_control) {

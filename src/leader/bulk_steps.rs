@@ -2,7 +2,8 @@
 //! scan position is replicated, so this module keeps no state.
 //!
 //! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
-//! moved into a state that its filter selects. Only the resume of one bulk pause also takes edited schedules.
+//! moved into a state that its filter selects. The exception is a resume that undoes a bulk pause: it also includes
+//! edited schedules.
 
 pub mod jitter;
 mod search;
@@ -271,7 +272,7 @@ impl<'a> BulkStepBuilder<'a> {
         }))
     }
 
-    /// Builds the step that repeats the next part of a problem's lost work.
+    /// Builds the next step of a rerun, the bulk operation that repeats a problem's failed or missed runs.
     fn rerun(
         &self,
         problems: &dyn ProblemLookup,

@@ -1,7 +1,8 @@
-//! Gives metric series to queues with work, after the fixed series have been taken by older queues.
+//! Limits the number of per-queue time series in `/metrics`. The oldest queues have permanent series. This module gives
+//! temporary series to the other queues while they have work.
 //!
 //! Invariants:
-//! 1. A set holds at most `metrics_busy_queues_max` series.
+//! 1. A `BusySeries` holds at most `metrics_busy_queues_max` series.
 //! 2. A series ends only after it has been unused for [`QUIET_AFTER`], so that its last values can be scraped.
 
 use std::collections::BTreeMap;
@@ -13,13 +14,14 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::queue::Queue;
 use punctual_state::memory::MemoryState;
 
-/// A series that has been unused for this long gives way to another, if the set is full.
+/// At the limit on metric series, a series that has been unused for this long can be replaced by a new one.
 const QUIET_AFTER: Millis = Millis::minutes(5);
-/// Any unused series ends after this long. A weekly job keeps its series.
+/// A metric series ends after it has been unused for this long. This is over a week, so a weekly job keeps its series.
 const IDLE_AFTER: Millis = Millis::days(8);
 
-/// The queues that have unfinished executions and are not among the [`QUEUES_MAX`] oldest, in the order in which they get
-/// series: due work first, and taking turns among the tenants that created them. Every node computes the same list.
+/// Lists the queues that need temporary metric series: those that have unfinished executions and are not among the
+/// [`QUEUES_MAX`] oldest. Queues with due work come first, and the tenants that created the queues take turns. Every
+/// node computes the same list.
 #[must_use]
 pub fn queues_with_work(memory: &MemoryState) -> Vec<QueueNo> {
     let mut turns = BTreeMap::<_, usize>::new();
@@ -36,13 +38,14 @@ pub fn queues_with_work(memory: &MemoryState) -> Vec<QueueNo> {
     ranked.into_iter().map(|(.., no)| no).collect()
 }
 
-/// The values of the series that are in use, each with the time of its last use.
+/// A limited number of temporary metric series, by key (such as a queue). Each has a value and the time of its last
+/// use.
 #[derive(Debug)]
 pub(crate) struct BusySeries<K, V> {
     limit: usize,
     new_value: fn() -> V,
     own: BTreeMap<K, (V, Timestamp)>,
-    /// The keys that were recently used, but got no series because the set was full.
+    /// The keys that were recently used, but got no metric series because `limit` was reached.
     omitted: BTreeMap<K, Timestamp>,
 }
 
@@ -56,7 +59,8 @@ impl<K: Copy + Ord, V> BusySeries<K, V> {
         }
     }
 
-    /// Notes that `key` is in use, and returns its value. `None` if there is no space for it.
+    /// Records a use of `key`, and returns the value of its metric series. Returns `None` if `key` has no series and
+    /// the limit is reached.
     pub(crate) fn touch(&mut self, key: K, now: Timestamp) -> Option<&mut V> {
         if self.own.len() >= self.limit && !self.own.contains_key(&key) {
             if self.omitted.len() < limits::QUEUES_MAX.longest() {
@@ -89,8 +93,8 @@ impl<K: Copy + Ord, V> BusySeries<K, V> {
         self.omitted.keys().copied()
     }
 
-    /// Ends the series of deleted and idle keys, and returns their values. Then gives series to `wanted`, and to the omitted
-    /// keys, in that order.
+    /// Ends the metric series of deleted and idle keys, and returns their values. Then starts series in the free slots:
+    /// first for the keys in `wanted`, then for keys that were turned away earlier.
     pub(crate) fn review(
         &mut self,
         wanted: &[K],

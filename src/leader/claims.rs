@@ -148,7 +148,8 @@ impl Claims {
         new.reports
     }
 
-    /// Hashes a claim's worker and request id, with a random key so that no client can aim at another's claim.
+    /// Hashes a claim's worker and request id. The hash key is random, so that a client cannot craft a collision with
+    /// another client's claim.
     fn request_hash(&self, claim: &Claim) -> Option<u64> {
         let name = (&claim.worker, claim.request_id.as_ref()?);
         Some(self.by_request.hasher().hash_one(name))

@@ -42,14 +42,15 @@ use punctual_store::{Family, InlineKey, Row, keys};
 pub const ITEMS_IN_FLIGHT: usize = 500;
 /// Maximum number of commands in flight that advance a batch of jobs.
 const BATCHES_IN_FLIGHT: usize = 2;
-/// Maximum number of schedules being planned or fired at once. With fewer, the state machine waits for work in a burst.
-/// With more, other tenants wait longer.
+/// Maximum number of schedules being planned or fired at once. A lower limit leaves the state machine idle when many
+/// schedules are due together. A higher limit makes other tenants wait longer.
 pub const SCHEDULES_IN_FLIGHT: usize = 768;
 /// Number of schedules that one background task usually plans.
 pub(crate) const JOB_SIZE: usize = 128;
-/// Number of schedules that such a task reads at once on a node with the smallest memory limit.
+/// Number of schedules that a planning task fetches in one read, on a node with the smallest memory limit.
 const LIMITED_READ: usize = 8;
-/// A task reads one schedule at once for each such part of a larger limit. Each read briefly blocks the state machine.
+/// A planning task fetches one schedule per read for every this many bytes of the node's memory limit. With more
+/// memory it thus needs fewer reads, each of which briefly blocks the state machine.
 const MEMORY_PER_READ: usize = 32 << 20;
 /// Such a task stops reading, and plans what it has, once its rows have this size.
 const READ_BYTES: usize = 512 * 1024;
@@ -95,7 +96,7 @@ pub struct FiringQueue {
     schedules: FairQueue<FiringCheck>,
     settling: VecDeque<FiringCheck>,
     busy: foldhash::HashMap<ScheduleKey, ScheduleInFlight>,
-    /// The factor for [`ITEMS_IN_FLIGHT`] and [`SCHEDULES_IN_FLIGHT`]. Zero counts as one.
+    /// Multiplies [`ITEMS_IN_FLIGHT`] and [`SCHEDULES_IN_FLIGHT`] when commits are slow. Zero counts as one.
     scale: usize,
 }
 
@@ -288,8 +289,8 @@ pub fn plan_tasks(
     Ok(planned)
 }
 
-/// Plans the next command of each schedule whose times before `restore` are to be skipped. They are planned as if the
-/// cluster had been paused until the restore. Blocks on the disk.
+/// Plans the next command for each schedule whose missed times the admin chose to skip after `restore`. Each schedule
+/// is planned as if the cluster had been paused until the restore. Blocks on the disk.
 pub(crate) fn plan_skips(
     replica: &Replica,
     rules: &RuleCache,
@@ -304,7 +305,7 @@ pub(crate) fn plan_skips(
         let rows = read_rows(replica, rest, LIMITED_READ)?;
         let (some, later) = rest.split_at(rows.len());
         let mut context = FiringContext::read(replica, restore.restored_at, some);
-        // If the clock was corrected since, it was also wrong at the restore.
+        // Apply later clock corrections to the time of the restore, because the clock was already wrong then.
         let corrections = &context.corrections;
         let until = corrections.logged(restore.restored_at.shifted(-corrections.offset()));
         context.paused.extend(some.iter().map(|it| it.owner.0));

@@ -67,7 +67,8 @@ pub struct LeaderSettings {
     pub bytes_max: usize,
     /// Maximum number of claims that may wait at once.
     pub claims_max: usize,
-    /// Maximum number of queues that have metric series only because they have work.
+    /// Maximum number of queues that get temporary metric series while they have work, besides those with permanent
+    /// series.
     pub busy_queues_max: usize,
     /// Maximum number of log entries in flight on a local network. It [grows with the commit time](crate::window).
     pub in_flight_max: usize,
@@ -83,7 +84,8 @@ pub struct LeaderSettings {
     pub purge_after: Option<Millis>,
     /// A queue, and the id of its only worker. Any other lease of that queue belongs to a process that has died.
     pub only_worker: Option<(&'static str, &'static str)>,
-    /// The outcomes that such processes have saved, which count before their other leases are revoked.
+    /// The job outcomes that dead processes of `only_worker` had saved. They are recorded before the remaining leases
+    /// of those processes are revoked.
     pub saved_outcomes: &'static [punctual_model::command::leases::ReportLeases],
 }
 
@@ -296,8 +298,9 @@ impl Leader {
         }
     }
 
-    /// Encodes one of a request's commands, and returns it with the weight of its rows. A request's commands keep their
-    /// order, so all that follow a paced one get its `pacing` too.
+    /// Encodes one of a request's commands, and returns it with the weight of the stored rows that it names. A large
+    /// command sets `pacing`, which rate-limits it. The request's later commands get the same `pacing`, so that they
+    /// stay in order.
     fn encode(
         &self,
         envelope: &Envelope,
@@ -536,7 +539,8 @@ impl Leader {
         board.list(&self.shared.replica.memory(), now, wall, self.is_leading())
     }
 
-    /// Returns the queues that have metric series because they have work, and those that are over the limit.
+    /// Returns the queues that have temporary metric series while they have work, and those left out because of the
+    /// limit.
     #[must_use]
     pub fn busy_queues(&self) -> crate::outcome_metrics::BusyQueues {
         let (wall, memory) = (
@@ -546,7 +550,7 @@ impl Leader {
         self.shared.metrics.outcomes.lock().review(&memory, wall)
     }
 
-    /// Lets the leader look up problems. Until this is called, reruns wait.
+    /// Gives the leader a way to query problems. Bulk operations that rerun a problem's jobs wait until this is called.
     pub fn set_problem_lookup(&self, lookup: &'static dyn ProblemLookup) {
         let _set_once = self.shared.problems.set(lookup);
     }

@@ -137,7 +137,7 @@ struct InboxState {
     messages: VecDeque<Message>,
     effects: Vec<Effect>,
     overflowed: bool,
-    /// Requests do not wake the event loop until they add up to this size.
+    /// How many more commands or jobs must arrive in requests before the event loop is woken.
     missing: usize,
 }
 
@@ -228,8 +228,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Lets requests collect without waking the event loop, until they can yield this many commands. Any other message
-    /// still wakes it. This lasts until the next [`Inbox::take`], so the caller must set a timer.
+    /// Queues requests without waking the event loop, until they add up to `commands` commands. Any other message still
+    /// wakes the loop. This mode lasts until the next [`Inbox::take`], so the caller must set a timer.
     pub fn collect(&self, commands: usize) {
         self.state.lock().missing = commands;
     }

@@ -281,8 +281,8 @@ impl Leadership {
         self.term.now = self.term.shared.clock.lock().timestamp();
         self.leases.renew_leadership(&mut self.term);
         self.maintenance.raise_level(&mut self.term);
-        // Check the hold only while the cluster is held. Only a restore starts a hold, so it cannot
-        // begin later.
+        // Recheck only while the cluster is held after a restore. Only a restore starts a hold, so none can begin
+        // during this term.
         self.term.is_held =
             self.term.is_held && self.term.shared.replica.memory().cluster.is_held();
         if !self.term.is_held {
@@ -405,7 +405,8 @@ impl Leadership {
         let others = [
             self.claims.next_deadline(),
             self.claims.next_load(),
-            // Nothing is proposed before these waits end, so an earlier wake-up would only spin.
+            // Wake for the next proposal only after the pipeline's hold or the batch delay. Nothing is proposed before
+            // then.
             self.pipeline
                 .hold_until()
                 .or(batch_delay)

@@ -20,7 +20,7 @@ use punctual_base::width;
 use punctual_model::command::outcome::GroupEvent;
 use punctual_state::memory::MemoryState;
 
-/// Maximum number of queue and tenant pairs with permanent series.
+/// Maximum number of (queue, tenant) pairs that have their own permanent time series in `/metrics`.
 pub const PAIRS_MAX: usize = 200;
 /// Upper bounds of the lateness buckets, in seconds.
 const BOUNDS: [f64; 12] = [

@@ -128,18 +128,18 @@ fn add_finals(total: &mut [u64; 4], more: [u64; 4]) {
     }
 }
 
-/// The queues that have series because they have work.
+/// The queues that have temporary time series in `/metrics` while they have work, and those that did not fit.
 #[derive(Debug, Default)]
 pub struct BusyQueues {
     /// The queues whose gauges are exported in addition to those of the oldest queues.
     pub named: BTreeSet<QueueNo>,
-    /// The queues with work that some metric counts as [`OTHER`].
+    /// The queues that have work, but that at least one metric reports under the shared label [`OTHER`].
     pub omitted: BTreeSet<QueueNo>,
     pub limit: usize,
 }
 
-/// The total counts of the metric series that have ended. Prometheus would take a rise in them for
-/// new events and alert again, so each addition starts series with a new label.
+/// The summed counters of the temporary metric series that have ended. Each time the sums grow, they are exported under
+/// a new label. Prometheus would otherwise read the increase as new events, and alert again.
 #[derive(Debug, Default)]
 struct EndedSeries {
     additions: u64,
@@ -164,8 +164,8 @@ pub struct OutcomeMetrics {
     /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
     busy_max: usize,
-    /// The counts of queues that have series only while they have work. A queue that is also in
-    /// `queues` has an entry here only to keep its gauges.
+    /// Outcome counters for each queue that appears in `/metrics` only while it has work. A queue with permanent
+    /// counters in `queues` is listed here only so that its gauges are still exported.
     busy_queues: BusySeries<QueueNo, OutcomeCounts>,
     busy_pairs: BusySeries<(QueueNo, TenantNo), [u64; 4]>,
     ended: EndedSeries,
@@ -248,7 +248,8 @@ impl OutcomeMetrics {
         *value = value.saturating_add(count);
     }
 
-    /// Returns the queue's own counts, or the shared counts if the series limits are reached.
+    /// Returns the outcome counters of `queue`. If too many queues have their own, returns the counters that the rest
+    /// share.
     fn of(&mut self, queue: QueueNo, worked_at: Option<Timestamp>) -> &mut OutcomeCounts {
         if self.queues.len() < QUEUES_MAX || self.queues.contains_key(&queue) {
             let earlier = || self.busy_queues.remove(queue).unwrap_or_else(zero_counts);
@@ -272,8 +273,8 @@ impl OutcomeMetrics {
         }
     }
 
-    /// Ends the series of deleted and idle queues, and starts those of queues with work. The counts of a deleted queue's
-    /// permanent series move to [`OTHER`].
+    /// Stops exporting metrics for deleted and idle queues, and starts exporting them for queues with work. If a
+    /// deleted queue had permanent counters, they are added to [`OTHER`].
     pub fn review(&mut self, memory: &MemoryState, now: Timestamp) -> BusyQueues {
         let has_queue = |no: QueueNo| memory.queues.contains_key(&no);
         let has_pair = |(queue, tenant): (QueueNo, TenantNo)| {
@@ -303,7 +304,8 @@ impl OutcomeMetrics {
             add_finals(&mut self.ended.finals, counts);
         }
         let mut named = BTreeSet::from_iter(wanted.iter().copied());
-        // A queue that has finished its work reports 0, so that an autoscaler stops its workers.
+        // Keep exporting the gauges of a queue that has finished its work, so that an autoscaler sees 0 and stops its
+        // workers.
         for (no, _) in self.busy_queues.iter() {
             if named.len() < self.busy_max {
                 named.insert(*no);
@@ -352,7 +354,7 @@ impl OutcomeMetrics {
         all
     }
 
-    /// Returns the counts by queue as metrics. Call [`Self::review`] first.
+    /// Returns each queue's outcome counters as metric samples. Call [`Self::review`] first.
     #[must_use]
     pub fn list(&self, memory: &MemoryState) -> Vec<MetricSample> {
         let named = |(no, counts)| Some((memory.queues.get(no)?.id.as_str(), counts));

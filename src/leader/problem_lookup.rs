@@ -1,4 +1,5 @@
-//! Declares what the leader needs to know about problems. The crate `problems` derives them, but it depends on this one.
+//! Declares the leader's queries about problems as a trait. The leader cannot call the crate `problems` directly,
+//! because that crate depends on this one.
 
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
@@ -8,7 +9,7 @@ use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::lists::{ListPage, PageLimits};
 use punctual_state::replica::Replica;
 
-/// One thing that a rerun does.
+/// One action of a rerun, the bulk operation that repeats a problem's failed or missed runs.
 #[derive(Debug)]
 pub enum RerunItem {
     Repeat(OperationItem),
@@ -19,7 +20,7 @@ pub enum RerunItem {
 /// The leader's queries about problems. Both methods block on the store, and fail only if it cannot
 /// be read.
 pub trait ProblemLookup: Sync {
-    /// Finds the next page of the lost work that `rerun` repeats.
+    /// Finds the next page of failed or missed runs and jobs that the bulk operation `rerun` should repeat.
     fn lost_work(
         &self,
         replica: &Replica,

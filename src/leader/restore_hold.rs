@@ -1,5 +1,5 @@
-//! Ends the hold of a restored cluster once an admin has continued. It skips the schedules' missed times, and then
-//! proposes the steps that handle all other work.
+//! Ends the hold that keeps a restored cluster from starting jobs, once an admin has chosen to run or skip the restored
+//! work. It first skips the missed times of the schedules to be skipped, then proposes the steps for all other work.
 //!
 //! Invariant: each part can be repeated, so a new leader simply starts again.
 
@@ -25,7 +25,7 @@ const PAGE: usize = 128;
 /// Maximum number of rounds for one page. A schedule may have to be retimed, replanned and resumed before it is skipped.
 const ROUNDS_MAX: usize = 20;
 
-/// Starts the background task if the cluster is held.
+/// If the cluster is held after a restore, starts the background task that ends the hold once an admin continues.
 pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
     if !shared.replica.memory().cluster.is_held() {
         return None;
@@ -94,7 +94,8 @@ async fn skip_missed_times(
     Ok(true)
 }
 
-/// Returns the commands for the first page of `range`, and the remaining range. Blocks on the disk.
+/// Plans the commands that skip missed times for the first page of schedules in `range`. Returns them with the
+/// remaining range. Blocks on the disk.
 fn page(
     shared: &SharedLeaderState,
     restore: &Restore,

@@ -8,19 +8,19 @@
 
 use std::time::Duration;
 
-/// The limits may grow by their base value for each such part of the commit time. One node applies about that much work
-/// in this time.
+/// The in-flight limits may be multiplied by the commit time divided by this step: by 6 for 60 ms. One node takes about
+/// this long to apply the work that the base limits allow.
 const STEP: Duration = Duration::from_millis(10);
 /// The largest factor by which the limits grow.
 const SCALE_MAX: usize = 16;
-/// The commit time of a larger entry also depends on the link's speed.
+/// Commit time is measured on log entries up to this size. For larger entries, it also depends on the link's bandwidth.
 const SMALL_ENTRY_BYTES: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     /// How long a small entry takes to commit when it waits for no other.
     commit_time: Duration,
-    /// How many times their base value has been added to the limits.
+    /// The in-flight limits are currently `1 + growth` times their base values.
     growth: usize,
 }
 
@@ -40,7 +40,7 @@ impl Window {
         .min(most - 1);
     }
 
-    /// The factor for the limits, which is 1 on a local network.
+    /// The factor by which the leader multiplies its limits on work in flight. It is 1 on a local network.
     pub(crate) fn scale(&self) -> usize {
         1 + self.growth
     }

@@ -13,7 +13,8 @@ pub use punctual_base::vocabulary::Role;
 /// A token's expiry is reported only if the token was last used at most this long before it. That
 /// is long enough to give a monthly job's token the full two weeks of warning.
 const IN_USE_WITHIN: Millis = Millis::days(49);
-/// An expired token is reported for as long as it was valid, within these limits.
+/// The warning about an expired token lasts as long as the token was valid, but at least this long and at most
+/// `REPORTED_MAX`.
 const REPORTED_MIN: Millis = Millis::hours(1);
 const REPORTED_MAX: Millis = Millis::days(14);
 
@@ -81,7 +82,7 @@ pub struct Invitation {
     pub creator: SecretHash,
     /// A hash of the cluster's id and its certificate authority. The invitation ends when either changes.
     pub issuer: SecretHash,
-    /// If neither this nor `person` is set, a node is invited.
+    /// Set if a host is invited. If neither this nor `person` is set, the invitation is for a cluster node.
     pub host: Option<InvitedHost>,
     /// The secret of the token of the machine that uses the invitation.
     pub used_by: Option<SecretHash>,
@@ -93,7 +94,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Whether this invites a node, which gets the authority's key.
+    /// Whether this invites a cluster node, which receives the key of the cluster's certificate authority.
     #[must_use]
     pub const fn is_for_node(&self) -> bool {
         self.host.is_none() && self.person.is_none()

@@ -83,10 +83,10 @@ pub struct AlertChange {
     pub action: AlertAction,
 }
 
-/// Records that a message has told a channel of an open problem.
+/// Records that a notification channel has been told about an open problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeardProblem {
-    /// The hashes of the problem's jobs and errors that the channel has heard of.
+    /// The hashes of the problem's jobs and errors that the channel has already been notified of.
     pub marks: BTreeSet<u64>,
 }
 

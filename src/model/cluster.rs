@@ -80,7 +80,8 @@ pub struct ClusterState {
     pub original_id: Option<u64>,
     /// Whether the leader has yet to look for schedules that failed before the problem index existed.
     pub has_unexamined_outcomes: bool,
-    /// `None` until a node with a backup schedule has been the leader.
+    /// Whether the cluster should be taking scheduled backups. `None` until a node with a backup schedule has been
+    /// leader.
     pub backup_expectation: Option<BackupExpectation>,
     /// The latest restore, if it happened at feature level 8 or later.
     pub restore: Option<Box<Restore>>,
@@ -107,7 +108,7 @@ pub struct StateLimits {
 pub struct BackupExpectation {
     /// `false` if an admin has confirmed that backups are off.
     pub is_expected: bool,
-    /// When that was recorded, on the cluster's replicated clock.
+    /// When `is_expected` was recorded, on the cluster's replicated clock.
     pub since: Timestamp,
 }
 
@@ -150,7 +151,7 @@ impl ClusterState {
         format!("restore-{:08x}", self.id >> 32)
     }
 
-    /// The hold of a restored cluster, while it lasts.
+    /// The hold that keeps the cluster from starting jobs after a restore. `None` if the cluster is not held.
     #[must_use]
     pub fn hold(&self) -> Option<&RestoreHold> {
         self.restore.as_ref()?.hold.as_ref()
@@ -191,7 +192,8 @@ impl ClusterState {
         self.raised_to = self.raised_to.max(to);
     }
 
-    /// Whether backups should be uploaded, because an earlier one was. That may have been before the upgrade.
+    /// Whether backups should be uploaded: an earlier backup was uploaded, and no admin has since confirmed that
+    /// uploads are off. An upload from before feature level 8 also counts.
     #[must_use]
     pub fn expects_uploads(&self) -> bool {
         let was_uploaded = || self.last_backup.as_ref()?.is_uploaded;

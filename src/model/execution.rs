@@ -194,7 +194,7 @@ pub struct Execution {
 }
 
 impl Execution {
-    /// Whether the execution waits for earlier members of its sequence.
+    /// Whether the execution is waiting for earlier jobs in its sequence to finish.
     #[must_use]
     pub fn waits_in_sequence(&self) -> bool {
         self.sequence.as_ref().is_some_and(|place| place.is_waiting)

@@ -56,7 +56,7 @@ pub struct Selection {
     pub jitter_below: Option<Millis>,
     /// Matches the schedules of this schedule group.
     pub schedule_group: Option<Kind>,
-    /// Matches the lost work of a problem, instead of dead letters.
+    /// Matches the runs and jobs that failed or were missed because of a problem, instead of dead letters.
     pub problem: Option<Box<ProblemWork>>,
 }
 
@@ -114,7 +114,7 @@ pub struct ScheduleChanges {
     pub timeouts: Option<Timeouts>,
     /// The new jitter of each rule that accepts jitter.
     pub jitter: Option<Millis>,
-    /// The new schedule group of each schedule that has no key.
+    /// The schedule group to move the matched schedules to. Schedules that have a key keep their group.
     pub group: Option<Kind>,
 }
 

@@ -75,9 +75,10 @@ pub struct ScheduleEvidence {
     pub missed_hosts: BTreeMap<String, Timestamp>,
     /// Whether a run since the latest success did not succeed for a reason that is no problem, such as a planned pause.
     pub has_excused_run: bool,
-    /// For a schedule with a group, the open runs that were retried or given back.
+    /// For a schedule in a schedule group, the open runs that were retried or postponed.
     pub watched_runs: BTreeMap<ExecutionId, WatchedRun>,
-    /// For a schedule with a group, the set in which the problem index lists it. `is_indexed` is then false.
+    /// For a schedule in a schedule group, its entry among the group's schedules that fail in the same way. If this is
+    /// set, `is_indexed` is false, because the problem index does not also list the schedule on its own.
     pub member: Option<Box<SetMember>>,
 }
 
@@ -90,13 +91,13 @@ pub struct WatchedRun {
     pub error: String,
 }
 
-/// A schedule's place in an [`AffectedSet`].
+/// Records that a schedule belongs to an [`AffectedSet`]: the schedules of its group that fail in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetMember {
     pub group: Kind,
-    /// The name of the set.
+    /// The key of the `AffectedSet` in `GroupProblems::sets`.
     pub set: String,
-    /// The set's error.
+    /// The key of the shared error in `GroupProblems::errors`, if the jobs have failed.
     pub error: Option<u64>,
     /// When the schedule joined the set, on the replicated clock.
     pub since: Timestamp,
@@ -106,29 +107,30 @@ pub struct SetMember {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProblems {
     pub sets: BTreeMap<String, AffectedSet>,
-    /// The errors of those sets, by id.
+    /// The distinct errors that the entries of `sets` refer to, by id.
     pub errors: BTreeMap<u64, ErrorShape>,
 }
 
-/// The schedules of a group that have the same queue, condition and error.
+/// Counts the schedules of a schedule group that fail in the same way: they have the same queue, condition and error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AffectedSet {
     pub queue: QueueNo,
-    /// The id of the error, if their jobs have failed.
+    /// The key of these schedules' error in `GroupProblems::errors`, if their jobs have failed.
     pub error: Option<u64>,
     pub count: u64,
-    /// When the latest schedule joined, on the replicated clock.
+    /// When a schedule was last added to `count`, on the replicated clock.
     pub grew_at: Timestamp,
 }
 
-/// An error that many schedules of a group can have, each with other ids and names in it.
+/// The pattern of an error message that many schedules of a group share, apart from the ids and names in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorShape {
-    /// A hash of each word, or 0 where words differ. There is no text, so `purge_after` has nothing to remove.
+    /// A hash of each word of the message, or 0 for a word that varies between schedules. No text is stored, so the
+    /// `purge_after` setting has nothing to remove here.
     pub words: Vec<u64>,
     /// The lowest number of affected schedules since `surged_at`.
     pub low_count: u64,
-    /// When the number of affected schedules last multiplied, on the replicated clock.
+    /// When the number of schedules with this error last grew severalfold, on the replicated clock.
     pub surged_at: Option<Timestamp>,
 }
 
@@ -221,8 +223,8 @@ pub enum EvidenceChange {
         tenant: TenantNo,
         channel: ChannelId,
     },
-    /// The failed provider steps that the [`FailedJobs`] row `name` counts no longer matter, so the
-    /// row can be deleted.
+    /// Deletes the [`FailedJobs`] row `name`, which counts failed calls to an external scheduler (provider), because
+    /// those failures no longer matter.
     StepsMadeGood {
         tenant: TenantNo,
         name: String,

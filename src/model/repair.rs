@@ -20,7 +20,8 @@ pub struct NodeRepair {
     pub at: Timestamp,
 }
 
-/// Permits a damaged node to repair itself. It changes nothing if there is an [`Self::obstacle`].
+/// Permits a damaged node to repair itself. The command changes nothing if [`Self::obstacle`] finds a reason against
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermitRepair {
     /// The `node_id` in the node's configuration.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use punctual_base::ids::{ExecutionId, Revision, ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 
-/// Selects the lost work of one problem.
+/// Selects the runs and jobs that failed or were missed because of one problem, so that a bulk operation can repeat
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemWork {
     /// The problem's id.
@@ -24,7 +25,7 @@ pub struct ProblemWork {
 pub enum WorkSource {
     /// This schedule, and the schedules that run after it.
     Chain(ScheduleId),
-    /// The schedules that the problem index lists on their own.
+    /// The schedules that have their own entry in the problem index, instead of being listed under a schedule group.
     Schedules,
     /// The schedules that the problem index lists with their schedule group.
     Groups,
@@ -37,7 +38,7 @@ pub enum WorkSource {
         /// Jobs that ended before this time, on the replicated clock, were acknowledged.
         since: Timestamp,
     },
-    /// The dead letters that hold a sequence.
+    /// The dead letters that block the later jobs of their sequence.
     Holders,
 }
 
@@ -55,7 +56,8 @@ pub struct RerunSchedule {
 pub enum LostRun {
     /// A run that ended without success, or a scheduled time that was skipped.
     Missed(MissedRun),
-    /// An open run that has an earlier definition. It is cancelled, and a new run takes its place.
+    /// An unfinished run that was created from an older definition of its schedule. It is cancelled and replaced by a
+    /// new run.
     Outdated {
         id: ExecutionId,
         /// Whether to replace the run even if a worker has it, because it hangs.
@@ -69,11 +71,12 @@ pub struct MissedRun {
     pub nominal_at: Option<Timestamp>,
     /// The finished run; `None` if the time was skipped, or if the run has left the history.
     pub execution: Option<ExecutionId>,
-    /// The schedule's [`run_count`](crate::schedule::ScheduleStatus::run_count) when the leader chose the run. A newer run
-    /// may repeat it already, so the outcome is then `Superseded`.
+    /// The schedule's [`run_count`](crate::schedule::ScheduleStatus::run_count) when the leader chose the run. If the
+    /// count has grown since, the outcome is `Superseded`, because a newer run may already have repeated this one.
     pub run_count: u64,
     /// See [`Links::kept_hosts`](crate::batch::Links::kept_hosts).
     pub kept_hosts: BTreeSet<String>,
-    /// An open run that repeats the same time on other hosts. The new run takes over its hosts' outcomes.
+    /// An unfinished run that is already repeating the same scheduled time on other hosts. The new run inherits the
+    /// outcomes of those hosts.
     pub follows: Option<ExecutionId>,
 }

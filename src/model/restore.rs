@@ -25,22 +25,23 @@ pub struct Restore {
     pub log_index: u64,
     /// Number of jobs that were running in the backup.
     pub interrupted_jobs: u64,
-    /// Number of jobs that were cancelled, because an admin continued by skipping.
+    /// Number of restored jobs that were cancelled because an admin chose to skip them.
     pub skipped_jobs: u64,
     /// Set while the cluster is held.
     pub hold: Option<RestoreHold>,
     /// Whether an admin has acknowledged the restore.
     pub is_acknowledged: bool,
-    /// Whether the audit log has the restore. Only a log entry can extend its hash chain, so the first leader adds it.
+    /// Whether the restore has been written to the audit log. The first leader after the restore writes it, because
+    /// only a Raft log entry can extend the audit log's hash chain.
     pub is_audited: bool,
-    /// The id of the cluster in the backup, by which that cluster is recognised if it still runs.
+    /// The id of the cluster that made the backup. It is used to detect that the old cluster is still running.
     pub old_cluster_id: u64,
-    /// The peer addresses of that cluster's nodes.
+    /// The peer addresses of the nodes of the cluster that made the backup.
     pub old_peers: Vec<String>,
 }
 
 impl Restore {
-    /// Says which writes the restore has lost.
+    /// Describes, for a message to users, the period whose writes the restore has lost.
     #[must_use]
     pub fn lost_period(&self, corrections: &Corrections) -> String {
         let [from, to] = [self.lost_since, self.restored_at].map(|at| corrections.shown(at));
@@ -53,8 +54,8 @@ impl Restore {
         }
     }
 
-    /// Whether an object with this revision is from the backup of the restore at `log_index`, and no user has changed it
-    /// since.
+    /// Whether `revision` predates the restore at `log_index`. If so, its object came from the backup, and no user has
+    /// changed it since.
     #[must_use]
     pub fn precedes(revision: Revision, log_index: u64) -> bool {
         revision < Revision::new(log_index, 0)
@@ -64,9 +65,10 @@ impl Restore {
 /// Keeps a restored cluster from starting, expiring or skipping anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreHold {
-    /// The hold as a pause, which is how it blocks leases and appears in explanations.
+    /// Presents the hold as a pause, so that it blocks leases and appears in explanations as other pauses do.
     pub pause: PauseInfo,
-    /// Set once an admin has continued. The hold lasts until this choice is applied to all restored work.
+    /// The admin's decision to run or skip the restored work, once made. The hold lasts until it is applied to all that
+    /// work.
     pub choice: Option<RestoreChoice>,
     /// The key of the next row to apply the choice to. Empty before the first.
     #[serde(with = "serde_bytes")]
@@ -93,7 +95,7 @@ impl RestoreHold {
 /// Whether restored work runs or is skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreChoice {
-    /// Whether work is skipped. The opposite applies to the exceptions.
+    /// `true` skips the restored work, and `false` runs it. `except_schedules` and `except_queues` get the opposite.
     pub is_skip: bool,
     pub except_schedules: BTreeSet<(TenantNo, ScheduleId)>,
     pub except_queues: BTreeSet<QueueNo>,
@@ -126,8 +128,8 @@ pub struct ContinueRestore {
     pub choice: RestoreChoice,
 }
 
-/// Applies the choice to the next rows, and ends the hold after the last. The leader skips the schedules' missed times
-/// before the first step, because that needs their rules.
+/// Applies the admin's choice (run or skip) to the next rows of restored work, and ends the hold after the last row.
+/// The leader itself skips the schedules' missed times before the first step, because that needs their rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRestore {
     /// Maximum number of rows to read.

@@ -98,8 +98,8 @@ pub struct ScheduleSpec {
     pub long_history: Option<bool>,
     /// The schedule's group. Failures of a group's schedules are reported together, as one problem.
     pub group: Option<Kind>,
-    /// The application's name for the schedule in `group`. With a key, the schedule's id is [`ScheduleId::of_key`], so
-    /// neither the key nor the group ever changes.
+    /// The application's own name for the schedule within `group`. The schedule's id is derived from both by
+    /// [`ScheduleId::of_key`], so a schedule with a key can change neither its key nor its group.
     pub key: Option<String>,
 }
 

@@ -16,8 +16,8 @@ pub struct SequenceSpec {
     /// Names the sequence in its tenant.
     pub key: String,
     pub on_failure: OnFailure,
-    /// The idempotency key of the request's previous item in this sequence. If that item was rejected, this one is too.
-    /// Otherwise a repeat of the request would put that item behind this one.
+    /// The idempotency key of the request's previous job in this sequence. If that job was rejected, this one is too.
+    /// Otherwise a retry of the request would add the two jobs in the wrong order.
     pub previous: Option<Idempotency>,
 }
 
@@ -34,11 +34,12 @@ pub struct SequencePlace {
     pub is_waiting: bool,
 }
 
-/// A sequence that has an open member or is held.
+/// The state of a sequence: jobs with the same key that run one at a time. It exists while one of the jobs is
+/// unfinished, or a dead letter blocks (holds) the sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
     pub key: String,
-    /// The member whose turn it is, or the dead letter that holds the sequence.
+    /// The job whose turn it is, or the dead letter that blocks the sequence.
     pub first: ExecutionId,
     /// The position of `first`.
     pub position: u64,
@@ -54,7 +55,7 @@ pub struct Sequence {
     pub end: u64,
 }
 
-/// Describes the dead letter that holds a sequence. It outlasts that dead letter's retention.
+/// Describes the dead letter that blocks a sequence. This record stays even after retention removes the dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     /// When the dead letter ended, on the cluster's replicated clock.
@@ -65,13 +66,13 @@ pub struct Hold {
     pub error_group: Option<u64>,
 }
 
-/// A member that waits for its turn, stored under its position.
+/// A job that waits for its turn in a sequence. It is a node of a doubly linked list, stored under the job's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingMember {
     pub execution: ExecutionId,
     /// The position of the waiting member before this one. It has no meaning for the earliest.
     pub previous: u64,
-    /// The position of the waiting member after this one. For the latest it is [`Sequence::end`], so a submission
-    /// rewrites no other member.
+    /// The position of the next waiting job. The last job points to [`Sequence::end`], where the next submission will
+    /// go, so appending rewrites no other job's row.
     pub next: u64,
 }

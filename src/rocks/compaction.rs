@@ -103,7 +103,8 @@ impl RocksStore {
     }
 }
 
-/// Rounds down to a power of two, because each change of the options writes a file.
+/// Returns the table file size for a column family of `family_bytes`, at most `full_bytes`. It rounds down to a power
+/// of two so that the size rarely changes, because RocksDB writes a file for each change of its options.
 fn scaled_file_bytes(family_bytes: u64, full_bytes: u64) -> u64 {
     let wanted = (family_bytes / LIVE_FILES).max(SMALL_FILE_BYTES);
     full_bytes.min(1 << wanted.ilog2())

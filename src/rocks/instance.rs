@@ -130,7 +130,7 @@ impl RocksInstance {
             .ok_or_else(|| Fault::invariant("every family is open"))
     }
 
-    /// Writes `changes` atomically. They take at most about `bytes`.
+    /// Writes `changes` atomically. `bytes` is a rough upper limit on their encoded size.
     pub(super) fn write<'a>(
         &self,
         changes: impl Iterator<Item = Change<'a>>,
@@ -173,7 +173,7 @@ impl RocksInstance {
             .map_err(|e| fault(format!("read {}", family.name()), e))
     }
 
-    /// Reads sorted keys of the current content, and copies each value once, with `copy`.
+    /// Reads the current values of several keys, which must be sorted. `copy` makes the only copy of each value.
     fn read_many<T>(
         &self,
         family: Family,

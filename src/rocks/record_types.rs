@@ -1,4 +1,4 @@
-//! Finds the one kind of damage on which opening a database would never return.
+//! Detects the one kind of corruption that makes RocksDB hang while it opens a database.
 //!
 //! If a flipped bit gives a record in a manifest or write-ahead log a type for recycled files, RocksDB's
 //! `ReadPhysicalRecord` rejects the record without moving past it, and is called again forever. We recycle no files.
@@ -11,7 +11,8 @@ use punctual_base::fault::Fault;
 const BLOCK_BYTES: usize = 32 * 1024;
 const HEADER_BYTES: usize = 7;
 
-/// Checks the manifest and write-ahead logs in `directory`. Opening the database reports every other fault.
+/// Checks the manifest and write-ahead logs in `directory` for a record type that would make RocksDB hang. Other damage
+/// is reported when the database is opened.
 pub(super) fn check(directory: &Path) -> Result<(), Fault> {
     let manifest = fs::read_to_string(directory.join("CURRENT")).unwrap_or_default();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -26,7 +27,8 @@ pub(super) fn check(directory: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Follows the headers of one block. Their layout and the types are in RocksDB's `db/log_format.h`.
+/// Whether a block of a RocksDB log has a record whose type is only used in recycled files. RocksDB's `db/log_format.h`
+/// defines the record headers and types.
 fn has_recycled_type(mut block: &[u8]) -> bool {
     while let Some(&[_, _, _, _, low, high, kind]) = block.first_chunk::<HEADER_BYTES>() {
         let size = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));

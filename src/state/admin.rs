@@ -148,8 +148,8 @@ impl Apply for AdvanceRetention {
 }
 
 /// Deletes the row that maps a client-chosen id to its finished execution, if that execution has expired from the
-/// history. The row stays while that execution holds a sequence. A submission then needs to look
-/// for such a hold only if its id has a row.
+/// history. The row stays while the execution is a dead letter that blocks a sequence, so that a submission needs to
+/// check for a blocked sequence only if its id has a row.
 pub(super) fn delete_expired_pointer(
     context: &mut Context<'_>,
     tenant: TenantNo,

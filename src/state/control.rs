@@ -140,8 +140,8 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<(ResourceName, Edit
     })
 }
 
-/// Applies a command, or rejects it if only a plan may make this edit. Pauses and optional settings need no check of
-/// the feature level, because the fields that restrict them cannot be stored below it.
+/// Applies `command`, or rejects it if it edits something that a manifest manages, which only a plan may change. No
+/// feature level check is needed for pauses and optional settings: at a lower level, no manifest can restrict them.
 pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
     edited: Option<(ResourceName, Edit)>,

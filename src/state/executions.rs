@@ -201,7 +201,7 @@ pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Res
     context.count(execution.queue, tenant, QueueCounterKind::Waiting, 1)
 }
 
-/// Like [`place`], for a waiting execution after one that it waited for has ended.
+/// Like [`place`], for an execution that was waiting for another execution, which has now ended.
 ///
 /// # Errors
 /// As [`place`].

@@ -44,7 +44,7 @@ impl<'a> GrantSubject<'a> {
         }
     }
 
-    /// Looks up the rows that most conditions read.
+    /// Looks up the job's queue and tenant, which most conditions need.
     fn rows(self, state: &MemoryState) -> (Option<&Queue>, Option<&Tenant>) {
         (
             self.queue.and_then(|no| state.queues.get(&no)),
@@ -213,8 +213,8 @@ impl GrantCondition {
         Self::KindThrottle,
         Self::KeyThrottle,
     ];
-    /// The conditions that do not apply to the delivery of an alert, which may have to report them. The hold after a
-    /// restore does stop alerts.
+    /// The conditions that never block the delivery of an alert, because the alert may be about that very condition.
+    /// The hold after a restore does block alerts.
     pub const WAIVED_FOR_ALERTS: &'static [Self] = &[
         Self::ClusterPause,
         Self::ClusterThrottle,

@@ -15,7 +15,7 @@ use crate::memory::LeaseKey;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::lease::Lease;
 
-/// The table keeps space for this many leases after they have ended.
+/// The table shrinks only if it has at least this many unused slots, so that a small table is not reallocated.
 const KEPT_CAPACITY: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl LeaseTable {
         }
     }
 
-    /// The leases on executions with this id, by tenant.
+    /// The leases on executions with this id, ordered by tenant.
     pub(crate) fn on<'a>(&'a self, id: &'a ExecutionId) -> impl Iterator<Item = &'a Arc<Lease>> {
         let others = (!self.namesakes.is_empty()).then(|| self.namesakes_on(id));
         let first = self.first.get(id).into_iter();
@@ -75,7 +75,8 @@ impl LeaseTable {
         self.first.values().chain(self.namesakes.values())
     }
 
-    /// The leases that `keep` selects, by execution id and tenant. Only those that the caller takes are sorted.
+    /// The leases that `keep` selects, ordered by execution id and tenant. Sorting is lazy, so taking only a few is
+    /// cheap.
     pub fn ordered(&self, keep: impl Fn(&Lease) -> bool) -> impl Iterator<Item = &Arc<Lease>> {
         let kept = self.unordered().filter(|lease| keep(lease));
         let mut keys: BinaryHeap<_> = kept.map(|it| Reverse((&it.execution, it.tenant))).collect();
@@ -85,7 +86,7 @@ impl LeaseTable {
         })
     }
 
-    /// All leases, by execution id and tenant.
+    /// All leases, ordered by execution id and tenant.
     pub fn values(&self) -> impl Iterator<Item = &Arc<Lease>> {
         self.ordered(|_| true)
     }

@@ -55,7 +55,7 @@ fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault
     fetch_live(txn, &successors)
 }
 
-/// Fetches the rows `from`, and returns the key that `next` finds in each.
+/// Fetches the rows with the keys in `from`. Calls `next` on each row, and returns the keys that it yields.
 fn follow<T: StoredRow>(
     txn: &mut Txn<'_>,
     from: &[(TenantNo, InlineKey)],
@@ -103,7 +103,7 @@ pub(super) struct PrefetchKeys<'a> {
     /// The in-memory state before the entry is applied.
     pub(super) state: &'a MemoryState,
     keys: Vec<(Family, InlineKey)>,
-    /// The keys of the executions whose end may give a member of a sequence its turn.
+    /// The keys of the executions that will end, and may thereby start the next job in their sequence.
     ending: Vec<InlineKey>,
     newest_bucket: u32,
 }

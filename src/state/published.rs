@@ -1,5 +1,5 @@
-//! Copies the parts of the state that nearly every request or job needs, so that those do not wait while a log entry
-//! is applied.
+//! Keeps a copy of the parts of the state that nearly every request or job needs, so that reading them does not wait
+//! while a log entry is applied.
 //!
 //! Invariant: the copy is updated before an entry's rows and outcomes can be read, so a revoked token fails the next
 //! request.
@@ -30,7 +30,7 @@ pub struct PublishedState {
     pub level: u16,
     /// The Raft term of the latest leader.
     pub office_term: u64,
-    /// When that leader began to lead, on the replicated clock.
+    /// When the leader of `office_term` became leader, on the replicated clock.
     pub took_office_at: Timestamp,
     pub corrections: Corrections,
     /// Set while the whole cluster is paused.

@@ -166,7 +166,8 @@ impl<'a> StateReader<'a> {
         Ok(row.unwrap_or_default().schedules)
     }
 
-    /// Reads an open execution without its lease. A row that was just written is not copied.
+    /// Reads an unfinished execution, without its lease. If the row is still decoded in memory, it is shared, not
+    /// copied.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -241,7 +242,7 @@ impl<'a> StateReader<'a> {
         read(self.store, Family::Live, &keys::sequence(tenant, key))
     }
 
-    /// The sequence that the dead letter `id` holds, even if that dead letter has left the history.
+    /// Finds the sequence that the dead letter `id` blocks, even if retention has removed that dead letter.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

@@ -111,7 +111,7 @@ struct OpenExecution {
     lease: Option<Lease>,
     /// The payload, if it is larger than 1 KiB.
     body: Option<Vec<u8>>,
-    /// When the first of the debounced submissions that this one replaced was made.
+    /// For a debounced job, the time of the first submission in the chain of replacements that led to it.
     series_began: Option<Timestamp>,
 }
 

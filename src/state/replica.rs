@@ -69,14 +69,15 @@ pub struct Replica {
     store: Arc<dyn StateStore>,
     memory: RwLock<MemoryState>,
     sink: RwLock<Arc<dyn EffectSink>>,
-    /// Only the thread that applies entries locks this.
+    /// Allocations that each transaction reuses. Only the thread that applies log entries takes this lock.
     buffers: Mutex<TxnBuffers>,
     durable: AtomicU64,
     published: RwLock<PublishedState>,
     unflushed_weight: AtomicU64,
     /// The replicated clock's time at the last applied entry, for readers that must not wait for the state lock.
     applied_time: AtomicI64,
-    /// The last applied entry. Raft's thread reads it, and must not wait for the state lock either.
+    /// The position of the last applied log entry. It has its own lock, so that Raft's thread never waits for the state
+    /// lock.
     applied: Mutex<AppliedPosition>,
     /// Hashes of the state, which nodes compare to detect divergence. The node must call [`Digests::step`] regularly to
     /// compute them.
@@ -142,8 +143,8 @@ impl Replica {
         MemoryReadGuard::take(&self.memory)
     }
 
-    /// Whether [`Self::memory`] would wait now. If a batch of commands is the cause, the [`EffectSink`] is called when
-    /// that ends.
+    /// Whether [`Self::memory`] would block now. If it is blocked by a batch of commands being applied, the
+    /// [`EffectSink`] is called when that batch is done.
     #[must_use]
     pub fn is_applying(&self) -> bool {
         self.memory.is_locked_exclusive()

@@ -49,7 +49,8 @@ pub fn is_unfinished_operation(operation: &Operation, restored_index: u64) -> bo
     operation.state == OperationState::Running && Restore::precedes(operation.id.0, restored_index)
 }
 
-/// Whether a plan is from before the log index `restored_index`, and a waiting `apply` would continue it.
+/// Whether `plan` predates the restore at log index `restored_index`, and a waiting `punctual apply` would still
+/// continue it.
 #[must_use]
 pub fn is_unfinished_plan(plan: &ChangePlan, restored_index: u64, now: Timestamp) -> bool {
     let is_open = matches!(
@@ -151,7 +152,8 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// Aborts up to `max` bulk operations, and expires up to `max` plans. Returns whether there were any.
+    /// Stops the restored bulk operations and plans that the admin chose to skip, up to `max` of each. Operations are
+    /// aborted and plans expire. Returns whether there were any.
     fn stop_changes(&self, context: &mut Context<'_>, max: usize) -> Result<bool, Fault> {
         let (state, index) = (&*context.state, self.restore.log_index);
         let is_skipped = |row: &&Operation| {
@@ -354,7 +356,8 @@ impl Pass<'_> {
     }
 }
 
-/// Lets `timeouts.start` count from now, because no worker could take the job during the hold.
+/// Restarts the job's start timeout (`timeouts.start`), because no worker could take the job while the cluster was
+/// held.
 fn restart_start_timeout(context: &mut Context<'_>, mut job: Execution) -> Result<(), Fault> {
     let is_counting = job.template.timeouts.start.is_some()
         && (job.started_at.is_none() || job.host().is_some())

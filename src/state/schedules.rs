@@ -62,7 +62,7 @@ pub(super) fn load_status(
 
 /// Whether the schedule's next run is too far away to keep its rows decoded in memory. This only affects caching.
 pub(super) fn rests(context: &Context<'_>, status: &ScheduleStatus) -> bool {
-    // The buffer is flushed, and its rows freed, within this time anyway.
+    // The store's write buffer is flushed within this time, which frees its decoded rows anyway.
     const KEPT_FOR: Millis = Millis::secs(10);
     (status.next).is_some_and(|next| next.due_at.since(context.now) > KEPT_FOR)
 }

@@ -1,5 +1,5 @@
-//! Keeps the members of a sequence in order. An execution enters through [`join`] when it is created, and goes through
-//! [`leave`] when it ends, whatever ends it.
+//! Runs the jobs of a sequence (its members) one at a time, in order. Every member goes through [`join`] when it is
+//! created, and through [`leave`] when it ends for any reason.
 //!
 //! Invariants:
 //! 1. Only the first member has a timer, a place in a queue or a lease. The command that ends it gives the next member
@@ -143,7 +143,7 @@ pub(super) fn leave(context: &mut Context<'_>, done: &FinalExecution) -> Result<
     context.put(Family::Live, key, &row)
 }
 
-/// Returns the sequence that this finished execution holds.
+/// Returns the sequence that `ended` blocks as a dead letter, if any.
 pub(super) fn held_by(context: &Context<'_>, ended: &Execution) -> Result<Option<Sequence>, Fault> {
     let Some(place) = &ended.sequence else {
         return Ok(None);
@@ -153,8 +153,8 @@ pub(super) fn held_by(context: &Context<'_>, ended: &Execution) -> Result<Option
     Ok(row.filter(|it| it.hold.is_some() && it.first == ended.id))
 }
 
-/// Whether a finished execution holds its sequence. This needs no read: a member can fail only in its turn, and then
-/// holds until its first replay or its deletion.
+/// Whether `done` is a dead letter that blocks its sequence. This needs no store read: a job can fail only when it is
+/// first in its sequence, and then blocks it until the job is replayed or deleted.
 pub(super) fn is_holder(done: &FinalExecution) -> bool {
     let place = done.execution.sequence.as_ref();
     place.is_some_and(|place| place.on_failure == OnFailure::Hold)
@@ -180,7 +180,7 @@ pub(super) fn held_by_id(
     }
 }
 
-/// Continues a held sequence without its dead letter.
+/// Unblocks a sequence by dropping the dead letter at its front, so that the next job can start.
 pub(super) fn release(
     context: &mut Context<'_>,
     tenant: TenantNo,

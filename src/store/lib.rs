@@ -293,7 +293,7 @@ pub trait StateStore: View + 'static {
         self.write(std::mem::take(batch)).map(|()| on_visible())
     }
 
-    /// [`Self::write`] for rows that the caller keeps. They take at most about `bytes` when encoded.
+    /// Like [`Self::write`], but borrows the rows. `_bytes` is a rough upper limit on their encoded size.
     ///
     /// # Errors
     /// As [`Self::write`].

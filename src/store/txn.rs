@@ -28,15 +28,15 @@ use punctual_base::fault::Fault;
 /// A row of this size is never kept decoded, so every node measures it alike. Part of the replicated behaviour.
 const LARGE_ROW_BYTES: usize = 32 * 1024;
 
-/// [`TxnBuffers`] keeps no list with space for more rows than this, so it holds at most 3 MiB. An entry of ordinary jobs
-/// needs less.
+/// [`TxnBuffers`] drops a buffer whose capacity exceeds this many rows, which limits it to 3 MiB in total. A log entry
+/// of ordinary jobs needs less.
 const KEPT_ROWS_MAX: usize = 8_192;
 
 /// The prefetched and written rows of one family.
 #[derive(Default)]
 struct KnownRows {
     by_key: IndexMap<InlineKey, KnownRow, RandomState>,
-    /// The written keys in order. Few transactions scan, so the first scan builds it.
+    /// The written keys in order. It is built only at the first range scan, because few transactions scan.
     sorted: OnceLock<BTreeSet<InlineKey>>,
 }
 
@@ -54,8 +54,8 @@ enum Origin {
     Inserted,
 }
 
-/// The empty lists of an earlier transaction. New ones would grow step by step, in memory that the allocator has just
-/// returned to the system.
+/// The emptied buffers of an earlier transaction, kept for reuse. New buffers would have to grow repeatedly, in memory
+/// that the allocator has just returned to the operating system.
 #[derive(Default)]
 pub struct TxnBuffers {
     rows: Option<PerColumnFamily<KnownRows>>,
@@ -63,7 +63,7 @@ pub struct TxnBuffers {
 }
 
 impl TxnBuffers {
-    /// Keeps the lists of a batch that has been written.
+    /// Empties a batch that has been written, and keeps its allocations for the next transaction.
     pub fn keep(&mut self, mut batch: WriteBatch) {
         if batch.ops.capacity().max(batch.unchanged.capacity()) <= KEPT_ROWS_MAX {
             batch.ops.clear();
@@ -81,10 +81,10 @@ impl TxnBuffers {
 pub struct Txn<'a> {
     base: BaseView<'a>,
     rows: PerColumnFamily<KnownRows>,
-    /// Has only the caching hints, until [`Txn::into_batch`].
+    /// The batch to be written. It collects only caching hints until [`Txn::into_batch`] adds the writes.
     batch: WriteBatch,
     buffers: Option<&'a mut TxnBuffers>,
-    /// Space for [`Txn::encode`].
+    /// A scratch buffer that [`Txn::encode`] reuses.
     encoded: Vec<u8>,
     touched_count: usize,
     large_bytes: usize,
@@ -122,7 +122,8 @@ impl<'a> Txn<'a> {
         Self::over(BaseView::Borrowed(base), TxnBuffers::default())
     }
 
-    /// [`Txn::new`], which reuses the lists in `buffers`. Give its batch to [`TxnBuffers::keep`] after writing it.
+    /// Like [`Txn::new`], but reuses the allocations in `buffers`. After writing the transaction's batch, pass it to
+    /// [`TxnBuffers::keep`].
     #[must_use]
     pub fn with_buffers(base: &'a dyn View, buffers: &'a mut TxnBuffers) -> Self {
         let mut txn = Self::over(BaseView::Borrowed(base), std::mem::take(buffers));
@@ -150,7 +151,7 @@ impl<'a> Txn<'a> {
     /// [`Fault::Storage`] when the engine cannot read; nothing of the failing family is kept.
     pub fn prefetch(&mut self, mut keys: Vec<(Family, InlineKey)>) -> Result<(), Fault> {
         keys.retain(|(family, key)| self.known(*family, key).is_none());
-        // The keys come in ascending runs, which the stable sort only merges.
+        // Use the stable sort: the keys arrive in ascending runs, so it only has to merge them.
         keys.sort();
         keys.dedup();
         for group in keys.chunk_by(|a, b| a.0 == b.0) {
@@ -218,7 +219,7 @@ impl<'a> Txn<'a> {
         Ok(Some(shared))
     }
 
-    /// Says that a row from [`Txn::share`] will not be read again soon after all, so that the store can free its copy.
+    /// Hints that a row from [`Txn::share`] will not be read again soon, so that the store can free its cached copy.
     /// The next row then reuses that memory while it is still in the CPU's cache.
     pub fn release(&mut self, family: Family, key: InlineKey) {
         let is_same = |kept: &mut (Family, InlineKey, Row)| (kept.0, &kept.1) == (family, &key);

@@ -24,7 +24,7 @@ pub fn encode<T: StoredRow>(value: &T) -> Result<Vec<u8>, Fault> {
     encode_into(value, &mut out).map(|()| out)
 }
 
-/// [`encode`], which replaces the content of `out`.
+/// Like [`encode`], but writes into `out`, replacing its content.
 pub(crate) fn encode_into<T: StoredRow>(value: &T, out: &mut Vec<u8>) -> Result<(), Fault> {
     out.clear();
     out.reserve(512);

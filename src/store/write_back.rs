@@ -58,7 +58,7 @@ impl CachedRows {
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
         match self.buffer.get(family, &key) {
-            // A leased job may have a decoded copy.
+            // The buffered row is encoded. Prefer the read-ahead cache, which may have a decoded copy for a leased job.
             Some(Some(row)) if !row.is_decoded() => {
                 Some(self.ahead.get(family, &key).or(Some(row)))
             }
@@ -235,7 +235,8 @@ impl<S: StateStore> WriteBackStore<S> {
         Ok(())
     }
 
-    /// Writes `batch` straight to the store. Returns `false` if the rows in memory do not allow that now.
+    /// Writes `batch` straight to the store, after flushing the buffer. Returns `false` without writing `batch` if the
+    /// buffer is too large to flush first, or if another thread has refilled it.
     fn bypass_buffer(&self, batch: &mut WriteBatch) -> Result<bool, Fault> {
         if self.memory.read().buffer.bytes > BULK_DRAIN_BYTES {
             return Ok(false);

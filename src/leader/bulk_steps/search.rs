@@ -55,7 +55,7 @@ pub struct BulkTargetSearch<'a> {
     compiler: &'a RuleCompiler,
     /// Number of schedules that the latest page examined, if it was the last page of a tenant.
     short_page: Cell<Option<usize>>,
-    /// A read that failed while the latest page was filtered.
+    /// The error from a store read that failed while the latest page was being filtered.
     fault: Cell<Option<Fault>>,
     /// See [`Self::continuing_members`].
     continuing: Cell<u64>,
@@ -129,7 +129,8 @@ impl<'a> BulkTargetSearch<'a> {
         }
     }
 
-    /// The number of executions matched so far whose sequence continues after their failure.
+    /// The number of executions matched so far that are in a sequence which continues when they fail, instead of
+    /// waiting.
     #[must_use]
     pub fn continuing_members(&self) -> u64 {
         self.continuing.get()

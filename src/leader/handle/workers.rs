@@ -9,8 +9,8 @@ use crate::{KnownWorker, Unavailable};
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::time::Millis;
 
-/// How long after its last request a worker without leases counts as recent. It must exceed the
-/// longest silence that problem detection tolerates in such a worker.
+/// A worker without leases counts as recent for this long after its last request. This must be longer than the time
+/// after which problem detection reports such a worker as silent.
 const RECENT: Millis = Millis::minutes(5);
 
 impl Leader {

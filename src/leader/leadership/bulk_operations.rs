@@ -67,8 +67,8 @@ impl BulkOperations {
         // While a tenant is being deleted, its other operations wait, so that aborting the deletion leaves everything
         // unchanged.
         let deletion = |row: &Operation| memory.tenants.get(&row.tenant)?.deletion;
-        // A hold stops only the operations that came from the backup. Those started since do run,
-        // so that an admin can tidy up before continuing.
+        // While the cluster is held after a restore, stop only the operations that came from the backup. Newer
+        // operations run, so that an admin can clean up before ending the hold.
         let held = memory
             .cluster
             .restore

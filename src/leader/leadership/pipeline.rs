@@ -17,9 +17,11 @@ use punctual_model::command::codec::{self, Frame};
 use punctual_raft::{CommittedProposal, ProposeError};
 use punctual_state::cost::rows::UNIT_BYTES;
 
-/// A wide [window](crate::window) adds no entry while those in flight need this much memory.
+/// The [window](crate::window) allows extra log entries in flight only while those in flight total fewer bytes than
+/// this.
 const WIDE_BYTES_MAX: usize = 4 << 20;
-/// With a wide window, a command waits at most this long for others to share its entry, instead of a whole commit.
+/// When slow commits have raised the in-flight limits, a command waits at most this long for others to share its log
+/// entry. It would otherwise wait for the previous entry to commit.
 const WIDE_SPACING: Duration = Duration::from_millis(4);
 
 /// An entry that was proposed and is not applied yet.
@@ -92,7 +94,7 @@ impl ProposalPipeline {
         }
     }
 
-    /// The factor for the limits on work in flight.
+    /// The factor by which the limits on work in flight are multiplied. It exceeds 1 only when commits are slow.
     pub(super) fn scale(&self) -> usize {
         self.window.scale()
     }
@@ -108,7 +110,8 @@ impl ProposalPipeline {
             && !self.has_oversized_entry()
     }
 
-    /// When the queued commands are proposed however few they are, if that is before the next commit.
+    /// The time at which to propose the queued commands without waiting for more, or for a commit. `None` unless slow
+    /// commits have raised the in-flight limits and another entry fits.
     pub(super) fn next_proposal(&self, term: &TermContext) -> Option<Instant> {
         let is_waiting = self.scale() > 1 && term.commands.ready_len() > 0 && self.has_space(term);
         let newest = self.in_flight.back().filter(|_| is_waiting)?;

@@ -33,7 +33,7 @@ pub(super) struct Scheduler {
     ticks: TickMerger,
     pub(super) firing: FiringQueue,
     plan_jobs: usize,
-    /// The threads that take turns to plan a burst. They end with it.
+    /// The threads that take turns planning due schedules. They exit when the burst of due schedules is over.
     planners: [WorkThread; PLAN_JOBS],
     /// Whether a background task reads the rows of due timers. Only one does, so that timers keep their order.
     weighing: bool,

@@ -46,8 +46,8 @@ pub struct UniqueKey {
     pub on_conflict: OnConflict,
     /// With [`OnConflict::BufferOne`]: the new execution replaces the one that has not started.
     pub keep_latest: bool,
-    /// With `keep_latest`: the execution is due at most this long after the first of the submissions that replaced each
-    /// other.
+    /// Limits debouncing with `keep_latest`, where each submission replaces the previous one. The execution is due at
+    /// most this long after the first of those submissions.
     pub max_wait: Option<Millis>,
 }
 

@@ -106,7 +106,7 @@ pub enum OperationItem {
     Update(UpdateSchedule),
     /// Runs a schedule, and those chained to it, for a past scheduled time.
     BackfillChain(BackfillChain),
-    /// Repeats a lost run of a schedule.
+    /// Repeats a failed or missed run of a schedule.
     Rerun(RerunSchedule),
 }
 

@@ -290,7 +290,7 @@ pub enum Refusal {
     InvitedHost { queue: QueueId, is_unfiltered: bool },
     /// The execution waits for its turn in a sequence, whose first member is `blocker`.
     WaitsInSequence { blocker: ExecutionId },
-    /// An earlier item of the same request and sequence was rejected.
+    /// Rejected to keep the jobs in order, because an earlier job of the same request and sequence was rejected.
     SequenceGap,
 }
 

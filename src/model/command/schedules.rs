@@ -66,7 +66,7 @@ pub struct Seen {
     pub basis: Revision,
 }
 
-/// The schedule's current state, in the form that a command expects it.
+/// Captures the schedule's current version and position, so that a command can detect that they have changed since.
 #[must_use]
 pub const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     Seen {

@@ -40,7 +40,8 @@ pub struct NewClusterParams {
     pub members: Bytes,
     /// The current wall-clock time.
     pub wall: Timestamp,
-    /// Whether the cluster starts held. This raises the feature level of an older backup.
+    /// Whether the restored cluster starts no jobs until an admin continues it. If the backup's feature level is too
+    /// low for such a hold, the level is raised.
     pub is_held: bool,
     /// The peer addresses of the nodes in the backup.
     pub old_peers: Vec<String>,
@@ -126,8 +127,8 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
     })
 }
 
-/// Records the restore and its hold. A lower feature level is raised only for a hold, so that an older release can still
-/// read any other restored state.
+/// Records the restore and any hold in `state`. It raises the backup's feature level only if a hold needs that, so that
+/// an older release can still read a state that was restored without a hold.
 fn record_restore(state: &mut MemoryState, new: &NewClusterParams, log_index: u64) {
     if new.is_held {
         let has_schedules = state.usage.values().any(|it| it.schedules > 0);

@@ -195,8 +195,8 @@ pub(super) fn supersede(
     schedules::store_status(context, schedule, status)
 }
 
-/// Skips a chained run that is waiting in a restored cluster, if `choice` skips its schedule. A run stays while it can
-/// follow a parent that was not skipped.
+/// After a restore, skips a chained run that waits for its parents, if the admin's `choice` skips its schedule. The run
+/// is kept if it can still follow a parent run that was not skipped.
 pub(crate) fn skip_restored(
     context: &mut Context<'_>,
     mut join: Join,

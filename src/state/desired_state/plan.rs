@@ -40,8 +40,8 @@ pub struct CurrentResources {
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
     /// The number of further resources in the collection, which the request cannot change.
     pub omitted: usize,
-    /// Revision and canonical definition of the wanted objects that are unmanaged, have drifted, or get a further
-    /// managed setting.
+    /// The current revision and canonical definition of each object in the manifests that is not yet managed, has
+    /// drifted, or has a setting that the manifest newly manages.
     pub observed: BTreeMap<ResourceName, (Revision, String)>,
 }
 

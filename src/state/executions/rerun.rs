@@ -1,4 +1,4 @@
-//! Repeats a schedule's lost run, or replaces an outdated one, with the schedule's present definition.
+//! Repeats a schedule's failed or missed run, or replaces an outdated run, using the schedule's current definition.
 //!
 //! Invariants:
 //! 1. The new run has the scheduled time, the parents and the unfinished hosts of the run that it repeats.
@@ -76,8 +76,8 @@ fn repeat(
         None => None,
     };
     check_quota(context, tenant, Some(schedule.queue), None)?;
-    // If a chained schedule skipped this time, no earlier run names the parent runs. Create a join,
-    // which looks them up.
+    // If a chained schedule skipped this time, there is no original run to copy the parent runs from. Create a join
+    // (the row that waits for parent runs), which looks them up.
     let is_chained = lost.is_none() && schedule.spec.rule.parents().is_some();
     if let Some(at) = missed.nominal_at.filter(|_| is_chained) {
         backfill::wait_in_join(context, schedule, (at, BackfillOptions::default()))?;
@@ -182,8 +182,8 @@ fn new_run(
     Ok((new, links))
 }
 
-/// Copies the payload and the required labels of a triggered run into `template`, if the trigger had changed them. They
-/// also count as changed if the run's definition is no longer kept.
+/// Copies the payload and required labels of the manually triggered `run` into `template`, if the trigger had
+/// overridden them. If the run's schedule definition is no longer stored, both are assumed to be overrides.
 fn keep_overrides(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -220,8 +220,9 @@ fn keep_overrides(
     Ok(())
 }
 
-/// Gives the `present` command the environment variables in which `triggered` differs from the `former` command. Returns
-/// `None` if they differ in anything else. Keeping the whole triggered command would leave out the fix of its command line.
+/// Applies a trigger's environment overrides to the schedule's `present` command, so that a rerun gets both the
+/// overrides and any fix to the command line. The overrides are the differences between `triggered` and the schedule's
+/// `former` command. Returns `None` if those two differ in more than their environment.
 fn with_variables(present: &[u8], former: &[u8], triggered: &[u8]) -> Option<Vec<u8>> {
     let split = |payload| {
         let mut command: Map<String, Value> = serde_json::from_slice(payload).ok()?;

@@ -169,7 +169,7 @@ pub(crate) const fn submitted(
 /// `Some(Err)` on a conflict.
 ///
 /// An id in the format of the tenant's generated ids always conflicts, because a past or future execution may have it.
-/// So does an id that holds a sequence after its retention, because a discard ends the hold by that id.
+/// So does the id of an expired dead letter that still blocks a sequence, because discarding that id unblocks it.
 fn by_chosen_id(
     context: &Context<'_>,
     tenant: TenantNo,

@@ -179,7 +179,8 @@ impl StateReader<'_> {
         Ok(has(ProblemRow::Paused)? || has(ProblemRow::PausedInGroup)?)
     }
 
-    /// The first `max` schedules that joined a set of `group`.
+    /// Returns the first `max` schedules of `group` that were added to `set`, which names schedules that fail in the
+    /// same way.
     pub fn set_members(
         &self,
         tenant: TenantNo,
@@ -216,7 +217,7 @@ impl StateReader<'_> {
         Ok(found)
     }
 
-    /// The hosts of a run on every host, with their outcomes.
+    /// For a run that executes on every host, returns each host with its outcome.
     pub fn hosts_of_run(&self, tenant: TenantNo, run: &ExecutionId) -> Result<Vec<Member>, Fault> {
         let range = KeyRange::prefix(&keys::member(tenant, run, ""));
         first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())

@@ -65,7 +65,7 @@ pub(super) struct ComparableState {
     queued: BTreeMap<QueueEntryKey, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: ByTenantAndName<ClientChosenIdRecord>,
-    /// The ids of each unique key's executions, and when the series of the newer one began.
+    /// For each unique key, the ids of its executions, and the time from which the newer one's `max_wait` counts.
     unique: ByTenantAndName<(Vec<String>, Option<Timestamp>)>,
     sequences: Sequences,
     control: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -488,7 +488,8 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 };
                 seen.sequences.insert(named(&key), sequence);
             }
-            // These rows come after the sequences, in the order of their positions. `verify` checks their links.
+            // A sequence's waiting jobs. They sort after the sequence rows, in order of position. `verify` checks their
+            // links.
             b'o' => {
                 let member: WaitingMember = value::decode(&bytes).expect("a member");
                 let (name, position) = key.split_at(key.len() - 8);

@@ -102,7 +102,7 @@ impl Model {
         (is_first && sequence.hold.is_some()).then_some(name)
     }
 
-    /// Returns the first sequence that an execution with this id holds, even if that has left the history.
+    /// Returns the first sequence that is blocked by a dead letter with this id, even one that retention has removed.
     pub(super) fn sequence_held_by_id(&self, id: &TenantAndId) -> Option<(u32, String)> {
         let found = self.sequences.iter().find(|(name, sequence)| {
             name.0 == id.0 && sequence.hold.is_some() && sequence.members[0].1.as_str() == id.1
@@ -126,7 +126,8 @@ impl Model {
         })
     }
 
-    /// For a submission with `max_wait` that replaces `leaving`: when the first of their series was submitted.
+    /// For a submission with `max_wait` that replaces `leaving`, returns the time of the first submission in that chain
+    /// of replacements.
     pub(super) fn series_began(
         &self,
         command: &SubmitExecution,

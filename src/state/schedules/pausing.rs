@@ -21,8 +21,8 @@ use punctual_model::notification::NoticeEvent;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
-/// Pauses a schedule. If it is already paused, only `until` changes, and the pause no longer ends with the bulk pause
-/// that began it.
+/// Pauses a schedule. If it is already paused, only `until` changes. If a bulk operation had paused it, undoing that
+/// operation no longer resumes it.
 impl Apply for PauseSchedule {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -62,7 +62,7 @@ impl Apply for PauseSchedule {
     }
 }
 
-/// A pause that the command's caller begins now.
+/// Builds the record of a pause that starts now, with the command's caller as its author.
 pub(super) fn by_caller(context: &Context<'_>, until: Option<Timestamp>) -> PauseInfo {
     PauseInfo {
         by: context.caller.actor.as_str().to_owned(),

@@ -121,7 +121,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Whether an entry of the problem index matches a held sequence.
+    /// Whether the problem index entry `name` matches a sequence that the same dead letter really blocks.
     pub(super) fn is_held(
         &mut self,
         tenant: TenantNo,

@@ -16,13 +16,13 @@ pub enum ProblemRow {
     FailedJobs = b'd',
     /// An open execution without a schedule.
     Job = b'e',
-    /// The counts of a schedule group's troubled schedules.
+    /// The counts of a schedule group's schedules that may have a problem.
     Group = b'g',
     /// See [`missed_host`].
     MissedHost = b'h',
     /// See [`set_member`].
     SetMember = b'm',
-    /// A problem that a channel has heard of. The name is the channel, a space and the problem's id.
+    /// A problem that a channel has been notified of. The row's name is the channel, a space and the problem's id.
     Heard = b'n',
     /// See [`super::held_sequence`].
     HeldSequence = b'o',
@@ -50,7 +50,8 @@ pub fn problem_in(key: &[u8], kind: ProblemRow) -> Option<(TenantNo, &str)> {
     Some((TenantNo(u32::from_be_bytes(*tenant)), name))
 }
 
-/// Key that lists a schedule in a set of `group`, in the order of joining. Without the schedule, it is the set's prefix.
+/// Key that lists a schedule under `set`, which names the schedules of `group` that fail in the same way. Keys sort by
+/// the time at which the schedule was added. If `schedule` is `None`, returns the prefix of all the set's keys.
 #[must_use]
 pub fn set_member(
     tenant: TenantNo,

@@ -22,7 +22,7 @@ pub fn sequence_members(tenant: TenantNo, key: &str) -> Vec<u8> {
     prefix
 }
 
-/// Key of one waiting member.
+/// Key of the job that waits at `position` in the sequence `key`.
 #[must_use]
 pub fn sequence_member(tenant: TenantNo, key: &str, position: u64) -> Vec<u8> {
     let mut member = sequence_members(tenant, key);
@@ -30,7 +30,8 @@ pub fn sequence_member(tenant: TenantNo, key: &str, position: u64) -> Vec<u8> {
     member
 }
 
-/// Key that lists a held sequence in the problem index. An empty `key` gives the prefix that finds it by its dead letter.
+/// Key of the problem index row for the sequence `key`, which `dead_letter` blocks. With an empty `key`, it is a prefix
+/// for looking up the sequence by its dead letter.
 #[must_use]
 pub fn held_sequence(tenant: TenantNo, dead_letter: &ExecutionId, key: &str) -> Vec<u8> {
     let name = format!("{dead_letter}\0{key}");

@@ -1,4 +1,5 @@
-//! Tells a newer format from damage, in the small text files that begin with a format line and end with a checksum.
+//! Distinguishes a file in a newer format from a damaged one. It applies to the small text files that begin with a
+//! format line and end with a checksum.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -8,7 +9,7 @@ pub fn is_newer_format(text: &str, head: &str) -> bool {
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
     let number = first.strip_prefix(head.trim_end_matches('1'));
     let number = number.and_then(|it| it.parse::<u32>().ok());
-    // One flipped bit turns the digit 1 into one of these. The checksum then still fits the old digit.
+    // One flipped bit can turn the digit 1 into 3, 5 or 9. That is damage if the checksum matches with the 1 put back.
     let is_flipped = matches!(number, Some(3 | 5 | 9)) && is_intact(&format!("{head}\n{rest}"));
     number > Some(1) && !is_flipped
 }

@@ -23,7 +23,8 @@ const VERSION: u8 = 1;
 pub enum DamagedPart {
     /// Only the state. The node has forgotten no vote and no entry, so it may still vote.
     State,
-    /// The log, the vote, the witness or the identity. The node must not vote.
+    /// The Raft log, the vote, the `witness` file (the log's high-water mark) or the node's identity. The node must not
+    /// vote.
     Log,
     /// The data cannot be used, but the cause may be outside it, such as a wrong mount. The node must neither vote nor
     /// repair itself.
@@ -49,7 +50,7 @@ impl Damage {
         format!("{part}: {}", self.why)
     }
 
-    /// Reverses [`Self::render`]. Any other text is unproven damage.
+    /// Parses the text that [`Self::render`] writes. Any other text yields `DamagedPart::Unproven`.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let (part, why) = match text.split_once(": ") {
@@ -68,7 +69,8 @@ impl Damage {
 pub struct SavedMembers {
     /// The Raft id of the node that saved them.
     pub node: u64,
-    /// The cluster's id, or 0 if the node did not know it yet. It stands in for a damaged file `births`.
+    /// The cluster's id, or 0 if the node did not know it yet. It is used if the file `births`, which also has it, is
+    /// damaged.
     pub cluster: u64,
     pub position: Position,
     /// The encoded membership, with the position of its entry.
@@ -138,7 +140,8 @@ impl RecoveryFiles {
         self.damage.lock().clone()
     }
 
-    /// Remembers `damage`. Only damage to another part replaces known damage to the state. Blocks.
+    /// Records `damage`, unless damage is already recorded. As an exception, damage to the state is replaced by any
+    /// other kind, which is more serious. Blocks on the disk.
     ///
     /// # Errors
     /// [`Fault::Storage`]. This process remembers the damage anyway.

@@ -36,7 +36,7 @@ pub(super) struct RowBuffer {
 }
 
 impl RowBuffer {
-    /// Takes the rows out of `batch`.
+    /// Moves the rows of `batch` into this buffer.
     pub(super) fn write(&mut self, batch: &mut WriteBatch) {
         for (family, key, row) in batch.unchanged.drain(..) {
             self.keep(family, key, row);
@@ -57,7 +57,7 @@ impl RowBuffer {
         self.set(family, key, BufferedRow { row, in_store });
     }
 
-    /// Frees the row of `key`, unless the store still lacks its value.
+    /// Drops the cached row of `key`, unless it has a change that is not yet written to the store.
     pub(super) fn release(&mut self, family: Family, key: InlineKey) {
         self.slots.get_mut(family).update(key, |key, old| {
             let old = old?;

@@ -17,7 +17,7 @@ use crate::{InlineKey, KeyRange};
 const PAGE_ROWS: usize = 64;
 /// A page may keep this many unused slots however few rows it has.
 const SLOTS_MIN: usize = 4;
-/// With this many hints, no two kinds of a job's rows share one.
+/// The number of slots in `PagedMap::recent`. With 17, each kind of row that a job uses gets its own slot.
 const HINTS: usize = 17;
 
 type Rows<V> = VecDeque<(InlineKey, V)>;
@@ -30,7 +30,8 @@ struct Page<V> {
 
 pub(super) struct PagedMap<V> {
     pages: Arc<Vec<Page<V>>>,
-    /// The page of the previous search, by the key's first byte, which is the kind of its row. These are only hints.
+    /// For each kind of row (a key's first byte), the page on which the previous search ended. A search tries that page
+    /// first.
     recent: [AtomicUsize; HINTS],
 }
 
@@ -138,7 +139,7 @@ fn search<V>(rows: &Rows<V>, key: &InlineKey) -> Result<usize, usize> {
     rows.binary_search_by(|(other, _)| other.cmp(key))
 }
 
-/// Inserts `row`. If that fills the page, moves its last rows to a new page, and returns that.
+/// Inserts `row` at index `at`. If that fills the page, splits off its last rows and returns them as a new page.
 fn insert<V>(rows: &mut Rows<V>, at: usize, row: (InlineKey, V)) -> Option<Page<V>> {
     if rows.len() == rows.capacity() {
         rows.reserve_exact(rows.len().max(SLOTS_MIN).min(PAGE_ROWS - rows.len()));
@@ -147,7 +148,7 @@ fn insert<V>(rows: &mut Rows<V>, at: usize, row: (InlineKey, V)) -> Option<Page<
     if rows.len() < PAGE_ROWS {
         return None;
     }
-    // Cutting behind the new row lets a run of keys continue at a page's end, and leaves its pages nearly full.
+    // Split just after the new row. Further ascending keys are then appended to a page, which leaves pages nearly full.
     let rest = rows.split_off((at + 1).clamp(PAGE_ROWS / 2, PAGE_ROWS - 2 * SLOTS_MIN));
     Some(Page {
         from: rest.front()?.0.clone(),

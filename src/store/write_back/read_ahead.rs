@@ -30,11 +30,12 @@ struct AheadRow {
 /// Rows that wait for their timers, or for the end of their leases. Each is removed when it is used or changed.
 #[derive(Default)]
 pub(super) struct ReadAheadCache {
-    /// Sorted, because a burst uses its rows in the order of their keys. A large hash table would miss the CPU's caches
-    /// at every look-up.
+    /// The cached rows. They are sorted because a burst of jobs reads them in key order, whereas a large hash table
+    /// would cause a CPU cache miss on every lookup.
     rows: PerColumnFamily<PagedMap<AheadRow>>,
     count: usize,
-    /// One bit for each first byte that a key has had since the cache was last empty. It spares most jobs' keys a search.
+    /// A bit set of the first bytes of all keys cached since the cache was last empty. If a key's bit is clear, its
+    /// lookup skips the search, which is the case for most jobs.
     first_bytes: u64,
     pub(super) bytes: usize,
     flushes: u64,
@@ -42,7 +43,7 @@ pub(super) struct ReadAheadCache {
     next_expiry: u64,
 }
 
-/// Assumes that the map's pages are half full.
+/// Estimates the bytes that one cached row uses, assuming that the map's pages are half full.
 fn memory(key: &InlineKey, row: &Row) -> usize {
     2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes() + row.memory()
 }
@@ -100,7 +101,8 @@ impl ReadAheadCache {
     /// Counts a flush, and drops the rows that stayed unused for too long.
     pub(super) fn expire(&mut self) {
         self.flushes += 1;
-        // Visiting a burst's rows takes milliseconds, during which nothing is applied.
+        // Skip the scan if no row can have expired. Scanning many rows takes milliseconds, and blocks log entries
+        // meanwhile.
         if self.flushes < self.next_expiry {
             return;
         }

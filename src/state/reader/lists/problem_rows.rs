@@ -11,8 +11,8 @@ use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, Family, KeyRange};
 
 impl ListReader {
-    /// Returns up to `max` names of one kind of row that start with `beginning`, from the position `after`. Names and
-    /// positions leave that beginning out.
+    /// Lists up to `max` names of a tenant's problem index rows of one `kind`. It includes only names with the prefix
+    /// `beginning`, and resumes after the position `after`. The returned names and positions omit the prefix.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -34,7 +34,7 @@ impl ListReader {
         })
     }
 
-    /// Visits the name and value of each of a tenant's rows of one kind.
+    /// Calls `visit` with the name and value of each of a tenant's problem index rows of one kind.
     ///
     /// # Errors
     /// [`Fault::Storage`], [`Fault::Corrupt`], or the first error of `visit`.

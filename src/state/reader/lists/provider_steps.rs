@@ -13,7 +13,7 @@ use punctual_model::provider::{ExternalName, Reconciliation, StepStatus};
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// Dead letters that are read at a time. The first one that still matters ends the search.
+/// Number of dead letters to read at a time. The search ends at the first one whose failure is still unresolved.
 const PAGE: usize = 50;
 
 /// Whether the provider has accepted a write for this resource since `step` failed.

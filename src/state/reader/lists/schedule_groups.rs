@@ -30,7 +30,8 @@ pub struct GroupSummary {
 }
 
 impl ListReader {
-    /// Like [`Self::schedules`], for the schedules in `scope`. Those found by key are in the order of their groups.
+    /// Like [`Self::schedules`], but lists only the schedules in `scope`. A search by key returns them ordered by
+    /// group.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -79,7 +80,8 @@ impl ListReader {
                         .as_ref()
                         .filter(|_| matches!(scope, ScheduleScope::Ungrouped));
                     if let Some(group) = hidden.filter(|_| row.spec.key.is_some()) {
-                        // The names of a group's keyed schedules continue in hexadecimal digits, which sort before `g`.
+                        // An id that is derived from a key is the group's prefix plus hex digits, so all such ids sort
+                        // before prefix + `g`.
                         let end = ScheduleId::group_prefix(group) + "g";
                         let Some(end) = end.strip_prefix(beginning) else {
                             return Ok(page.ends_at(None));

@@ -1,5 +1,5 @@
-//! Lists the members of a sequence in the order in which they run. A page's position is that of its last member. It
-//! also finds the sequences in which due members wait.
+//! Lists the jobs of a sequence in the order in which they run, and finds the sequences in which due jobs are waiting.
+//! A page's cursor is the position of its last job.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,18 +18,18 @@ use punctual_model::retention::RetentionClass;
 use punctual_model::sequence::{Sequence, WaitingMember};
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// Maximum number of a tenant's sequences that one search for waiting members reads.
+/// Maximum number of a tenant's sequences that `sequence_backlogs` scans.
 const SEQUENCES_EXAMINED: usize = 100_000;
-/// Maximum number of a tenant's longest sequences whose next member that search reads.
+/// `sequence_backlogs` checks whether the next job is due only for this many of a tenant's longest sequences.
 const LONGEST_EXAMINED: usize = 100;
 
-/// A sequence whose next member is due, and waits for its turn.
+/// A sequence whose next job is already due, but must wait for the job before it.
 #[derive(Clone, Debug)]
 pub struct SequenceBacklog {
     pub key: String,
     /// The number of members behind the first.
     pub waiting: u64,
-    /// The next member, with its queue and due time.
+    /// The next job to run. `queue` is its queue, and `since` is its due time.
     pub next: ExecutionId,
     pub queue: QueueNo,
     pub since: Timestamp,

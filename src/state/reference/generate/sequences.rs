@@ -31,7 +31,7 @@ pub(in crate::reference) fn member(model: &Model, dice: &mut TestRng) -> Box<Sub
     // A long delay would block its sequence for the rest of the test.
     submit.due_at = submit.due_at.min(model.now.plus(Millis(1_500)));
     submit.sequence = Some(SequenceSpec {
-        // One key begins with another, so that a wrong key layout mixes their rows.
+        // `s` is a prefix of `s1`, so that a wrong key layout would mix up the rows of the two sequences.
         key: dice.word(&["s", "s", "s1", "t"]).to_owned(),
         on_failure: *dice.pick(&[OnFailure::Hold, OnFailure::Continue]),
         previous: dice.once_in(10).then(|| idempotency(dice)),
@@ -118,7 +118,7 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
             to: punctual_base::record::LEVEL,
             cluster_id: 1,
         };
-        // The members of this tenant soon fill its quota.
+        // Give this tenant a small quota, so that the jobs waiting in its sequences soon fill it.
         let put = PutTenant {
             tenant: tenant_id("a"),
             spec: TenantSpec {
