@@ -41,7 +41,8 @@ type batcher struct {
 	singlyUntil time.Time
 }
 
-// oneOfBatch is the body of a batch request with one item, which is safe to repeat. Concurrent ones share a request.
+// oneOfBatch is the body of a batch request that has a single item and is safe to retry. The batcher merges concurrent
+// bodies with the same envelope into one request.
 type oneOfBatch struct {
 	envelope string // the body's JSON up to its item
 	item     []byte

@@ -22,23 +22,24 @@ var (
 	errCallerGone = errors.New("a caller of the batch has stopped waiting")
 )
 
-// writeEpoch keeps a write that its caller has given up on from undoing a later one. Once a write of a later epoch has
-// arrived, the server rejects those of earlier ones. docs/reference/http-api.md has the protocol.
+// writeEpoch numbers a client's writes, so that a write whose caller has given up cannot arrive late and undo a later
+// one. Giving up starts a new epoch. Once the server has seen an epoch, it rejects writes of earlier ones.
+// docs/reference/http-api.md has the protocol.
 //
-// If callers keep giving up, each repeat of a write could be overtaken by yet another epoch. So while such a repeat is
-// in flight, it holds back the writes of later epochs.
+// The client resends a rejected write. If other callers keep giving up, each resend could be rejected again, so writes
+// of later epochs wait while a resend is in flight.
 type writeEpoch struct {
 	mu       sync.Mutex
 	value    string
 	number   int
-	inFlight map[*attempt]bool // of the current epoch
-	holding  map[*attempt]bool // of any epoch
+	inFlight map[*attempt]bool // the current epoch's unfinished attempts
+	holding  map[*attempt]bool // the resent writes in flight, which writes of later epochs wait for
 }
 
 // write holds the details of a request that writeEpoch needs.
 type write struct {
-	callers []<-chan struct{} // for a batch: each closes when a caller stops waiting
-	hold    time.Duration     // how long the next attempt may hold back others
+	callers []<-chan struct{} // for a batch: one channel for each caller, closed when it stops waiting
+	hold    time.Duration     // how long writes of later epochs wait for the next attempt
 }
 
 type attempt struct {
@@ -113,8 +114,8 @@ func (e *writeEpoch) admit(a *attempt) bool {
 	return true
 }
 
-// finish ends the attempt's epoch if a copy of the write may still be on its way.
-// It reports whether a later epoch of this client has overtaken the attempt.
+// finish records an attempt's result, and starts a new epoch if a copy of the write may still reach the server. It
+// reports whether the server rejected the write because this client had already moved to a later epoch.
 func (e *writeEpoch) finish(a *attempt, got httpResult) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -124,7 +125,7 @@ func (e *writeEpoch) finish(a *attempt, got httpResult) bool {
 	case a.epoch != e.value:
 		return isStale(got)
 	case isStale(got):
-		e.start(randomID(), 0) // a copy of this process, restored from the same snapshot, uses the id too
+		e.start(randomID(), 0) // another process has this client id, such as a copy from the same snapshot
 	case got.err != nil || got.isCopied || got.StatusCode >= 500 || got.StatusCode == http.StatusRequestTimeout:
 		e.advance()
 	}

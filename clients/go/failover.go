@@ -101,7 +101,7 @@ func (f *failover) exchange(server string, r *http.Request, w *write) httpResult
 }
 
 func (f *failover) sendWrite(server string, r *http.Request, kind requestKind, a *attempt) (got httpResult, isOvertaken bool) {
-	got.err = errAbandoned // stands if the program's transport panics
+	got.err = errAbandoned // remains the result if the program's transport panics
 	defer func() { isOvertaken = f.epoch.finish(a, got) }()
 	r.Header.Set(epochHeader, a.epoch)
 	return f.send(server, r, kind), false

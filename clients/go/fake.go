@@ -37,11 +37,11 @@ type fakeJob struct {
 	body    api.SubmitExecution
 	behind  *fakeJob // the holder of its unique key, with buffer_one
 	follows *fakeBatch
-	runOf   *api.ScheduleStatus // identifies the schedule that created it, across edits
+	runOf   *api.ScheduleStatus // the schedule that created the job; this pointer survives edits of the schedule
 
 	replay      *fakeJob
 	isDiscarded bool
-	seriesBegan time.Time // with keep_latest, this is passed from job to job
+	seriesBegan time.Time // with keep_latest: when the first of the replaced jobs was enqueued
 }
 
 // NewFake returns an empty fake. It ignores the environment, so a test never reaches a real server.

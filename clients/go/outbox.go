@@ -11,7 +11,8 @@ import (
 
 const (
 	defaultOutboxTable = "punctual_outbox"
-	// With this label, the relay keeps a row, with an error, while a job of another task holds its unique key.
+	// This label marks an outbox row whose unique key may only match a job of the same task. While another task's job
+	// holds the key, the relay keeps the row and records an error in it.
 	sameTaskLabel, sameTask = "punctual.unique", "same-task"
 )
 

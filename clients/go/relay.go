@@ -21,7 +21,8 @@ const (
 	relayRowsMax     = 200
 	relayRequestsMax = 16
 	relayInterval    = 200 * time.Millisecond
-	// How long a batch may go on starting requests. It must end before the database disconnects the relay as idle.
+	// How long the relay may keep starting requests for one batch of rows. This must be shorter than the time after which
+	// the database disconnects an idle relay.
 	relaySubmitTime = 30 * time.Second
 	// The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
 	// responds.
@@ -36,9 +37,9 @@ const (
 
 var traceOfRow = regexp.MustCompile(`^([0-9a-f-]{55})(?: ([ -~]+))?$`)
 
-// isErrorOfOldKey matches the errors after which a row is retried without its idempotency key, because the server would
-// repeat them for a day under that key. idempotency_conflict occurs after a relay in another language has encoded the
-// body differently. The execution id still prevents a duplicate.
+// isErrorOfOldKey matches the errors after which a row is retried without its idempotency key. With the key, the server
+// would return the same error for a day. The execution id still prevents a duplicate job. idempotency_conflict occurs
+// if a relay in another language has sent the same row with a different encoding.
 var isErrorOfOldKey = regexp.MustCompile(`^(unique_key_held|idempotency_conflict)`).MatchString
 
 // RelayConfig makes a [Worker] submit the committed rows of the outbox, Config.OutboxTable. Any number of relays may run at once.
@@ -189,7 +190,7 @@ func (r *relay) submit(ctx context.Context, row outboxRow) error {
 		Unique   *struct{ Key string }
 		Labels   map[string]string
 	}
-	_ = json.Unmarshal([]byte(row.body), &known) // the server names a field that has the wrong type
+	_ = json.Unmarshal([]byte(row.body), &known) // ignore a wrong type here, because the server reports it
 	if known.Sequence != nil {
 		return errors.New("the outbox cannot add a job to a sequence, because it relays rows in any order; enqueue after the commit")
 	}

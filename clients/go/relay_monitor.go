@@ -19,8 +19,9 @@ const (
 
 var isMonitorName = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,39}$`).MatchString
 
-// outboxMonitor makes a stuck outbox a problem in Punctual. A schedule asks for a check every five minutes, and only a relay
-// claims it. So the check fails while rows are stuck, and has no worker while no relay can read the table.
+// outboxMonitor makes Punctual report a problem when the outbox is stuck. A schedule creates a check job every five
+// minutes, which only a relay claims. The job fails if rows are stuck, and stays unclaimed if no relay can read the
+// table. Punctual reports both cases.
 type outboxMonitor struct {
 	relay        *relay
 	id, workerID string

@@ -46,7 +46,8 @@ func repeatOf(method, target string) repeat {
 	return found
 }
 
-// isStale reports whether the server has seen a later epoch. It then rejects every copy of the write.
+// isStale reports whether the server rejected a write because it has seen a later write epoch. The server then rejects
+// every delayed copy of that write too.
 func isStale(got httpResult) bool {
 	return got.err == nil && got.StatusCode == http.StatusConflict && bytes.Contains(got.content, []byte(`"stale_epoch"`))
 }

@@ -46,8 +46,8 @@ type When struct {
 	Rule    *api.Rule
 	Overlap api.Overlap
 	Misfire *api.MisfirePolicy
-	// The schedule is skipped if At is further past than SkipPast. Default: one hour.
-	// If it is negative, such a schedule runs at once.
+	// If At is more than SkipPast in the past, the schedule is skipped. Default: one hour. With a negative SkipPast, such
+	// a schedule runs at once instead.
 	SkipPast time.Duration
 	// CreatePaused makes a new schedule start paused. An existing schedule keeps its state.
 	CreatePaused bool
@@ -59,7 +59,7 @@ type Scheduled struct {
 	// Outcome is "created", "updated", "unchanged", or "skipped" if At is long past or the series has ended.
 	// A skipped schedule is not stored, and its key has no further runs.
 	Outcome string
-	// Warnings are about the rule. The first of each kind is also logged.
+	// Warnings describe possible mistakes in the schedule's rule. The first of each kind is also logged.
 	Warnings []string
 }
 
@@ -102,9 +102,9 @@ func ScheduleID(task, key string) (string, error) {
 	return fmt.Sprintf("%s-%x-%x", slug, ofTask[:4], ofKey[:16]), nil
 }
 
-// Schedule creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. Its jobs get the task's
-// options and these arguments. Repeating the call writes nothing, and an edit keeps a pause.
-// Concurrent calls share requests, and those for one key keep their order.
+// Schedule creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. The schedule's
+// jobs get the task's options and these arguments. Repeating the same call changes nothing. A paused schedule stays
+// paused when it is replaced. Concurrent calls share requests, and calls for the same key take effect in order.
 func (t Task[Args, Result]) Schedule(ctx context.Context, client *Client, key string, when When, args Args) (Scheduled, error) {
 	t.defaults = client.withDefaults(t.defaults)
 	id, err := ScheduleID(t.name, key)
@@ -315,7 +315,8 @@ func (c *Client) warningsOf(task, id, key string, all []api.Warning) (details []
 	return details
 }
 
-// explained rewrites an error about a batch for a caller that wrote one schedule.
+// explained rewrites the error of a batch request for a caller that wrote one schedule. It removes the position in the
+// batch from field names, and says so if the server is too old for task schedules.
 func explained(task string, err error) error {
 	var refused *RefusedError
 	if !errors.As(err, &refused) {
@@ -364,7 +365,7 @@ func (w When) check(o Options) error {
 	return nil
 }
 
-// turns allows only one call for each schedule at a time. So the batcher can regroup and retry writes without
+// turns makes the calls for each schedule run one at a time, so that the batcher can regroup and retry writes without
 // reordering them.
 type turns struct {
 	mu     sync.Mutex

@@ -14,12 +14,12 @@ import (
 
 var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?$`)
 
-// sequenceLines keeps one client's submissions to each sequence in the order in which they started. A line is the list
+// sequenceLines sends one client's submissions to each sequence in the order in which they started. A line is the list
 // of a sequence's unfinished calls.
 //
-// The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its
-// turn, and the write epoch keeps a late copy of it from arriving after the next call. With Config.StrictSequences, the
-// calls behind it fail too.
+// The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next
+// one proceeds, and the write epoch makes the server reject a late copy of the failed call. With
+// Config.StrictSequences, the waiting calls fail too.
 type sequenceLines struct {
 	mu   sync.Mutex
 	last map[string]*place // by tenant and key
@@ -30,11 +30,11 @@ type place struct {
 	done   chan struct{} // closes when this call and all before it have ended
 	gap    chan struct{} // closes when an earlier call has failed, and this one must fail too
 	behind []*place      // the next call in each line
-	cause  *place        // the latest failed call that has reached this one
+	cause  *place        // the latest failed call whose failure has spread to this one
 }
 
-// sequences names the sequences in which the request must wait for earlier calls. A debounced job's unique key counts
-// as one too, because the last call must be the one that is kept.
+// sequences returns the sequences in which the request must wait for earlier calls. A debounced job's unique key is
+// treated as a sequence too, because the server must receive the latest call last in order to keep it.
 func (r *request) sequences() map[string]bool {
 	isDebounced := r.Query.Get("keep_latest") == "true"
 	if r.Method != http.MethodPost || !isDebounced && !bytes.Contains(r.content, []byte(`"sequence"`)) {
@@ -116,7 +116,8 @@ func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStric
 	}, nil
 }
 
-// failBehind fails the calls that wait behind this one, and those that wait behind them in other lines.
+// failBehind fails the calls that wait behind a failed call. If one of them is also in other sequences, the calls
+// behind it in those fail too.
 func (s *sequenceLines) failBehind(failed *place) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +136,7 @@ func (s *sequenceLines) failBehind(failed *place) {
 	}
 }
 
-// rejectsAnItem reports whether this is the response to a list with a rejected job.
+// rejectsAnItem reports whether response is the result of a batch submission in which at least one job was rejected.
 func rejectsAnItem(response []byte) bool {
 	var list struct {
 		Items []struct {

@@ -117,7 +117,7 @@ impl Client {
             .await
     }
 
-    /// Repeats the lost work of a problem. A dry run only lists that work.
+    /// Repeats the failed or missed runs of a problem. A dry run only lists them.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `problem_not_found`.
@@ -174,7 +174,8 @@ impl Client {
             .await
     }
 
-    /// Reads the latest restore. While the cluster is held, each list of the work that would start has up to `limit` items.
+    /// Reads the status of the latest restore from a backup. While the restored cluster is on hold, the response also
+    /// lists the work that would start, with up to `limit` items in each list.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -183,7 +184,8 @@ impl Client {
         self.call(call.query("limit", Some(limit))).await
     }
 
-    /// Runs or skips the work of a held cluster. [`Client::get_restore`] shows when the hold has ended.
+    /// Ends the hold of a cluster that was restored from a backup, and either runs or skips the work that is waiting.
+    /// [`Client::get_restore`] shows when the hold has ended.
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -122,7 +122,8 @@ released! {
 }
 
 impl crate::V1<'_> {
-    /// [`Self::rotate_token_with`] with a type that lacks the newer fields.
+    /// Replaces a token's secret. Like [`Self::rotate_token_with`], but takes the older request type, which lacks the
+    /// newer fields.
     pub async fn rotate_token(
         self,
         token: &str,

@@ -23,7 +23,8 @@ mod directory;
 pub(super) use directory::FindDirectory;
 use directory::Marker;
 
-/// A repeat has priority for this long, plus twice the time that its rejected attempt took.
+/// When a rejected write is sent again, writes of later epochs wait for it for at most this long, plus twice the time
+/// that the rejected attempt took.
 const PRIORITY_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The response `stale_epoch` to an attempt.
+/// The server's `stale_epoch` rejection of a write, which means that it has already seen a later epoch.
 pub(super) struct Rejection {
     epoch: Epoch,
     /// How long writes of later epochs wait for the rejected write to be sent again.
@@ -108,8 +109,9 @@ impl WriteEpoch {
         Arc::new(Self { state, directory })
     }
 
-    /// Starts an attempt, which is a repeat with priority if it follows a `rejection`. Waiting for other repeats takes at
-    /// most half of the time until `deadline`.
+    /// Starts an attempt at a write in the current epoch. Pass `rejection` when resending a rejected write, so that
+    /// writes of later epochs wait for it. The attempt may itself wait for other resent writes, for at most half of the
+    /// time until `deadline`.
     pub(super) async fn begin(
         self: &Arc<Self>,
         rejection: Option<&Rejection>,
@@ -137,8 +139,8 @@ impl WriteEpoch {
         }
     }
 
-    /// Starts an attempt, unless it would overtake repeated writes of an earlier epoch. Then the
-    /// error has the channel that closes when they end, and the latest time to wait for.
+    /// Starts an attempt, unless resent writes of an earlier epoch are still in flight. In that case, the error holds a
+    /// channel that closes when they end, and the time at which to stop waiting for them.
     fn try_begin(
         self: &Arc<Self>,
         rejection: Option<&Rejection>,
@@ -183,7 +185,8 @@ impl WriteEpoch {
     }
 }
 
-/// One request of a write, from before it is sent until it has a response or is given up.
+/// One try at sending a write. It lasts from just before the request is sent until the response arrives or the caller
+/// gives up.
 pub(super) struct Attempt {
     client: Arc<WriteEpoch>,
     epoch: Epoch,
@@ -224,7 +227,8 @@ impl Attempt {
         self.is_settled.store(true, Ordering::Release);
     }
 
-    /// Ends the epoch, unless the request is settled.
+    /// Gives up on this attempt. If its request may still arrive, ends the epoch, so that the request cannot undo a
+    /// later write.
     pub(super) fn abandon(&self) {
         if !self.is_settled.load(Ordering::Acquire) {
             self.client.state.lock().current.end(&self.epoch);

@@ -147,8 +147,8 @@ impl V1<'_> {
         self.submit_latest_within(body, None, dry_run).await
     }
 
-    /// Like [`V1::submit_latest`], where each submission restarts the `delay`. With `max_wait`, the job is due no later than
-    /// this after the first submission that it replaces.
+    /// Like [`V1::submit_latest`], in which each submission replaces the waiting job and restarts the `delay`.
+    /// `max_wait` limits that postponement: the job is due at most this long after the first replaced submission.
     ///
     /// # Errors
     /// As [`V1::submit_execution`].

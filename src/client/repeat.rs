@@ -59,8 +59,8 @@ pub(super) fn is_stale(response: &Response) -> bool {
     response.status == 409 && mentions(response, "\"stale_epoch\"")
 }
 
-/// Whether the server rejected a write, or one of its items, although a delayed copy of the request
-/// could still succeed. That can happen because the server does not store errors.
+/// Whether the server rejected a write, or one of its items, in a way that is not final. The server does not store
+/// errors, so a delayed copy of the same request could still succeed.
 pub(super) fn is_rejection(response: &Response) -> bool {
     !is_stale(response) && (response.status >= 300 || mentions(response, "\"problem\":{"))
 }

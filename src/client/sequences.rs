@@ -40,7 +40,7 @@ pub(super) struct Place {
     sequences: Arc<Sequences>,
     keys: BTreeSet<String>,
     number: u64,
-    /// Whether dropping the place fails the calls behind it.
+    /// Whether the later calls of the same sequences fail with `sequence_gap` when this `Place` is dropped.
     leaves_gap: bool,
 }
 
@@ -117,8 +117,9 @@ impl Client {
         }
     }
 
-    /// Waits until the earlier submissions to these sequences have ended. Returns the place to keep while submitting, and
-    /// the client to submit with, which has the rest of the deadline and takes no second place.
+    /// Waits until the earlier submissions to these sequences have ended. Returns a `Place`, which blocks later
+    /// submissions until it is dropped, and a client to submit with. That client's deadline is the time that remains,
+    /// and it does not queue the submission again.
     pub(super) async fn wait_for_turn(
         &self,
         keys: BTreeSet<String>,
@@ -182,7 +183,7 @@ fn gap(key: &str) -> Error {
     }))
 }
 
-/// Whether this response is that of a list with a rejected job.
+/// Whether `response` is the result of a batch submission in which at least one job was rejected.
 fn rejects_an_item(response: &str) -> bool {
     let list = serde_json::from_str::<SubmitBatchResult>(response);
     list.is_ok_and(|list| list.items.iter().any(|it| it.result.problem.is_some()))

@@ -64,7 +64,7 @@ impl EmbeddedNode {
         })
     }
 
-    /// The options with which a suggested command reaches this node.
+    /// The `--server` and `--token-file` options for this node, to append to a command that is suggested to the user.
     pub(super) fn connection_options(&self) -> String {
         let token_file = std::path::absolute(&self.token_file);
         let token_file = token_file.as_ref().unwrap_or(&self.token_file);

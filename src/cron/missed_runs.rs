@@ -27,7 +27,7 @@ pub(super) struct MissedRuns<'a> {
     pub(super) client: &'a Client,
     pub(super) output: &'a Output,
     pub(super) group: String,
-    /// The options with which a suggested command reaches these schedules.
+    /// Command-line options, such as `--tenant`, to append to a suggested command so that it finds these schedules.
     pub(super) options: String,
     pub(super) loaded: Arc<Mutex<Loaded>>,
     pub(super) started_at: Timestamp,

@@ -106,8 +106,8 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    /// Whether this replica should replace the `known` schedules with its own. Those in `managed` belong to manifests, so
-    /// their labels say nothing about the replicas.
+    /// Whether this replica should replace the `known` schedules with those from its own crontab. It ignores the
+    /// schedules in `managed`: manifests own them, so their labels do not show which crontab version is deployed.
     pub(super) async fn should_save(
         &mut self,
         own: &Loaded,

@@ -42,7 +42,8 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Loads the file, then runs its jobs and follows it. `node` is `None` with `--name`.
+    /// Loads the crontab, then runs its jobs and applies later changes to the file. `node` is `None` with `--name`,
+    /// which uses an existing cluster instead of an embedded node.
     pub(super) async fn run(
         &self,
         file: CrontabFile<'_>,

@@ -24,7 +24,7 @@ use punctual_terminal::output::Output;
 
 /// How often the file is compared with the schedules.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a save is repeated at once, because another replica or an operator wrote first.
+/// How many times a save is retried at once after another replica or an operator wrote first.
 const CONFLICTS_MAX: usize = 20;
 
 /// Why the schedules are being compared with the file.
@@ -159,7 +159,8 @@ impl<'a> Schedules<'a> {
             .concat();
             replicas::label(&mut entries, &new.version, &replaced);
         }
-        // A start or reload finds out again which schedules are managed, and repeats the warnings.
+        // On a start or reload, forget which schedules manifests manage, so that they are detected and warned about
+        // again.
         if occasion != Occasion::Recheck && !is_retry {
             self.managed.clear();
         }
@@ -278,7 +279,8 @@ impl<'a> Schedules<'a> {
     }
 }
 
-/// Lets a renamed line run under its old name if a manifest manages that schedule, which cannot be renamed.
+/// If a crontab line was renamed but a manifest manages its old schedule, keeps the line's job under the old name,
+/// because a managed schedule cannot be renamed.
 fn keep_managed_names(new: &mut Loaded, managed: &BTreeSet<String>) {
     let by_name = |(id, job): (String, crontab::Job)| {
         let old = job.renamed_from.clone();

@@ -93,7 +93,8 @@ pub struct Context<'a> {
     pub user: Option<&'a str>,
     /// How long a run waits for a worker before it expires. Applies to systemd timers without `Persistent=true`.
     pub wait_for_worker: Millis,
-    /// Whether a CronJob's payload is its name instead of its Job.
+    /// Whether the schedule imported from a CronJob has the CronJob's name as its payload, instead of a copy of its
+    /// Job.
     pub names_cronjobs: bool,
     /// The time zone data for validating rules.
     pub zones: &'a ZoneData,

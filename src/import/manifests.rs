@@ -30,7 +30,7 @@ impl Document {
     /// Parses the document as a manifest, without checking its `spec`.
     ///
     /// # Errors
-    /// The same as for a request's body.
+    /// The error that the server would return for the same document in a request body.
     pub fn manifest(&self) -> Result<Manifest, Error> {
         body::read(self.json().to_string().as_bytes())
     }

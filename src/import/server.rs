@@ -214,9 +214,9 @@ pub async fn changes<'a>(
     Ok(changes)
 }
 
-/// Whether the entry's id belongs to a schedule that was not imported from the same origin. A
-/// schedule that a manifest manages does not count: it may have lost the origin label, and the
-/// server rejects only that entry.
+/// Whether the entry's id is already used by a schedule that was not imported from the same origin. Returns `false` if
+/// a manifest manages that schedule: the manifest may have dropped the origin label, and the server will reject just
+/// this entry anyway.
 async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
     let labels = match client.v1().get_schedule(entry.id()).await {
         Err(error) if error.status() == Some(404) => return Ok(false),
@@ -286,7 +286,8 @@ async fn update(
     Ok(results)
 }
 
-/// Rejects the changes that would rename a managed schedule. It cannot be deleted, so the job would run under both names.
+/// Rejects the changes that would rename a schedule that a manifest manages. The old schedule cannot be deleted, so the
+/// job would run under both names.
 async fn managed_renames(changes: &[Change<'_>], client: &Client) -> Result<Results, Error> {
     let mut results = Results::new();
     for (at, change) in changes.iter().enumerate() {

@@ -30,7 +30,7 @@ pub(crate) trait Transport: Send + Sync {
     ) -> BoxFuture<'a, Result<(u16, Body), String>>;
 }
 
-/// A failed request. It has no status if no response arrived.
+/// A failed request to the API server. `status` is `None` if no response came from Kubernetes itself.
 #[derive(Debug)]
 pub(crate) struct ApiError {
     pub(crate) status: Option<u16>,
@@ -62,12 +62,13 @@ impl Api {
         Self(Box::new(transport))
     }
 
-    /// Returns `None` if the object does not exist.
+    /// Reads the object at `path`. Returns `None` if it does not exist.
     pub(crate) async fn get(&self, path: &str) -> Result<Option<Value>, ApiError> {
         if_found(self.call(Method::GET, path, None).await)
     }
 
-    /// Lists the objects that match `query`. Only the result of `keep` stays in memory.
+    /// Lists the objects that match `query`. Each is reduced by the function `keep`, so that whole objects do not stay
+    /// in memory.
     pub(crate) async fn list<T>(
         &self,
         path: &str,
@@ -96,8 +97,8 @@ impl Api {
         if_found(self.call(Method::PATCH, path, Some(merge)).await).map(drop)
     }
 
-    /// Deletes a Job and its pods. The Job stays visible until they are gone. By default, Kubernetes would leave them
-    /// running.
+    /// Deletes a Job together with its pods, which Kubernetes would leave running by default. The Job stays visible
+    /// until the pods are gone.
     pub(crate) async fn delete(&self, path: &str) -> Result<(), ApiError> {
         let options = json!({"propagationPolicy": "Foreground"});
         if_found(self.call(Method::DELETE, path, Some(&options)).await).map(drop)
@@ -137,7 +138,8 @@ impl Api {
                 status: Some(status),
                 message: text(&parsed["message"]).chars().take(2_000).collect(),
             },
-            // A proxy's 404 must not look like a deleted Job.
+            // Leave out the status of an error that is not from Kubernetes, so that a proxy's 404 does not look like a
+            // deleted Job.
             false => format!("something other than its API responded with {status}").into(),
         })
     }

@@ -10,8 +10,8 @@ use crate::Settings;
 use crate::api::{array, text};
 use punctual_wire::{Instant, v1::Lease};
 
-/// The label with which a CronJob opts in. Its value is the tenant that may run the CronJob. On a Job, it is an
-/// annotation, because a tenant's name can be longer than a label.
+/// The label that allows Punctual to run a CronJob. Its value is the tenant that may run the CronJob. A Job has this
+/// key as an annotation instead, because a tenant's name can be too long for a label.
 pub(crate) const TENANT: &str = "punctual/tenant";
 /// The label of a Job whose execution is not yet known to have ended. Its value is [`Job::cronjob`].
 pub(crate) const OPEN: &str = "punctual/open";
@@ -19,20 +19,22 @@ pub(crate) const OPEN: &str = "punctual/open";
 pub(crate) const EXECUTION: &str = "punctual/execution";
 /// The annotation with the TTL that the Job gets once its execution has ended.
 const TTL: &str = "punctual/ttl-seconds";
-/// The annotation with which a CronJob, and so its Job, waits for a quota or a node without a time limit.
+/// The annotation that lets a Job wait for free quota or a node without a time limit. A Job inherits it from its
+/// CronJob.
 pub(crate) const WAIT_FOR_CAPACITY: &str = "punctual/wait-for-capacity";
 /// The labels in which Kubernetes repeats a Job's name.
 const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
-/// The variable with the scheduled time, as command jobs get it.
+/// The environment variable that holds the run's scheduled time. Command jobs get the same variable.
 const NOMINAL_AT: &str = "PUNCTUAL_NOMINAL_AT";
 
 /// The TTL of a finished Job until a worker has recorded its outcome.
 const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
-/// The default TTL of a Job without a CronJob, whose history limits would otherwise remove it.
+/// The default TTL of a Job that was built from a payload instead of a CronJob. Such a Job needs a TTL, because no
+/// CronJob's history limits remove it.
 const TEMPLATE_TTL_SECONDS: u64 = 3_600;
 const NAME_MAX: usize = 63;
-/// Maximum length of a Job's name before its suffix. It leaves space for the index in the host
-/// names of an indexed Job's pods.
+/// Maximum length of a Job's name before its suffix. The limit leaves space for the index that Kubernetes appends to
+/// the host names of an indexed Job's pods.
 const PREFIX_MAX: usize = 40;
 
 /// The Job that belongs to an execution.
@@ -47,7 +49,7 @@ pub(crate) struct Job {
     pub(crate) native_name: Option<String>,
     /// The name of the CronJob. For a payload that is a whole Job, it is the name that the payload suggests.
     pub(crate) cronjob: String,
-    /// The payload, if it is a whole Job.
+    /// The execution's payload, if that is a complete Job manifest rather than the name of a CronJob.
     pub(crate) template: Option<Value>,
     /// Whether the Job is known to have been created, so that its name is final.
     pub(crate) was_created: bool,
@@ -122,8 +124,8 @@ impl Job {
         format!("{}/{}", jobs_path(&self.namespace), self.name)
     }
 
-    /// Whether this execution created `object`. The name alone proves nothing, because any worker of the queue can
-    /// write the progress that contains it.
+    /// Whether this execution created the Kubernetes Job `object`. A matching name is no proof, because the name is
+    /// read from the execution's progress, which any worker of the queue can write.
     pub(crate) fn is(&self, object: &Value) -> bool {
         let annotations = &object["metadata"]["annotations"];
         annotations[TENANT] == self.tenant && annotations[EXECUTION] == self.execution
@@ -210,8 +212,8 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
     }
 }
 
-/// For a Job whose labels were copied from its pod template, the patch that adds the missing ones.
-/// Two of them hold the Job's uid, which is not known before the Job exists.
+/// Returns a patch that copies the pod template's labels to the Job again, if the first copy lacks the labels that
+/// Kubernetes adds. Two of those hold the Job's uid, which is not known before the Job exists.
 pub(crate) fn labels_patch(job: &Value) -> Option<Value> {
     let own = &job["metadata"]["labels"];
     let of_pods = &job["spec"]["template"]["metadata"]["labels"];
@@ -251,8 +253,8 @@ pub(crate) fn jobs_path(namespace: &str) -> String {
     format!("/apis/batch/v1/namespaces/{namespace}/jobs")
 }
 
-/// The end of an execution's Job name. It includes the due time, because an id can return after its execution has been
-/// deleted, and two Punctual clusters generate the same ids.
+/// The hash that ends the name of an execution's Job. It covers the due time too, because the execution id alone is not
+/// unique: an id can be reused after its execution is deleted, and two Punctual clusters generate the same ids.
 pub(crate) fn suffix(tenant: &str, execution: &str, due_at: Option<Instant>) -> String {
     let hash = Sha256::digest(json!([tenant, execution, due_at]).to_string());
     hash.iter().take(8).map(|it| format!("{it:02x}")).collect()

@@ -44,11 +44,12 @@ pub const KIND: &str = "kubernetes-job";
 pub struct Settings {
     /// The namespaces in which the worker may create Jobs.
     pub namespaces: Vec<String>,
-    /// Whether a payload may be a whole Job.
+    /// Whether a payload may be a complete Job manifest. If not, it can only name a CronJob.
     pub runs_templates: bool,
-    /// Whether a scheduled time's Job gets the name that the CronJob controller would give it, if that name is free.
+    /// Whether the Job of a scheduled run gets the name that the CronJob controller would give it, if that name is
+    /// free.
     pub uses_native_names: bool,
-    /// How long a Job may fail to start a pod.
+    /// How long the worker waits for a Job to start a pod before it fails the execution.
     pub start_timeout: Duration,
 }
 
@@ -129,8 +130,8 @@ impl JobRunner {
     async fn run_attempt(&self, attempt: &dyn Attempt) -> Outcome {
         let mut job = match Job::of(attempt.lease(), &self.settings) {
             Ok(job) => job,
-            // The Job exists, so a worker with other settings has started it. Allow a retry, so
-            // that such a worker can attach to it again.
+            // This worker's settings reject the payload, but a worker with other settings has already created the Job.
+            // Allow a retry, so that such a worker can attach to the Job again.
             Err(why) if job::saved_name(attempt.lease()).is_some() => {
                 return Outcome::fail("Payload", why);
             }

@@ -21,11 +21,11 @@ use crate::pods::Pod;
 const STREAMS_MAX: usize = 16;
 /// How many different errors of kubelets are remembered, so that each is shown once.
 const KUBELET_ERRORS_MAX: usize = 100;
-/// A longer line is copied in parts.
+/// Maximum bytes of a log line that are copied at once. A longer line is copied in parts.
 const LINE_BYTES: usize = 16 * 1024;
-/// How often the log of a container that has ended is requested.
+/// How many times the worker tries to read the log of a container that has ended.
 const TRIES: u32 = 3;
-/// How long a finished Job's outcome waits for its remaining output.
+/// How long the worker waits for a finished Job's remaining output before it reports the outcome.
 const FINISH_WAIT: Duration = Duration::from_secs(30);
 
 /// The attempt's log. Like `tail`, it prints a heading whenever the source changes.
@@ -93,7 +93,7 @@ impl<'a> Log<'a> {
 struct Position {
     /// The newest timestamp so far, and the number of lines that had it.
     newest: Option<(Timestamp, u64)>,
-    /// The restart count of the latest run that has been copied to its end.
+    /// The container's restart count in the latest run whose output has been copied completely.
     complete: Option<u64>,
     failures: u32,
 }
@@ -262,7 +262,8 @@ impl<'a> PodLogs<'a> {
                             position.failures += 1;
                         }
                     }
-                    // The stream of a running container also ends when a proxy or the node closes it.
+                    // Treat the log as complete only if the container has ended. A proxy or the node can close the
+                    // stream of a running container too.
                     if !is_running && !(1..TRIES).contains(&position.failures) {
                         position.complete = Some(restarts);
                     }

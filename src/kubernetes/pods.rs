@@ -8,7 +8,7 @@ use crate::job::is_being_deleted;
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) uid: String,
-    /// Changes whenever the pod does.
+    /// The pod's resource version, which changes whenever the pod does.
     pub(crate) version: String,
     /// Kubernetes' reason why the pod has not started.
     pub(crate) waits_for: Option<String>,
@@ -100,7 +100,8 @@ impl Pod {
         }
     }
 
-    /// Identifies the pod and the restarts of its containers.
+    /// The pod's uid and its containers' total restart count. The pair changes when the pod is replaced or a container
+    /// restarts.
     pub(crate) fn run(&self) -> (String, u64) {
         let restarts = self.containers.iter().map(|it| it.restarts);
         (self.uid.clone(), restarts.sum())

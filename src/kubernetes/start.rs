@@ -13,7 +13,8 @@ use punctual_client::worker::Outcome;
 use punctual_wire::{Cause, Json, v1::Lease};
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long a request that gets 403 is repeated. An API server denies every request just after it starts.
+/// How long the worker retries a request that gets 403, because an API server denies every request just after it
+/// starts.
 const FORBIDDEN_WAIT: Duration = Duration::from_secs(20);
 
 /// Why a Job has not been created.
@@ -26,7 +27,8 @@ pub(crate) enum Obstacle {
     Unavailable(String),
     /// The pods of an earlier execution are still being deleted.
     Stopping(String),
-    /// Another Job of the CronJob is still running, or other Jobs use up a quota for which the CronJob waits.
+    /// Another Job of the same CronJob is still running. Also used if a quota is exhausted and the CronJob is annotated
+    /// to wait for capacity.
     Running(String),
 }
 
@@ -93,7 +95,8 @@ impl JobRunner {
         Ok(())
     }
 
-    /// Returns whether the execution has a Job, and sets `job.name` to that Job's name, or else to a free one.
+    /// Looks for the execution's Job, and returns whether it exists. Sets `job.name` to the Job's name, or to a free
+    /// name if there is no Job yet.
     pub(crate) async fn locate(&self, job: &mut Job) -> Result<bool, ApiError> {
         job.name = job.hashed_name.clone();
         if self.find(job).await?.is_some() {
@@ -114,7 +117,8 @@ impl JobRunner {
     }
 
     async fn create(&self, job: &mut Job, lease: &Lease) -> Result<(), Obstacle> {
-        // An earlier attempt may have crashed before it saved its progress, or a response may have been lost.
+        // Check whether the Job exists already. An earlier attempt may have crashed before it saved the Job's name, or
+        // the response to the creation may have been lost.
         if self.locate(job).await? {
             return Ok(());
         }
@@ -183,8 +187,8 @@ impl JobRunner {
         };
         let (spec, status) = (&cronjob["spec"], &cronjob["status"]);
         let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
-        // Check whether Kubernetes has already run this scheduled time or a later one. A run that
-        // waited for a worker can be several times behind.
+        // Check whether Kubernetes has already run this scheduled time or a later one. Several scheduled times may have
+        // passed while this run waited for a worker.
         let has_run = lease.nominal_at.is_some() && last_time >= lease.nominal_at;
         let is_scheduled = matches!(lease.cause, Cause::Due | Cause::CatchUp);
         let fix = if is_scheduled && spec["suspend"] != true {

@@ -15,7 +15,8 @@ use punctual_wire::Json;
 /// The extra start timeout for a Job that has already run a pod. Kubernetes waits up to this long
 /// before it replaces a failed pod.
 const NEXT_POD_WAIT: Duration = Duration::from_secs(600);
-/// How long a start may take before the worker looks for a reason. Each attempt waits at least this long.
+/// How long a pod may take to start before the worker asks Kubernetes for the cause. Each attempt waits at least this
+/// long, or for the whole start timeout if that is shorter.
 const USUAL_START: Duration = Duration::from_secs(30);
 /// The field of the execution's progress that says that the Job has run a pod.
 const HAS_RUN: &str = "has_run_pod";
@@ -29,7 +30,7 @@ struct Wait {
     ended_counts: [Option<u64>; 2],
 }
 
-/// The start timeout of one attempt.
+/// Tracks how long one attempt's Job has been waiting for a pod to start.
 pub(crate) struct StartTimeout<'a> {
     runner: &'a JobRunner,
     job: &'a Job,
@@ -64,7 +65,8 @@ impl<'a> StartTimeout<'a> {
         self.wait.update(None);
     }
 
-    /// Takes the Job's current state. Returns an error message if the time is up.
+    /// Checks the Job `object` and its pods against the start timeout. Returns an error message if the timeout has
+    /// passed.
     pub(crate) async fn check(&mut self, object: &Value, pods: &[Pod]) -> Option<String> {
         let ended_counts = ["failed", "succeeded"].map(|it| object["status"][it].as_u64());
         self.remember_runs(
@@ -124,8 +126,8 @@ impl<'a> StartTimeout<'a> {
             return None;
         }
         let reason = self.reason(object, pending).await;
-        // Keep waiting for capacity unless Kubernetes gives a reason other than a quota. There may
-        // be no reason at all, because events expire.
+        // If the Job may wait for capacity and has no pending pod, keep waiting unless Kubernetes names a cause other
+        // than a quota. It may name no cause at all, because events expire.
         if waits_for_capacity
             && pending.is_none()
             && reason.as_deref().is_none_or(job::is_over_quota)
@@ -152,9 +154,9 @@ impl<'a> StartTimeout<'a> {
         ))
     }
 
-    /// Records that the Job has run a pod. If Kubernetes no longer shows that, as after it deletes
-    /// a pod whose failure the Job ignores, saves it in the execution's progress for later
-    /// attempts.
+    /// Remembers whether the Job has ever run a pod. `shows_run` is whether Kubernetes currently shows such a pod. It
+    /// stops doing so when, for example, it deletes a pod whose failure the Job ignores. The fact is then saved in the
+    /// execution's progress for later attempts.
     fn remember_runs(&mut self, shows_run: bool) {
         if self.has_run && !shows_run {
             let mut progress = self.job.reference();
@@ -165,7 +167,8 @@ impl<'a> StartTimeout<'a> {
         self.has_run |= shows_run;
     }
 
-    /// Kubernetes' reason. Only events have it for a missing volume, or for a pod that could not be created.
+    /// Finds out from Kubernetes why no pod has started. It also reads events, because only they report a missing
+    /// volume or a pod that could not be created.
     async fn reason(&self, object: &Value, pod: Option<&Pod>) -> Option<String> {
         let waits_for = pod.and_then(|pod| pod.waits_for.clone());
         let uid = pod.map_or(text(&object["metadata"]["uid"]), |pod| pod.uid.as_str());

@@ -24,7 +24,7 @@ const NEEDS_VIEWER: &str = "the worker's token cannot read executions, so it cou
 
 /// Reads executions from Punctual.
 pub(crate) trait Executions: Send + Sync {
-    /// Returns `None` if the token sees no such execution.
+    /// Reads an execution. Returns `None` if it does not exist or the worker's token cannot see it.
     fn get<'a>(
         &'a self,
         tenant: &'a str,
@@ -54,7 +54,7 @@ struct OpenJob {
     tenant: String,
     execution: String,
     is_being_deleted: bool,
-    /// The patch that closes the Job, if it has finished.
+    /// The patch that lets Kubernetes remove the Job. `None` until the Job has finished.
     closing_patch: Option<Value>,
 }
 
@@ -72,10 +72,11 @@ impl OpenJob {
 }
 
 impl JobRunner {
-    /// Checks that the token may read executions in `tenant`. Other errors pass, because the server may be starting.
+    /// Checks that the token may read executions in `tenant`. Errors other than 403 are ignored, because the server may
+    /// still be starting.
     ///
     /// # Errors
-    /// The roles that the token needs.
+    /// A message that names the roles that the token needs.
     pub async fn check_token(&self, tenant: &str) -> Result<(), &'static str> {
         match self.executions.get(tenant, "none").await {
             Err(error) if error.status() == Some(403) => Err(NEEDS_VIEWER),
@@ -83,7 +84,8 @@ impl JobRunner {
         }
     }
 
-    /// Sweeps all namespaces every ten seconds. A lasting error is logged once.
+    /// Every ten seconds, cleans up the Jobs of ended executions in the worker's namespaces. An error that persists is
+    /// logged only once.
     pub async fn sweep_forever(&self) -> Infallible {
         let mut logged = BTreeSet::new();
         loop {
@@ -115,8 +117,8 @@ impl JobRunner {
         errors
     }
 
-    /// Deletes the Jobs that ended executions of the same CronJob have left running. Returns an obstacle for each Job
-    /// that is unfinished.
+    /// Deletes the same CronJob's earlier Jobs that still run although their executions have ended. Returns an
+    /// `Obstacle` for each of the CronJob's Jobs that is still running or stopping.
     pub(crate) async fn stop_predecessors(&self, job: &Job) -> Result<Vec<Obstacle>, Obstacle> {
         let selector = format!("{OPEN}={}", job.cronjob);
         let mut unfinished = Vec::new();
@@ -143,7 +145,8 @@ impl JobRunner {
             .await?)
     }
 
-    /// Returns whether the Job is now being deleted.
+    /// If the Job's execution has ended, deletes a running Job, or lets Kubernetes remove a finished one. Returns
+    /// whether the Job is now being deleted.
     async fn clean_up(&self, namespace: &str, job: &OpenJob) -> Result<bool, Obstacle> {
         if job.is_being_deleted || !self.has_ended(job).await? {
             return Ok(job.is_being_deleted);

@@ -131,7 +131,7 @@ impl JobRunner {
         }
     }
 
-    /// Returns `None` if the Job does not exist, or belongs to another execution.
+    /// Reads the execution's Job from Kubernetes. Returns `None` if it does not exist, or belongs to another execution.
     pub(crate) async fn find(&self, job: &Job) -> Result<Option<Value>, ApiError> {
         Ok(self.api.get(&job.path()).await?.filter(|it| job.is(it)))
     }

@@ -68,7 +68,10 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   queueSlots?: Record<string, number>;
   /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;
-  /** Also submits the jobs of `addToOutbox`. Any number of relays may run at once. Default: another process does. */
+  /**
+   * Makes the worker also submit the jobs that `addToOutbox` has stored. Any number of relays may run at once. Without
+   * this option, another process must relay them.
+   */
   relay?: RelayOptions;
 }
 

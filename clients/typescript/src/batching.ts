@@ -61,7 +61,10 @@ interface Pending {
 
 type ItemResult = Partial<SubmitResult> | undefined;
 
-/** The body of a batch request with one item, which is safe to repeat. Concurrent ones share a request. */
+/**
+ * The body of a batch request that has a single item and is safe to retry. Concurrent bodies with the same `envelope`
+ * are merged into one request.
+ */
 export class OneOfBatch {
   /** The start of the body's JSON, before the item. Items with the same envelope can share a request. */
   readonly envelope: string;
@@ -92,8 +95,8 @@ class Lane {
   /** The start of the request's JSON if the items are `OneOfBatch` items, and otherwise empty. */
   readonly envelope: string;
   /**
-   * The sequence that all items belong to, or empty. A sequence's lane has one request in flight, which keeps their
-   * order.
+   * The sequence that all of this lane's items belong to, or "" if there is none. A lane with a sequence sends one
+   * request at a time, to keep its items in order.
    */
   readonly line: string;
 

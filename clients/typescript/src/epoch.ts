@@ -16,10 +16,11 @@ export interface Attempt {
 }
 
 /**
- * Once a write of a later epoch has arrived, the server rejects those of earlier ones.
+ * Numbers a client's writes, so that an abandoned write cannot undo a later one. Giving up on a write starts a new
+ * epoch. Once the server has seen an epoch, it rejects writes of earlier ones.
  *
- * If callers keep giving up, each repeat of a write could be overtaken by yet another epoch. So while such a repeat is in
- * flight, it holds back the writes of later epochs.
+ * The client resends a rejected write. If other callers keep giving up, each resend could be rejected again, so writes
+ * of later epochs wait while a resend is in flight.
  */
 export class WriteEpoch {
   /**
@@ -51,8 +52,9 @@ export class WriteEpoch {
   }
 
   /**
-   * Ends the attempt's epoch if a copy of the write may still be on its way.
-   * If a later epoch of this client has overtaken the attempt, returns the `hold` for its repeat, and otherwise 0.
+   * Records an attempt's result, and starts a new epoch if a copy of the write may still reach the server. If the write
+   * was rejected because this client had moved to a later epoch, returns the `hold` to pass to `begin` when resending
+   * it. Otherwise returns 0.
    */
   finish(attempt: Attempt, response: HttpResponse | undefined, isCopied: boolean): number {
     this.#abortable.delete(attempt);

@@ -1,4 +1,4 @@
-/** Names the jobs that an exit of the process cuts off. Frameworks such as Next.js exit on SIGTERM without a word. */
+/** Logs the jobs that are unfinished when the process exits. Frameworks such as Next.js exit silently on SIGTERM. */
 import type { Session } from "./session.js";
 
 const NAMED_MAX = 20;
@@ -6,7 +6,7 @@ const NAMED_MAX = 20;
 /** The sessions of all running workers. They share one exit listener, because Node.js warns about more than ten. */
 const sessions = new Set<Session>();
 
-/** Returns a function to call when the worker has ended. */
+/** Logs the session's unfinished jobs if the process exits. Call the returned function once the worker has ended. */
 export function warnAtExit(session: Session): () => void {
   if (sessions.size === 0) process.on("exit", warn);
   sessions.add(session);

@@ -16,7 +16,7 @@ export class FakeSequences {
     job.state = "waiting";
   }
 
-  /** The job that this one waits for, if any. */
+  /** Returns a list with the first job of this job's sequence, or an empty list if it waits for no job. */
   firstBefore(job: RecordedJob): RecordedJob[] {
     const first = job.submission.sequence && this.lines.get(nameOf(job))?.[0];
     return first && first !== job ? [first] : [];

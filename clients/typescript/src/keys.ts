@@ -28,8 +28,9 @@ export class Keys {
   }
 
   /**
-   * Reads first, so that a token without the operator role works once the limits are in place. With `log`, a key that a
-   * manifest manages causes a warning instead of an error.
+   * Stores the declared limits of concurrency keys on the server. It writes only those that differ, so a token without
+   * the operator role works once the limits are in place. With `log`, a key that a manifest manages causes a warning
+   * instead of an error.
    */
   async sync(signal?: AbortSignal, log?: Log): Promise<void> {
     for (const [key, limits] of this.#declared) {

@@ -60,7 +60,10 @@ export interface TaskOptions extends JobOptions {
 
 type ErrorClass = abstract new (...args: never[]) => unknown;
 
-/** Where a task is defined, `retry.non_retryable` also takes classes. Unlike their names, they survive minifying. */
+/**
+ * Job options in which `retry.non_retryable` also accepts error classes, for use in a task's definition. A class still
+ * matches after a minifier has changed its name.
+ */
 export type WithErrorClasses<Options extends JobOptions> = Omit<Options, "retry"> & {
   retry?: Omit<RetryPolicy, "non_retryable"> & { non_retryable?: (string | ErrorClass)[] | null };
 };
@@ -74,7 +77,7 @@ export interface EnqueueOptions extends JobOptions {
   uniqueKey?: string;
   /** Replaces the waiting job that has the unique key. With `delay`, this debounces the task. */
   keepLatest?: boolean;
-  /** With `keepLatest`: the job is due at most this long after the first of the calls that replaced each other. */
+  /** Limits how long `keepLatest` can postpone the job, counted from the first of the replaced calls. */
   maxWait?: Duration;
   /** Enqueueing again with this key within 24 hours returns the first job, even if it has finished. */
   idempotencyKey?: string;
@@ -171,7 +174,10 @@ export function isRetried(error: unknown, options: TaskOptions): boolean {
   return !nonRetryableEntry(error, options) && (options.retryOn?.some((type) => error instanceof type) ?? true);
 }
 
-/** The entry of `retry.non_retryable` that is or names the error's class or its nearest base class. */
+/**
+ * Returns the name of the `retry.non_retryable` entry that matches the error's class or one of its base classes, if
+ * any. An entry is a class or a class name.
+ */
 export function nonRetryableEntry(error: unknown, { retry }: TaskOptions): string | undefined {
   // `Error` in the list stands for errors without a class of their own.
   const names = retry?.non_retryable?.filter((name) => name !== "Error") ?? [];

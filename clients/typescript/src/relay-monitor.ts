@@ -1,6 +1,7 @@
 /**
- * Makes a stuck outbox a problem in Punctual. A schedule asks for a check every five minutes, and only a relay claims it. So
- * the check fails while rows are stuck, and has no worker while no relay can read the table.
+ * Makes Punctual report a problem when the outbox is stuck. A schedule creates a check job every five minutes, which
+ * only a relay claims. The job fails if rows are stuck, and stays unclaimed if no relay can read the table. Punctual
+ * reports both cases.
  */
 import { randomBytes } from "node:crypto";
 

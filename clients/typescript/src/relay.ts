@@ -17,7 +17,10 @@ const ROWS_MAX = 200;
 const REQUESTS_MAX = 16;
 const INTERVAL_MS = 200;
 const TRY_MS = 10_000;
-/** How long a batch may go on starting requests. It must end before the database disconnects the relay as idle. */
+/**
+ * How long the relay may keep starting requests for one batch of rows. This must be shorter than the time after which
+ * the database disconnects an idle relay.
+ */
 const SUBMIT_MS = 30_000;
 /**
  * The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
@@ -34,9 +37,9 @@ const LIMIT_LOCKS =
   "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
   "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) not between '1ms' and '1min'";
 /**
- * After these errors, a row is retried with a new idempotency key, because the server would repeat them for a day under
- * the row's own key. `idempotency_conflict` occurs after a relay in another language has encoded the body differently.
- * The execution id still prevents a duplicate.
+ * After these errors, a row is retried with a new idempotency key. With the row's own key, the server would return the
+ * same error for a day. The execution id still prevents a duplicate job. `idempotency_conflict` occurs if a relay in
+ * another language has sent the same row with a different encoding.
  */
 const ERROR_OF_OLD_KEY = /^(unique_key_held|idempotency_conflict)/;
 

@@ -29,7 +29,7 @@ export function repeatOf({ method, target }: { method: string; target: string })
   return repeat.kind === "hedged" && target.includes("wait_ms=") ? { ...repeat, kind: "poll" } : repeat;
 }
 
-/** Whether the server has seen a later epoch. It then rejects every copy of the write. */
+/** Whether the server rejected a write because it has seen a later epoch. It rejects delayed copies too. */
 export function isStale(response: HttpResponse): boolean {
   return response.status === 409 && response.text.includes('"stale_epoch"');
 }

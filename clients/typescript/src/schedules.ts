@@ -39,7 +39,7 @@ export interface ScheduleOptions
   maxOccurrences?: number;
   /** What happens if a run is due while an earlier one is still open. */
   overlap?: Overlap;
-  /** The schedule is skipped if its `at` is further past than this. Default: one hour. With `false`, it runs at once. */
+  /** Skips the schedule if `at` is more than this long ago. Default: one hour. With `false`, it runs at once. */
   skipPast?: Duration | false;
   /** If the schedule is new, it starts paused. An existing schedule keeps its state. */
   createPaused?: boolean;
@@ -302,7 +302,7 @@ export class KeyedSchedules {
     return details;
   }
 
-  /** Rewrites an error about a batch for a caller that wrote one schedule. */
+  /** Rewrites a batch request's error so that it makes sense to a caller that wrote only one schedule. */
   #explained(error: unknown): unknown {
     if (!(error instanceof Refused) || isForeign(error)) return error;
     const isOld =

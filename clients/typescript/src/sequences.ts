@@ -18,8 +18,8 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const SUBMISSION_PATH = /^\/v1\/tenants\/([^/]+)\/executions(?::batch)?(?:$|\?)/;
 
 /**
- * The sequences in which a POST must wait for earlier calls, if any. A debounced job's unique key counts as one too,
- * because the last call must be the one that is kept.
+ * The sequences in which a POST must wait for earlier calls, if any. A debounced job's unique key is treated as a
+ * sequence too, because the server must receive the latest call last in order to keep it.
  */
 export function linesOf(path: string, body: unknown): string[] | undefined {
   if (!isObject(body) || !(body["sequence"] || body["items"] || body["unique"])) return undefined;
@@ -37,7 +37,7 @@ export function gap(): Refused {
   return refusal(409, "sequence_gap", detail);
 }
 
-/** Whether this is the response to a list with a rejected job. */
+/** Whether `response` is the result of a batch submission in which at least one job was rejected. */
 export function rejectsAnItem(response: unknown): boolean {
   const items = isObject(response) ? response["items"] : undefined;
   return Array.isArray(items) && items.some((item?: { result?: { problem?: unknown } }) => item?.result?.problem);
@@ -172,7 +172,10 @@ export class Lines {
     return this.#lines.get(name)!;
   }
 
-  /** Cloudflare drops the pending work of a request that has ended, so such a call never leaves by itself. */
+  /**
+   * In Cloudflare Workers, removes the sequence's sending calls that are past their deadline. Cloudflare drops the
+   * pending work of a request that has ended, so such a call would block the sequence for ever.
+   */
   #dropAbandoned(name: string): void {
     if (!this.#lines.has(name) || !isCloudflare()) return;
     for (const place of this.#lines.get(name)!.going) if (place.deadline < performance.now()) place.leave();

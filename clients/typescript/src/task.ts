@@ -24,7 +24,10 @@ import { only, reportUnknown } from "./warnings.js";
 /** The stored results of the parents whose `result` has been restored. */
 export const storedResults = new WeakMap<ParentResult, unknown>();
 
-/** A schema or middleware may take longer for one call than for the next, so calls wait here to reach the client in order. */
+/**
+ * For each client, the queues that hand calls over to it in the order in which they started. Without them, a slow
+ * schema or middleware would let a later call overtake an earlier one.
+ */
 const handovers = new WeakMap<Client, Lines>();
 
 /** One attempt of a task. `payload` holds the arguments before validation. */
@@ -174,9 +177,9 @@ export class Task<Args = void, Result = unknown> {
   }
 
   /**
-   * Creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. Its jobs get the task's
-   * options and `args`. Repeating the call writes nothing, and an edit keeps a pause. Concurrent calls share requests, and
-   * those for one key keep their order.
+   * Creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. The schedule's jobs get
+   * the task's options and `args`. Repeating the same call changes nothing. A paused schedule stays paused when it is
+   * replaced. Concurrent calls share requests, and calls for the same key take effect in order.
    */
   async schedule(key: string, options: ScheduleOptions, args: Args): Promise<Scheduled> {
     return this.#schedule(key, isObject(options) ? options : {}, args);
@@ -194,7 +197,7 @@ export class Task<Args = void, Result = unknown> {
 
   /** Deletes the schedule for this key, and returns whether there was one. Jobs that it has created still run. */
   unschedule(key: string): Promise<boolean>;
-  /** With `cancelOpen`, also cancels those jobs. */
+  /** Deletes the schedule for this key. With `cancelOpen`, also cancels the unfinished jobs that it has created. */
   unschedule(key: string, options?: UnscheduleOptions): Promise<boolean>;
   unschedule(key: string, options?: UnscheduleOptions): Promise<boolean> {
     // Ignore options that are not an object, because `keys.map(task.unschedule, task)` passes an index here.

@@ -26,7 +26,7 @@ function invalid(task: string, problem: string): TypeError {
   return new TypeError(`cannot enqueue ${task}: ${problem}`);
 }
 
-/** Rethrows an error about arguments in the words of `task.schedule`. */
+/** Rethrows an error about a task's arguments, with its message reworded for `task.schedule`. */
 export function cannotSchedule(error: unknown): never {
   const verb = /^cannot enqueue /;
   throw error instanceof TypeError && verb.test(error.message) ? new TypeError(error.message.replace(verb, "cannot schedule ")) : error;

@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::{Epoch, Rejection};
 use crate::random_id;
 
-/// Returns the directory, after creating it if necessary. It runs for each attempt, because the directory may be removed.
+/// A function that returns the shared epoch directory, and creates it if necessary. It is called for each attempt,
+/// because the directory may have been removed.
 pub(crate) type FindDirectory = Box<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
 
 /// The size of the file `epoch`. With a fixed size, one write replaces its content, and a kill cannot leave it empty.
@@ -42,7 +43,8 @@ impl Marker {
     }
 }
 
-/// Starts an attempt, after waiting until `limit` at most. `known` is the last epoch that this process has seen.
+/// Starts an attempt at a write, and returns its epoch and marker file. Waits for other processes until `limit` at
+/// most. `known` is the last epoch that this process has seen.
 pub(super) async fn begin(
     find: &FindDirectory,
     known: &Epoch,
@@ -80,8 +82,8 @@ fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Ends the epochs of abandoned attempts. Returns the current epoch, and the longest priority among the repeats that it
-/// would overtake.
+/// Ends the epochs of abandoned attempts. Returns the current epoch, and the longest time that a new write must wait
+/// for resent writes of earlier epochs.
 fn update(
     file: &mut File,
     directory: &Path,

@@ -123,7 +123,8 @@ impl<R> NewJob<R> {
         self
     }
 
-    /// With [`NewJob::keep_latest`], makes the job due no later than this after the first job that it replaces.
+    /// Limits how long [`NewJob::keep_latest`] can postpone the job: it is due at most `time` after the first of the
+    /// replaced jobs was enqueued.
     pub const fn max_wait(mut self, time: Duration) -> Self {
         self.max_wait = Some(time);
         self
@@ -168,7 +169,7 @@ impl<R> NewJob<R> {
             ));
         }
         self.body.payload = self.payload?;
-        // A policy without a key has no effect, as in the other libraries.
+        // Ignore `sequence_on_failure` if the job has no sequence key, as the other client libraries do.
         if let Some(key) = self.sequence {
             let mut sequence = Sequence::new(key);
             sequence.on_failure = self.on_failure;
@@ -324,7 +325,7 @@ async fn limit_key(client: &Client, key: &str, slots: u32) -> Result<(), Error> 
         return Ok(());
     }
     let stored = match client.get_key(key).await {
-        // A key exists only while it has limits or jobs.
+        // The server stores a concurrency key only while it has limits or jobs, so a missing key has no limits.
         Err(Error::Problem(problem)) if problem.code == "key_not_found" => KeyLimits::default(),
         answer => answer?.value,
     };

@@ -50,7 +50,7 @@ fn origin(worker_id: &str) -> Option<Origin<'_>> {
     is_random.then_some(Origin { host, boot_id, pid })
 }
 
-/// Whether the id was generated, so that no later worker has it too.
+/// Whether `worker_id` has the form of a generated id. Unlike an id that a user chose, no later worker will reuse it.
 pub(super) fn is_generated(worker_id: &str) -> bool {
     origin(worker_id).is_some()
 }

@@ -180,9 +180,9 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
     const ROTATES_QUEUES: bool = false;
 
-    /// Describes the command that the handler would run for a job, apart from the job's payload. If
-    /// a success was reported too late, the worker reuses it for the next attempt, provided that
-    /// this description is the same.
+    /// Returns text that identifies the command that the handler would run for a job, apart from the job's payload. If
+    /// a success was reported too late, the worker reports it for the next attempt instead of running the command
+    /// again, but only if this text is unchanged.
     #[doc(hidden)]
     fn command_identity(&self, _work: &Work) -> Option<String> {
         None

@@ -34,7 +34,8 @@ pub(super) const EXTENSION: &str = "leases";
 /// The file is rewritten often, so it keeps only the end of a job's unsent log: this many pieces of up to 64 KiB.
 const LOG_ITEMS_MAX: usize = 2;
 
-/// The start of a lease file. Workers of 0.5.0 send it to the server as a request for renewals.
+/// The first JSON value in a lease file: the worker's id and its leases. Workers of version 0.5.0 send this value to
+/// the server unchanged, as a renewal request.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LeaseList {
     pub(super) worker_id: String,
@@ -102,7 +103,8 @@ pub(super) fn record_outcome(held: &ActiveLease, report: &ReportItem, logs: &[Lo
     }
 }
 
-/// Keeps this worker's leases, outcomes and unconfirmed successes in the file `path`. Leases that have ended are harmless there.
+/// Rewrites the file `path` whenever this worker's leases, outcomes or unconfirmed successes change. It does no harm if
+/// the file still lists a lease that has ended.
 pub(super) async fn record_leases(table: Arc<LeaseTable>, worker_id: String, path: PathBuf) {
     let mut file = None;
     loop {

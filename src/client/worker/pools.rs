@@ -56,7 +56,7 @@ pub(super) async fn run<H: Handler>(
             ended
         });
     }
-    // These tasks outlive a worker that is replaced, and stop when the set is dropped.
+    // Background tasks that keep running while a replaced worker finishes its jobs. Dropping the `JoinSet` stops them.
     let mut background = JoinSet::new();
     if let Some(address) = &worker.health_listen {
         background.spawn(health::serve(health::listen(address).await?, checks));

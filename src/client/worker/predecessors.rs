@@ -30,7 +30,7 @@ use punctual_wire::{
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How often the server is asked again about a file that had to be kept.
+/// The interval between checks with the server of a dead worker's lease file that could not be deleted yet.
 const RECHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Where a worker looks for lease files.
@@ -102,7 +102,8 @@ fn open_abandoned(path: &Path) -> Option<File> {
     Some(file)
 }
 
-/// Reads the list of leases at once, and the outcomes on demand. A new worker's file is empty until it is locked.
+/// Parses a lease file into its list of leases and a lazy iterator over its outcomes. Returns `None` if the list cannot
+/// be read, as when a new worker has not yet locked and written the file.
 fn read(file: File) -> Option<(LeaseList, impl Iterator<Item = SavedOutcome>)> {
     let mut reader = BufReader::new(file);
     let list = LeaseList::deserialize(&mut serde_json::Deserializer::from_reader(&mut reader));
@@ -252,7 +253,7 @@ async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Pa
     false
 }
 
-/// Settles the files of this machine's dead workers, for ever.
+/// Runs for ever: finds the lease files of this machine's dead workers, reports their outcomes and ends their leases.
 pub(super) async fn settle_all(calls: Arc<dyn LeaseCalls>, directories: LeaseDirectories) {
     let mut postponed = BTreeMap::new();
     loop {

@@ -79,12 +79,13 @@ const ENTITIES: [(&str, char); 33] = [
 #[derive(PartialEq, Eq)]
 struct Needle {
     folded: Vec<u8>,
-    /// The form as it was written, if the case of its letters must match.
+    /// The secret's bytes in their original letter case. `None` if the secret is masked in any case.
     exact: Option<Vec<u8>>,
 }
 
 impl Needle {
-    /// Whether the letters at the start of `text` have the right case, given that the text matches once it is [`folded`].
+    /// Whether the start of `text` has the letter case that this needle requires. The caller must have checked that
+    /// `text` matches when case is ignored (see [`folded`]).
     fn has_case_of(&self, text: &[u8]) -> bool {
         let mut pairs = self.exact.iter().flatten().zip(text);
         pairs.all(|(own, other)| own == other || !own.is_ascii_alphabetic())

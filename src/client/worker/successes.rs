@@ -23,7 +23,8 @@ use super::report::{item, reference};
 use super::{Handler, Outcome, Work};
 use punctual_wire::{LeaseRef, ReportItem, ReportResult};
 
-/// How long a success is remembered, and how long a lease file that nobody settles is kept.
+/// How long a worker remembers a success that the server has not recorded. A dead worker's lease file that cannot be
+/// resolved is deleted after the same time.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
 /// Maximum number of remembered successes: one for each slot of the largest pool. Each result has
 /// at most 64 KiB.
@@ -31,13 +32,13 @@ const KEPT_MAX: usize = 1_000;
 /// The limit on the gap between the fencing tokens of consecutive attempts. A restore skips about
 /// 80 times as many tokens, so a larger gap may mean a restore.
 const TOKEN_GAP_MAX: u64 = 1 << 30;
-/// How often to try asking the server about the earlier attempt. The network may have only just
-/// come back.
+/// How many times the worker tries to ask the server about the earlier attempt. The first try may fail if the network
+/// has only just come back.
 const QUESTION_TRIES: usize = 3;
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 const QUESTION_PAUSE: Duration = Duration::from_millis(300);
 
-/// An attempt that succeeded in time.
+/// An attempt that succeeded before the worker told it to stop.
 pub(super) struct Success {
     pub(super) report: ReportItem,
     /// The result of [`command_digest`].
@@ -88,7 +89,7 @@ impl Successes {
     }
 }
 
-/// Identifies what the handler would run for this job, if it runs commands.
+/// A hash of the command, payload, tenant, kind and user of this job. `None` if the handler does not run commands.
 pub(super) fn command_digest(handler: &impl Handler, work: &Work) -> Option<String> {
     let (command, lease) = (handler.command_identity(work)?, work.lease());
     let user = &work.held.links.required_user;
@@ -97,8 +98,8 @@ pub(super) fn command_digest(handler: &impl Handler, work: &Work) -> Option<Stri
     Some(base64::engine::general_purpose::STANDARD.encode(digest))
 }
 
-/// Whether `next` can be the attempt that follows `earlier`, without a restore between them. Both
-/// can have the same number, because an attempt that a circuit breaker excuses is not counted.
+/// Whether `next` can be the attempt that directly follows `earlier`, with no restore from a backup between them. Both
+/// can have the same attempt number, because a circuit breaker can exempt an attempt from the count.
 pub(super) fn precedes(earlier: &LeaseRef, next: &LeaseRef) -> bool {
     let gap = next.fencing_token.saturating_sub(earlier.fencing_token);
     earlier.execution_id == next.execution_id
@@ -122,7 +123,8 @@ pub(super) struct EarlierAttempts {
 }
 
 impl EarlierAttempts {
-    /// Returns the outcome to report instead of running `command`, if there is one.
+    /// If the job's previous attempt ran `command` successfully but was reported too late, returns that outcome. The
+    /// worker then reports it instead of running the command again.
     pub(super) async fn outcome_for(&self, work: &Work, command: &str) -> Option<Outcome> {
         // A timeout or an expired lease records no error. So an error means that another attempt
         // ran after the remembered success.

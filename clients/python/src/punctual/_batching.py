@@ -40,7 +40,10 @@ class Next(Enum):
 
 
 class OneOfBatch(dict[str, Any]):
-    """The body of a batch request with one item, which is safe to repeat. Concurrent ones share a request."""
+    """A batch request's body that has a single item and is safe to retry.
+
+    Concurrent bodies with the same `envelope` are merged into one request.
+    """
 
     def __init__(self, shared: Mapping[str, Any], field: str, item: Any) -> None:
         super().__init__({**shared, field: [item]})
@@ -130,7 +133,7 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
 
 
 class BatchRequest(Request):
-    """Each attempt leaves out the items whose callers have given up."""
+    """A request for several submissions. Each retry leaves out the items whose callers have given up."""
 
     def __init__(self, client: Settings, path: str, batch: Sequence[Item]) -> None:
         route, mark, query = path.partition("?")

@@ -18,7 +18,10 @@ _HOLD_SECONDS_MAX = 5.0
 
 
 class Epoch:
-    """Once a write of a later epoch has arrived, the server rejects those of this one."""
+    """A numbered period of one client's writes, which is sent in the header `X-Write-Epoch`.
+
+    Once the server has seen a later epoch, it rejects the writes of this one.
+    """
 
     def __init__(self, client: str | None = None, number: int = 0) -> None:
         self._client, self._number = client or os.urandom(16).hex(), number
@@ -40,20 +43,20 @@ class Epoch:
 class Epochs:
     """The write epochs of one client.
 
-    If callers keep giving up, each repeat of a write could be overtaken by yet another epoch. So while such a repeat is
-    in flight, it holds back the writes of later epochs.
+    The client resends a write that was rejected for its old epoch. If other callers keep giving up, and so start new
+    epochs, each resend could be rejected again. So writes of later epochs wait while a resend is in flight.
     """
 
     def __init__(self) -> None:
         self.restart()
 
     def __reduce__(self) -> tuple[type[Epochs], tuple[()]]:
-        """A copy gets a new id. With the same one, each client would end the other's epochs."""
+        """Gives a copy or pickle a new client id. Two clients with the same id would end each other's epochs."""
         return Epochs, ()
 
     def restart(self) -> None:
         self._latest = Epoch()
-        #: For each repeat in flight: its epoch, and when it stops holding back others.
+        #: For each resent write in flight: its epoch, and the time at which writes of later epochs stop waiting for it.
         self.holds: dict[object, tuple[Epoch, float]] = {}
 
     def current(self) -> Epoch:
@@ -82,9 +85,10 @@ def hold_after(seconds: float) -> float:
 
 
 class Caller:
-    """Waits for a write that another thread or task sends.
+    """A caller that waits for a write which another thread or task sends.
 
-    Each side sets its own field before it reads the other's. So the write is either not sent, or its epoch ends.
+    If the caller gives up, either the write is not sent or its epoch ends. This needs no lock, because `give_up` and
+    `join` each set their own field before they read the other's.
     """
 
     __slots__ = ("_epoch", "_outer", "is_gone")
@@ -112,7 +116,10 @@ remote_caller: ContextVar[Caller | None] = ContextVar("remote_caller", default=N
 
 @contextmanager
 def awaiting_thread() -> Iterator[None]:
-    """Wraps the await of a thread. If the block is cancelled, the thread keeps running, so this gives up on its writes."""
+    """Wraps code that awaits a thread, and abandons the thread's writes if that code is cancelled.
+
+    The thread keeps running after the cancellation, so its writes could otherwise undo later ones.
+    """
     caller = Caller()
     token = remote_caller.set(caller)
     try:

@@ -123,7 +123,7 @@ class Failover:
             hold = watch.next_hold
 
     def _send(self, server: str, watch: _Watch) -> Response | None:
-        """Returns None for a write that must be repeated at once, in a later epoch."""
+        """Sends the request to `server`. Returns None if it is a write that must be resent at once, in a later epoch."""
         while True:
             route = watch.route = self._route(server)
             try:
@@ -220,7 +220,7 @@ class Failover:
         raise error
 
     def _settle(self, watch: _Watch, response: Response) -> Response | None:
-        """Returns the response, unless only a repeat in a later epoch can show the write's outcome."""
+        """Returns the response, or None if the write must be resent in a later epoch to learn its outcome."""
         if not (epoch := watch.unsettled):
             return response
         if is_stale(response):

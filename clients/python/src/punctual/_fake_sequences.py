@@ -28,7 +28,7 @@ class FakeSequences:
         self.advance(one)
 
     def first(self, one: Enqueued) -> list[Enqueued]:
-        """The job that this one waits for, if any."""
+        """Returns a list with the first job of this job's sequence, or an empty list if it waits for no job."""
         line = self._line(one)
         return [line[0]] if line and line[0] is not one else []
 

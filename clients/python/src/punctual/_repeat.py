@@ -50,7 +50,7 @@ def _routes(method: str, depth: int) -> list[tuple[str, Repeat]]:
 
 
 def is_stale(response: Response) -> bool:
-    """Whether the server has seen a later epoch. It then rejects every copy of the write."""
+    """Whether the server rejected a write because it has seen a later epoch. It rejects delayed copies too."""
     return response.status == 409 and b'"stale_epoch"' in response.body
 
 

@@ -53,7 +53,7 @@ def log_once(task: str, key: str, code: str, detail: str) -> None:
 
 
 def result_of(task: str, key: str, response: Any) -> tuple[str, tuple[str, ...]]:
-    """The outcome and the warnings.
+    """Reads the outcome and the warnings from the server's response to a schedule write.
 
     Raises `Unavailable` if repeating the write may help, and `Refused` if the server rejected it.
     """
@@ -73,7 +73,7 @@ def result_of(task: str, key: str, response: Any) -> tuple[str, tuple[str, ...]]
 
 @contextmanager
 def explaining(task: str) -> Iterator[None]:
-    """Rewrites an error about a batch for a caller that wrote one schedule."""
+    """Rewrites a batch request's error so that it makes sense to a caller that wrote only one schedule."""
     try:
         yield
     except Refused as error:

@@ -24,7 +24,8 @@ from .errors import Refused, Unavailable
 #: Once this many calls of one sequence wait, they are sent together in a request of their own. With fewer, each call is
 #: sent in turn, and shares its request with other sequences.
 RUN_MIN = 16
-# How often a waiting thread looks for a turn that an interrupted thread did not pass on.
+# The interval at which a waiting thread checks whether it may send, in case the thread before it was interrupted and
+# did not wake it.
 _LOOK_SECONDS = 1.0
 _SUBMIT_PATH = re.compile(r"/v1/tenants/([^/?]+)/executions(?::batch)?(\?.*)?")
 
@@ -35,7 +36,8 @@ Name = tuple[str, str, str]
 def names_of(path: str, body: Any) -> Collection[Name]:
     """The sequences in which a POST must wait for earlier calls.
 
-    A debounced job's unique key counts as one too, because the last call must be the one that is kept.
+    A debounced job's unique key is treated as a sequence too, because the server must receive the latest call last in
+    order to keep it.
     """
     is_debounced = "keep_latest=true" in path
     if not (isinstance(body, dict) and ("sequence" in body or "items" in body or is_debounced)):
@@ -58,7 +60,7 @@ def gap() -> Refused:
 
 
 def rejects_an_item(response: Any) -> bool:
-    """Whether this is the response to a list with a rejected job."""
+    """Whether `response` is the result of a batch submission in which at least one job was rejected."""
     return any(one.get("result", {}).get("problem") for one in response.get("items", ()))
 
 
@@ -79,7 +81,7 @@ class Turn:
         self.is_over = False
         #: An earlier call has failed, so this one must fail too.
         self.follows_gap = False
-        #: Whether a request of several calls may have stored the item.
+        #: Whether the item was sent in a request shared with other calls, so that the server may have stored it.
         self.is_sent = False
         self.number = 0
         self.thread = threading.get_ident()
@@ -98,7 +100,10 @@ class Lines:
             self._lines.setdefault(name, deque()).append(turn)
 
     def fail(self, turn: Turn) -> None:
-        """If sequences are strict, marks and wakes the calls behind this one, and those behind them in other lines."""
+        """With strict sequences, marks the calls behind a failed call as failed, and wakes them.
+
+        If one of them is also in other sequences, the calls behind it in those fail too.
+        """
         failed = [turn] if self._is_strict and not (turn.follows_gap or turn.is_over) else []
         while failed:
             one = failed.pop()
@@ -119,7 +124,7 @@ class Lines:
         return all(self.first(name) is turn for name in turn.names)
 
     def leave(self, turn: Turn) -> set[Turn]:
-        """Returns the calls that have moved to the front of a line."""
+        """Ends a call's turn. Returns the calls that are now first in one of its sequences."""
         led = [name for name in turn.names if (line := self._lines.get(name)) and line[0] is turn]
         turn.is_over = True
         return {first for name in led if (first := self.first(name))}
@@ -157,7 +162,7 @@ class Lines:
 
 
 class BlockingLines:
-    """`Lines` for threads."""
+    """A thread-safe wrapper of `Lines` that blocks each thread until its call may be sent."""
 
     def __init__(self, is_strict: bool) -> None:
         self._lines, self._lock = Lines(is_strict), threading.RLock()
@@ -187,7 +192,7 @@ class BlockingLines:
             self.fail(turn)
             raise
         finally:
-            turn.is_over = True  # first, because an exception from a signal handler can strike at any call
+            turn.is_over = True  # set first: a signal handler's exception can interrupt any of the calls below
             with self._lock:
                 for first in filter(None, map(lines.first, turn.names)):
                     first.wake()

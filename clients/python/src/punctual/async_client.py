@@ -167,7 +167,7 @@ class AsyncClient(Settings, AsyncCalls):
             return item.outcome
         except BaseException:
             if item and state.runs and not turn.is_over and not state.lines.is_first(turn):
-                item.give_up()  # a run may be sending it
+                item.give_up()  # a request shared with other calls may be sending it
             state.lines.fail(turn)
             raise
         finally:
@@ -182,7 +182,7 @@ class AsyncClient(Settings, AsyncCalls):
                 first.wake()
 
     def _start_run(self, state: _LoopState, own: Turn, run: list[Turn]) -> None:
-        """Sends waiting calls of one line in a single request. Those that get no outcome stay in the line."""
+        """Sends several waiting calls of one sequence in a single request. Calls that get no outcome keep waiting."""
         items = [turn.item for turn in run if turn.item]
 
         async def send() -> None:

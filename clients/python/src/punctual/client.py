@@ -20,7 +20,7 @@ __all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavail
 
 # If a woken thread takes this long to run, other work holds the GIL or the CPU, and would delay each further thread as much.
 _SLOW_WAKE_SECONDS = 0.002
-# How often a waiting thread looks whether its queue was interrupted.
+# The interval at which a waiting thread checks whether an exception has interrupted its submission queue.
 _LOOK_SECONDS = 1.0
 
 
@@ -39,7 +39,8 @@ class _Queue:
         self._woken: Item | None = None
         self._woken_at = 0.0
         self._senders = 0
-        #: A signal handler's exception may have lost a turn or a wake-up, so callers no longer rely on this queue.
+        #: Set after an exception, perhaps from a signal handler, that may have left waiting threads without a wake-up.
+        #: Callers then stop relying on this queue.
         self.is_interrupted = False
 
     def enter(self, item: Item) -> list[Item] | None:

@@ -38,9 +38,9 @@ _LIMIT_LOCKS = (
     "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) "
     "not between '1ms' and '1min'"
 )
-# After these errors, a row is retried without its idempotency key, because the server would repeat them for a day under
-# that key. `idempotency_conflict` occurs after a relay in another language has encoded the body differently. The
-# execution id still prevents a duplicate.
+# After these errors, a row is retried without its idempotency key. With the key, the server would return the same error
+# for a day. The execution id still prevents a duplicate job. `idempotency_conflict` occurs if a relay in another
+# language has sent the same row with a different encoding.
 _ERRORS_OF_OLD_KEY = ("unique_key_held", "idempotency_conflict")
 _LABELS_MAX = 32
 # A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.

@@ -54,7 +54,7 @@ class ScheduleOptions(RuleOptions, total=False):
     overlap: Overlap
     misfire: MisfirePolicy
     skip_past: Union[Duration, None]
-    """The schedule is skipped if its `at` is further past than this (default: one hour). None: it runs at once."""
+    """Skips the schedule if `at` is more than this long ago (default: one hour). With None, it runs at once."""
     create_paused: bool
     """If the schedule is new, it starts paused. An existing schedule keeps its state."""
 
@@ -150,8 +150,8 @@ class TaskSchedules:
     def schedule(self, key: str, **options: Unpack[ScheduleOptions]) -> Scheduled:
         """Creates or replaces the task's schedule for this key, which is any text of up to 512 bytes.
 
-        Its jobs get the task's options, and `args` and `kwargs`. Repeating the call writes nothing, and an edit keeps a
-        pause. Concurrent calls share requests.
+        The schedule's jobs get the task's options, and `args` and `kwargs`. Repeating the same call changes nothing. A
+        paused schedule stays paused when it is replaced. Concurrent calls share requests.
         """
         write = self._put(key, options)
         with self._turn(write.schedule_id):
@@ -333,9 +333,9 @@ class TaskSchedules:
 
     @contextmanager
     def _turn(self, schedule_id: str) -> Iterator[None]:
-        """Allows only one call for each schedule at a time.
+        """Runs the calls for one schedule one at a time.
 
-        So the batcher can regroup and retry writes without reordering them.
+        This lets the batcher regroup and retry writes without reordering them.
         """
         client = self._app.client
         lock = client._turns.setdefault((None, self._tenant(), schedule_id), threading.Lock())
@@ -412,7 +412,10 @@ def _rule(given: dict[str, Any], default_zone: str | None) -> dict[str, Any]:
 
 
 def _lost_zone(given: Mapping[str, Any], rule: Mapping[str, Any]) -> tuple[str, ...]:
-    """Warns if a default time zone replaces that of a recurrence's start. The server sees only the start's instant."""
+    """Returns a warning if an `rrule` will use the default time zone although `start_at` is in another zone.
+
+    The server cannot warn about this, because it receives `start_at` without its zone.
+    """
     start, zone = given.get("start_at"), rule.get("time_zone")
     if "rrule" not in given or "time_zone" in given or not zone or not isinstance(start, datetime):
         return ()
@@ -429,7 +432,10 @@ def _shown(schedule: Any) -> TaskSchedule:
 
 
 def _runs(puts: Sequence[_Write]) -> Iterator[list[_Write]]:
-    """Splits the writes into lists that can share a request. A repeated key starts new lists, to keep its order."""
+    """Splits the writes into lists that can each be sent as one request.
+
+    A repeated key starts new lists, so that writes to the same key stay in order.
+    """
     runs: dict[str, list[_Write]] = {}
     keys: set[str] = set()
     for one in puts:

@@ -114,7 +114,7 @@ class EnqueueOptions(TaskOptions, total=False):
     keep_latest: bool
     """Replaces the waiting job that has the unique key. With `delay`, this debounces the task."""
     max_wait: Duration
-    """With `keep_latest`: the job is due at most this long after the first of the calls that replaced each other."""
+    """Limits how long `keep_latest` can postpone the job, counted from the first of the replaced calls."""
     idempotency_key: str
     """Enqueueing again with this key within 24 hours returns the first execution."""
     execution_id: str
@@ -338,7 +338,8 @@ def _submit_in_turn(
                 )
                 for at, one in zip(indexes, map(submissions.__getitem__, indexes))
             )
-            # To keep the order, the items that must be sent alone go before the next request.
+            # If order matters, yield one request's items at a time. An item that must be resent alone is then sent
+            # before the next request.
             while items := take(waiting) if is_ordered else [waiting.popleft() for _ in range(len(waiting))]:
                 yield path, indexes[: len(items)], items
                 del indexes[: len(items)]

@@ -239,7 +239,7 @@ class FakeClient(Client):
         raise _refused(404, "execution_not_found", f"no execution {name}")
 
     def _steer_dead_letter(self, tenant: str, name: str, action: str) -> dict[str, Any]:
-        """One result of replaying or discarding dead letters."""
+        """Replays or discards one dead letter, and returns its entry for the response."""
         replay, problem = None, None
         try:
             one = _dead_letter(self._find(tenant, name))
@@ -362,9 +362,9 @@ class FakeClient(Client):
         return None
 
     def _holder(self, tenant: str, body: Any, batch: FakeBatch | None, keeps_latest: bool) -> Enqueued | None:
-        """The open job that has the same unique key.
+        """Returns the unfinished job that holds the new job's unique key, if any.
 
-        It is used instead of the new job, unless the new job has cancelled it.
+        The caller uses that job instead of the new one, unless it was cancelled here because the new job replaces it.
         """
         unique, replaced = body.get("unique"), None
         for one in [one for one in self.enqueued if one.tenant == tenant] if unique else ():
@@ -396,7 +396,7 @@ class FakeClient(Client):
                     path.append(parent)
                 elif path[-1].state == "ready":
                     yield path.pop()
-                elif path.pop().state == "waiting":  # for a job that is running, or for a held sequence
+                elif path.pop().state == "waiting":  # it waits for a running job or a blocked sequence
                     break
 
     def _run(self, one: Enqueued) -> None:

@@ -19,7 +19,8 @@ use super::orphans::Inheritance;
 use crate::worker::platform::{can_list_processes, is_running, process_ids, process_info};
 
 const POLL: Duration = Duration::from_millis(20);
-/// How often a kill looks again for process groups that were started meanwhile.
+/// How many times `kill` looks for process groups at most, because a command can start new ones while it is being
+/// killed.
 const KILL_PASSES_MAX: usize = 20;
 
 /// Makes a command start as the leader of a new session and process group.

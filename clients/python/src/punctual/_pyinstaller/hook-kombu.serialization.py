@@ -1,4 +1,7 @@
-"""With every broker, kombu imports the library's entry point by name, which PyInstaller cannot see."""
+"""Makes PyInstaller bundle this library's kombu entry point.
+
+kombu imports it by name, whichever broker is used, and PyInstaller cannot detect such an import.
+"""
 
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError
