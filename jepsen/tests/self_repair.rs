@@ -298,11 +298,11 @@ async fn a_newer_format_a_missing_mount_or_a_lower_level_leads_to_no_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_damaged_data_of_another_cluster_is_not_repaired() {
-    start_with_foreign_data(|_| {}).await;
-    start_with_foreign_data(forget_cluster_id).await;
+    start_with_foreign_data(|_| {}, "waits without voting").await;
+    start_with_foreign_data(forget_cluster_id, "belongs to a different data directory").await;
 }
 
-async fn start_with_foreign_data(change: fn(&Path)) {
+async fn start_with_foreign_data(change: fn(&Path), expected: &str) {
     let ((mut cluster, _), (mut other, _)) = tokio::join!(start(REPAIR), start(REPAIR));
     stop(&mut cluster, 0).await;
     (0..3).for_each(|node| other.kill(node));
@@ -314,7 +314,7 @@ async fn start_with_foreign_data(change: fn(&Path)) {
     flip(&data.join("identity"));
     change(&data);
     cluster.spawn(0).expect("a process");
-    wait_for_log(&cluster, 0, "no other node is the leader").await;
+    wait_for_log(&cluster, 0, expected).await;
     assert!(!has_repaired(&cluster, 0) && !cluster.log_has(0, EMPTY));
 }
 
