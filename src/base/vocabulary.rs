@@ -120,11 +120,11 @@ words! {
         BufferOne: "buffer_one",
     }
 
-    /// What a sequence does when one of its members becomes a dead letter.
+    /// What happens to the later executions of a sequence when one of its executions becomes a dead letter.
     enum OnFailure = Hold {
-        /// Later members wait until the dead letter is replayed or discarded.
+        /// Later executions wait until the dead letter is replayed or discarded.
         Hold: "hold",
-        /// The next member starts.
+        /// The next execution starts.
         Continue: "continue",
     }
 
@@ -270,7 +270,8 @@ words! {
         DailyReminder: "daily_reminder",
         /// Extends `problems` with the recommended rules, which include `daily_reminder`.
         Recommended: "recommended",
-        /// Extends `problems` with one daily message about all open problems, in place of a reminder of each.
+        /// Extends `problems` with one daily message about all open problems, instead of a separate reminder for each
+        /// problem.
         DailyDigest: "daily_digest",
     }
 

@@ -12,7 +12,7 @@ use crate::Instant;
 pub struct BackupStatus {
     /// Whether the responding node's configuration has a backup schedule.
     pub scheduled: bool,
-    /// Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem.
+    /// Whether the cluster expects scheduled backups. If so, it reports a missing backup as a problem.
     pub expected: bool,
     /// When the last good scheduled backup was taken; `null` if there is none.
     pub succeeded_at: Option<Instant>,
@@ -26,10 +26,11 @@ pub struct BackupStatus {
     pub error: Option<String>,
     /// Whether `backup.command` uploaded the last good backup; `null` if that is not known.
     pub uploaded: Option<bool>,
-    /// The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known.
+    /// The directory that contains the last good backup, on the node that took it. `null` if that node keeps no copy,
+    /// or if the directory is not known.
     pub directory: Option<String>,
     /// When the next backup is due under the responding node's schedule. While a backup runs, this is in the past.
     pub next_at: Option<Instant>,
-    /// When an admin asked for a backup that has no result yet.
+    /// When an admin requested a backup that has not yet succeeded or failed; `null` if there is no such request.
     pub requested_at: Option<Instant>,
 }

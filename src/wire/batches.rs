@@ -148,8 +148,9 @@ object! {
         /// The tenant's work on the host. Returned only with `activity=true`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub activity: Option<HostActivity>,
-        /// `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
-        /// connected. More may be added.
+        /// The host's state: `online`, `draining` (all its active workers were asked to stop claiming), `offline` (no
+        /// worker has been seen for three minutes) or `joined` (the host was invited, but its worker has not
+        /// connected). More states may be added.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub state: Option<String>,
     }

@@ -124,7 +124,8 @@ object! {
         /// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub status: Option<String>,
-        /// Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`.
+        /// Why the node avoids being the leader: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. Absent
+        /// if there is no such reason.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub unfit: Option<String>,
     }

@@ -69,22 +69,23 @@ pub struct OptionalSetting {
     pub is_used: fn(&CommandJob) -> bool,
     /// The worker label that such a command requires.
     pub label: (&'static str, &'static str),
-    /// Whether a command worker gets the label only from one of its options. Otherwise it always has the label.
+    /// Whether a command worker has the label only if it was started with a particular option, such as
+    /// `--command-secrets`. If false, the worker adds the label automatically.
     pub needs_worker_option: bool,
     /// What to do if no worker has the label.
     pub advice: &'static str,
-    /// The feature that the cluster needs, and the release that introduced it. `None`: the setting is as old as the field
-    /// `command`.
+    /// The cluster feature that the setting requires, and the release that introduced it. `None` if every cluster that
+    /// supports the field `command` also supports the setting.
     pub feature: Option<(Feature, &'static str)>,
-    /// The schedule label that marks a value from an imported file, which the next import replaces. `None`: imports keep
-    /// the value.
+    /// The schedule label that shows that the setting's value came from an imported file. The next import replaces such
+    /// a value. `None` if imports always keep the value.
     pub import_label: Option<&'static str>,
 }
 
 /// The label of a schedule whose `success_codes` came from a crontab.
 pub const IMPORTED_CODES_LABEL: &str = "imported-success-codes";
 
-/// The optional settings of a command. A worker with little room for labels takes them in this order.
+/// The optional settings of a command. A worker adds their labels in this order until it reaches the limit on labels.
 pub const OPTIONAL_SETTINGS: &[OptionalSetting] = &[
     OptionalSetting {
         field: "secrets",

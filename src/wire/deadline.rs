@@ -5,22 +5,23 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// Something that stops working within two weeks, or has stopped.
+/// An expiry, such as a token's, that is less than two weeks away or has passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Deadline {
-    /// What ends: `token`, `calendar` or `tzdata`. More may be added.
+    /// What expires: `token`, `calendar` (its list of dates ends) or `tzdata` (the time zone data becomes outdated).
+    /// More kinds may be added.
     pub kind: String,
     /// The tenant of a calendar; otherwise `null`.
     pub tenant: Option<String>,
     /// The name of the token, the calendar or the time zone release.
     pub name: String,
-    /// When it ends.
+    /// When it expires.
     pub at: Instant,
     /// Whether that time has passed.
     pub passed: bool,
-    /// The notice, as a sentence.
+    /// A sentence that describes the expiry, for display to users.
     pub detail: String,
     /// What to do about it.
     pub next_step: String,

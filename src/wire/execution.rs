@@ -55,7 +55,7 @@ object! {
         /// Workers that get the first chance to claim the execution.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub prefers: Option<Preference>,
-        /// How often and when a failed attempt is tried again.
+        /// How many times a failed attempt is retried, and how long to wait before each retry.
         pub retry: RetryPolicy,
         /// Time limits for the execution.
         pub timeouts: Timeouts,

@@ -19,7 +19,8 @@ pub struct CreateInvitation {
     pub tenant: Option<String>,
     /// For a host: invites it even if existing jobs or schedules would run there.
     pub accept_existing_jobs: Option<bool>,
-    /// For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough.
+    /// For a person: their name, their permissions, and when their access expires. To invite the same person again,
+    /// give only the name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub person: Option<CreateToken>,
 }
@@ -75,7 +76,7 @@ pub struct RedeemInvitation {
     pub check_only: Option<bool>,
     /// For a node's check: its API port and its peer port, as `host:port`. The leader connects to both.
     pub addresses: Option<Vec<String>>,
-    /// For a person: makes the token a browser's session, which ends after 30 days.
+    /// For a person: if true, `token` becomes a browser session, which expires after at most 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<bool>,
 }
@@ -93,18 +94,19 @@ pub struct JoinSettings {
     pub peers: Vec<String>,
     /// For a node, except in a check: its `node_id`.
     pub node: Option<u64>,
-    /// With `node`: the `cluster_name`.
+    /// The `cluster_name`. Set only if `node` is set.
     pub cluster_name: Option<String>,
-    /// With `node`: the certificate authority's certificate and private key, in PEM.
+    /// The certificate authority's certificate and private key, in PEM. Set only if `node` is set.
     pub authority: Option<String>,
-    /// With `node`: the keys of `[http_calls]`, in TOML.
+    /// The keys of `[http_calls]`, in TOML. Set only if `node` is set.
     pub http_calls: Option<String>,
-    /// With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
-    /// uses its default one.
+    /// The `[backup]` table for the new node's configuration, in TOML. Set only if `node` is set and the cluster has
+    /// backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
     pub backup: Option<String>,
-    /// With `node`: the leader's other configuration keys that do not have their default values.
+    /// The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
+    /// unless `node` is set.
     pub left_out_settings: Vec<String>,
-    /// With `node`: the files that the settings refer to, which must be copied by hand.
+    /// The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set.
     pub left_out_files: Vec<String>,
     /// For a person: the name and permissions.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -38,8 +38,8 @@ pub struct OperationFilter {
     /// Only executions that were due before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_to: Option<Instant>,
-    /// Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that nobody
-    /// has paused individually since.
+    /// Only executions created by the operation with this id. For the action `resume_schedules`, it selects the
+    /// schedules which that operation paused, except any that somebody has paused individually since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
 }
@@ -269,7 +269,8 @@ object! {
         /// The schedule group to which the operation is limited.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
-        /// The id of the problem whose lost work the operation repeats. It then matches nothing else.
+        /// The id of the problem whose failed or missed work the operation repeats. If set, the operation matches only
+        /// that work.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub problem: Option<String>,
         /// The schedule group that `update_schedules` sets.

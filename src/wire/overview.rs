@@ -87,10 +87,11 @@ pub struct Overview {
     /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_schedules: Option<u64>,
-    /// The nearest deadlines that are not listed as problems, up to 20. Absent if there are none.
+    /// Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest 20 at
+    /// most. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deadlines: Vec<Deadline>,
-    /// The number of further deadlines. Absent if there are none.
+    /// The number of expiries that did not fit in `deadlines`. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_deadlines: Option<u64>,
     /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.

@@ -14,8 +14,9 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, from = "crate::manifest_kinds::Written")]
 pub struct Manifest {
-    /// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
-    /// `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
+    /// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, objects of
+    /// these three kinds have no `kind`. Instead, their `name` starts with the kind, as in `Channel/tenant/name`.
+    /// Requests can use that form too.
     #[schema(required)]
     pub kind: Option<ResourceKind>,
     /// The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`.

@@ -14,7 +14,7 @@ use punctual_base::vocabulary::ProblemCause;
 #[serde(default)]
 #[non_exhaustive]
 pub struct OpenProblem {
-    /// Identifies the problem in a request to acknowledge it, or to repeat its lost work.
+    /// Identifies the problem in a request to acknowledge it, or to repeat its failed or missed work.
     pub id: String,
     /// The kind of thing that `name` names.
     pub object: ConcernObject,
@@ -44,7 +44,8 @@ pub struct OpenProblem {
     pub pending: bool,
     /// `next_step` in parts, so that a user interface can offer buttons instead of commands.
     pub next_step_parts: Vec<NextStepPart>,
-    /// The schedule group, if the problem stands for all its schedules with the same cause and error.
+    /// The name of a schedule group. Present only if this problem combines all schedules of that group that have the
+    /// same cause and error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule_group: Option<String>,
 }
@@ -88,10 +89,11 @@ pub struct OpenProblems {
     /// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_schedules: Option<u64>,
-    /// The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none.
+    /// Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest ones, up
+    /// to `limit`. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deadlines: Vec<Deadline>,
-    /// The number of further deadlines. Absent if there are none.
+    /// The number of expiries that did not fit in `deadlines`. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_deadlines: Option<u64>,
     /// Warnings about the set-up, such as a joined host that has not connected. They are never sent to channels.
@@ -131,7 +133,8 @@ pub struct AcknowledgeProblems {
 pub struct AcknowledgedProblems {
     /// The number of problems that this request acknowledged. A replayed response has 0.
     pub acknowledged: u64,
-    /// The number of matching problems that are always listed, or that the token may not acknowledge.
+    /// The number of matching problems that were skipped, because they cannot be acknowledged or the token lacks
+    /// permission.
     pub skipped: u64,
     /// The number of further matching problems, beyond the limit of one request. Send a new request for them.
     pub more: u64,

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// A request to repeat the lost work of a problem.
+/// A request to repeat a problem's lost work: its runs and one-off jobs that failed or were missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -21,14 +21,15 @@ pub struct RerunProblem {
     pub reason: Option<String>,
 }
 
-/// The lost work of a problem.
+/// The result of a request to repeat a problem's failed or missed runs and one-off jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct RerunResult {
     /// The number of runs and jobs to repeat.
     pub count: u64,
-    /// Whether counting stopped early. The operations still repeat all lost work.
+    /// Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
+    /// was not counted.
     pub at_least: bool,
     /// The first 1,000 of those runs and jobs.
     pub runs: Vec<LostRun>,
@@ -36,7 +37,7 @@ pub struct RerunResult {
     pub resumed: u64,
     /// The number of runs and jobs that are not repeated.
     pub left_out_count: u64,
-    /// The first 1,000 of those, each with its reason.
+    /// The first 1,000 runs and jobs that are not repeated, each with the reason.
     pub left_out: Vec<LostRun>,
     /// The ids of the bulk operations that do the work, usually one for each tenant. Empty in a dry run, and if there is
     /// nothing to do.
@@ -52,17 +53,18 @@ pub struct LostRun {
     pub tenant: String,
     /// Its schedule; `null` for a one-off job.
     pub schedule: Option<String>,
-    /// Its execution; `null` for a skipped time.
+    /// The id of its execution; `null` if the scheduled time was skipped and so has no execution.
     pub execution_id: Option<String>,
     /// Its scheduled time; `null` for a one-off job or a triggered run.
     pub nominal_at: Option<Instant>,
-    /// Whether the run is still open with an earlier definition, so that repeating it cancels it.
+    /// Whether the run is unfinished and uses an earlier definition of its schedule. If so, the rerun cancels it and
+    /// creates a new run in its place.
     pub replaces: bool,
-    /// Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
-    /// `done_elsewhere`. More may be added.
+    /// Why the run or job is not repeated: `already_repeated`, `paused`, `deleted`, `moved`, `running`,
+    /// `awaits_parent`, `not_kept` or `done_elsewhere`. More reasons may be added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The reason in words.
+    /// An explanation of `reason`, for display to users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }

@@ -14,21 +14,24 @@ pub struct RestoreStatus {
     pub restored_at: Option<Instant>,
     /// The time of the restored state. Writes between this time and `restored_at` are lost.
     pub state_at: Option<Instant>,
-    /// Whether the cluster is held, so that no job starts.
+    /// Whether the cluster is on hold after the restore. No job starts until an admin ends the hold with
+    /// `POST /v1/cluster/restore:continue`.
     pub held: bool,
-    /// Whether an admin has continued. The hold ends once the choice is applied to all work.
+    /// Whether an admin has chosen to run or skip the work from the backup, and the cluster is still applying that
+    /// choice. The hold ends once the choice is applied to all work.
     pub continuing: bool,
     /// Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`.
     pub acknowledged: bool,
     /// The number of jobs that were running in the backup. Their leases end, and their retry policies apply.
     pub interrupted_jobs: u64,
-    /// The number of jobs that continuing has cancelled.
+    /// The number of jobs from the backup that were cancelled because an admin chose to skip them.
     pub skipped_jobs: u64,
     /// The work that would start; `null` unless the cluster is held and waits for an admin.
     pub work: Option<RestoredWork>,
 }
 
-/// The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items.
+/// The work that a restored cluster would start. Each list has at most `limit` items, and a separate field gives its
+/// total count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -42,7 +45,7 @@ pub struct RestoredWork {
     /// The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
     /// are never skipped.
     pub queues: Vec<UnfinishedJobs>,
-    /// The number of such pairs of a tenant and a queue.
+    /// The total number of entries for `queues`, including those beyond `limit`.
     pub queue_count: u64,
     /// The number of unfinished jobs in all queues.
     pub job_count: u64,
@@ -69,13 +72,13 @@ pub struct MissedRuns {
     pub schedule: String,
     /// The schedule's queue.
     pub queue: String,
-    /// The number of times that are due.
+    /// The number of scheduled runs that the schedule has missed.
     pub missed: u64,
     /// How many of them were due before the restore, and so may already have run. Only these can be skipped.
     pub before_restore: u64,
     /// How many of them the schedule's policy for missed runs would start.
     pub would_start: u64,
-    /// Whether counting stopped early.
+    /// Whether counting stopped early, so that the counts are lower bounds.
     pub at_least: bool,
     /// The first missed time.
     pub first_at: Option<Instant>,
@@ -92,9 +95,9 @@ pub struct UnfinishedJobs {
     pub tenant: String,
     /// The queue.
     pub queue: String,
-    /// Jobs that wait only for a worker.
+    /// The number of jobs that are due and wait for a worker, or for a free slot of their concurrency key.
     pub ready: u64,
-    /// Jobs whose old lease has not ended yet.
+    /// The number of jobs that were running in the backup, and whose leases have not ended yet.
     pub running: u64,
     /// Jobs that wait for another attempt.
     pub retrying: u64,
@@ -126,11 +129,11 @@ pub struct UnfinishedChange {
 pub struct ContinueRestore {
     /// `run` or `skip`: what happens to the work from the backup. Required.
     pub action: String,
-    /// Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
-    /// 1,000.
+    /// Schedules that get the opposite of `action`: they are skipped if it is `run`, and run if it is `skip`. Write
+    /// each as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub except_schedules: Vec<String>,
-    /// Queues whose jobs and schedules get the other action. At most 1,000.
+    /// Queues whose jobs and schedules get the opposite of `action`. At most 1,000.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub except_queues: Vec<String>,
     /// Never skip a delayed job that was not yet due at the restore.

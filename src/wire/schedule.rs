@@ -73,7 +73,8 @@ object! {
         pub on_completed: Option<OnCompleted>,
         /// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
         pub pause_after_failures: Option<u32>,
-        /// How often and when a failed attempt of its executions is tried again.
+        /// How many times a failed attempt of the schedule's executions is retried, and how long to wait before each
+        /// retry.
         pub retry: Option<RetryPolicy>,
         /// Time limits for the schedule's executions.
         pub timeouts: Option<Timeouts>,
@@ -122,8 +123,8 @@ object! {
         /// `punctual cron`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub long_history: Option<bool>,
-        /// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-        /// listed and changed together.
+        /// The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group
+        /// can be listed and changed together. Those that fail in the same way are reported as one problem.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub schedule_group: Option<String>,
         /// The application's name for the schedule in its group: any text of up to 512 bytes. The schedule's id is derived
@@ -397,8 +398,8 @@ pub struct TriggerSchedule {
     /// token must be allowed to read payloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<Json>,
-    /// Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
-    /// policy allows both, the new run waits until they have stopped. Needs feature level 8.
+    /// Cancels the unfinished runs that use an earlier definition of the schedule, but only if the new run is created.
+    /// The new run waits until they have stopped, unless the overlap policy lets runs overlap. Needs feature level 8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancel_outdated: Option<bool>,
 }
@@ -433,7 +434,8 @@ object! {
         /// follow those of `items`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub delete: Option<Vec<String>>,
-        /// Does not create a one-time schedule whose `at` is longer ago than this. Its outcome is then `skipped`.
+        /// A duration, such as `1h`. A one-time schedule whose `at` is further in the past than this is not created,
+        /// and neither is a schedule whose recurring rule has no future run. The item's outcome is then `skipped`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub skip_past: Option<Span>,
         /// New schedules start paused, and existing ones keep their state. Needs feature level 8.

@@ -36,7 +36,7 @@ pub struct Unique {
 pub struct Sequence {
     /// Names the sequence: any text of 1 to 256 bytes.
     pub key: String,
-    /// What the sequence does if this execution becomes a dead letter. Default: `hold`.
+    /// What happens to the later executions of the sequence if this execution becomes a dead letter. Default: `hold`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<OnFailure>,
 }
@@ -160,7 +160,7 @@ submission! {
     /// Workers that get the first chance to claim the execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefers: Option<Preference>,
-    /// How often and when a failed attempt is tried again.
+    /// How many times a failed attempt is retried, and how long to wait before each retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
     /// Time limits for the execution.

@@ -40,10 +40,11 @@ object! {
         /// For a person whose groups add up: the permissions of each group. The other fields then show only a part of them.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub grants: Option<Vec<TokenGrant>>,
-        /// The token or person who created this token, or its invitation. Absent if that is not known.
+        /// The name of the token or person that created this token, or that created the invitation for it. Absent if
+        /// that is not known.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub created_by: Option<String>,
-        /// `true` if the token stands for an invited person, whose sessions are derived from it.
+        /// `true` if the token represents an invited person. That person's sessions are tokens derived from this one.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub person: Option<bool>,
     }

@@ -81,7 +81,7 @@ words! {
         Token: "token",
         /// A calendar's list of dates ends soon, or has ended.
         Holidays: "holidays",
-        /// A dead letter holds a sequence.
+        /// A sequence is blocked: its later executions wait until a dead letter is replayed or discarded.
         SequenceHeld: "sequence_held",
         /// Another copy of the cluster is running.
         OtherCopy: "other_copy",
