@@ -3,8 +3,8 @@
 //! The limits suit a local network. With a round trip of 60 ms, they would leave every CPU idle for most of a burst.
 //! Limits that are always wide would instead make other tenants wait behind a burst's commands.
 //!
-//! Like TCP's window, the limits start small and grow only while entries do not queue up. So a narrow link or a busy CPU
-//! keeps them small, however far apart the nodes are.
+//! Like TCP's window, the limits start small and grow only while entries do not queue up. So a narrow link or a saturated
+//! CPU keeps them small, however far apart the nodes are.
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ const STEP: Duration = Duration::from_millis(10);
 const SCALE_MAX: usize = 16;
 /// Commit time is measured on log entries up to this size. For larger entries, it also depends on the link's bandwidth.
 const SMALL_ENTRY_BYTES: usize = 4096;
+/// An entry has waited in a queue if it took more than this many commit times. Twice is normal on a slow CPU, which
+/// needs about one more commit time to write and apply a full entry.
+const QUEUED_FACTOR: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Window {
@@ -33,7 +36,7 @@ impl Window {
         let steps = self.commit_time.as_micros() / STEP.as_micros();
         let most = usize::try_from(steps).map_or(SCALE_MAX, |steps| steps.clamp(1, SCALE_MAX));
         let before = if was_alone { 0 } else { self.growth };
-        self.growth = match took > 2 * self.commit_time {
+        self.growth = match took > QUEUED_FACTOR * self.commit_time {
             true => before.saturating_sub(1),
             false => before + 1,
         }
@@ -66,6 +69,7 @@ mod tests {
         assert_eq!(scale_after(window, 2, 3), 1);
         assert_eq!(scale_after(window, 2, 500), 1);
         assert_eq!(scale_after(window, 62, 90), 6);
+        assert_eq!(scale_after(window, 62, 140), 6, "a slow CPU");
         assert_eq!(scale_after(window, 62, 200), 1);
         assert_eq!(scale_after(window, 5_000, 5_000), SCALE_MAX);
         assert_eq!(scale_after(window, 5_000, 3), 1, "one slow sync");
