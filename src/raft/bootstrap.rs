@@ -48,7 +48,7 @@ impl<R: NodeRuntime> RaftNode<R> {
                 let nodes: Vec<_> = awaited.keys().collect();
                 tracing::warn!(
                     ?nodes,
-                    "this node is empty and waits for the other nodes: a new cluster is formed only when all [[peers]] report that they have no data either"
+                    "this node is empty and waits for the other nodes: it joins their cluster if they have one, and forms a new cluster only when all [[peers]] report that they have no data either"
                 );
             }
             tokio::time::sleep(PAUSE).await;
