@@ -28,8 +28,8 @@ const COPY: &str = "damaged-";
 /// A file in the directory of set-aside data. It holds the Unix time in milliseconds at which the
 /// node became a voter again.
 const REJOINED: &str = "rejoined";
-/// A marker file that says that a database was on a separate mount at the last successful start. If
-/// that mount is missing later, the old files under the mount point look damaged.
+/// The name of a marker file. It exists if a database directory was on a separate mount at the last successful start.
+/// If that mount is missing later, the old files under the mount point would be mistaken for damaged data.
 const HAD_MOUNTS: &str = "mounts";
 const OWN_FILES: [&str; 14] = [
     "identity",
@@ -62,7 +62,8 @@ fn database_elsewhere(directory: &Path) -> Option<&'static str> {
     })
 }
 
-/// Remembers whether the databases, which have just been opened, are on other mounts.
+/// Records in a marker file whether a database in `directory` is a symbolic link or on a separate mount. Call it after
+/// the databases have been opened.
 pub(super) fn note_mounts(directory: &Path) {
     let marker = directory.join(HAD_MOUNTS);
     let noted = match (database_elsewhere(directory).is_some(), marker.exists()) {
@@ -135,8 +136,8 @@ pub(super) fn finish(directory: &Path, cluster: &str) -> Result<(), NodeError> {
     let failed = |error: io::Error| Fault::storage("set the damaged data aside", error);
     for name in OWN_FILES {
         let (from, to) = (directory.join(name), aside.join(name));
-        // If both exist, the file was moved before an interruption, and `from` is the node's new
-        // identity.
+        // If both paths exist, an interrupted repair has already moved the old file. `from` is then the node's new
+        // identity file, which must stay.
         if from.exists() && !to.exists() {
             fs::rename(from, to).map_err(failed)?;
         }

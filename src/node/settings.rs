@@ -132,7 +132,8 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
     }
 }
 
-/// Returns the host names that the API accepts, apart from that of `[console_tls]`.
+/// Returns the host names under which clients may reach the API. The host name from the `[console_tls]` settings is not
+/// included.
 fn hosts(config: &ServeConfig) -> Vec<String> {
     let url = config.own_api_url();
     let name = match without_scheme(&url) {

@@ -8,12 +8,12 @@ use punctual_api::node_settings::{InheritedBackup, NodeSettings};
 use punctual_config::keys::{Key, Owner, Scope, keys};
 use punctual_config::{PACKAGED_BACKUPS, ServeConfig};
 
-/// The keys that must be set on all nodes or on none, although their values may differ. A node that
-/// lacks one, or a cluster restored from its backup, does not know the name that clients use.
+/// The config keys that must be set on all nodes or on none, although their values may differ. Without them, a node
+/// does not know the host name that clients use, and neither does a cluster that is restored from that node's backup.
 const SET_ON_ALL_OR_NONE: [&str; 2] = ["api_hosts", "console_url"];
 
-/// Sets the settings that this node reports to the leader and stores in backups. Other machines use them too, so pass
-/// `config` as it was before any adjustment to this machine's disk. Blocks on the file system.
+/// Gives `api` the settings that this node reports to the leader and stores in backups. Other machines reuse these
+/// settings, so pass `config` as it was before it was adjusted to this machine's disk. Blocks on the file system.
 pub(super) fn publish(config: &ServeConfig, api: &Api) {
     let mut settings = summarise(config);
     if let Some(inviter) = api.inviter.get() {

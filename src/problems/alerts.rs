@@ -34,8 +34,8 @@ use punctual_wire::ConcernObject as About;
 
 /// Problems by id.
 type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
-/// For detecting alerts that keep closing and reopening: when each alert was closed, or was last
-/// seen open after it had reopened.
+/// Detects flapping alerts, which keep closing and reopening. Maps a tenant and a problem id to the time when the alert
+/// closed or, if the problem has come back, when the problem was last seen.
 type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
 
 /// The stored state that the alert rules read on demand: deliveries, muted schedules and job logs.
@@ -77,8 +77,8 @@ struct Review<'a> {
     channel: &'a Follower,
     settings: &'a Notify,
     problems: Problems<'a>,
-    /// The ids and job counts of the failed-job problems that are not in `problems`. They need no
-    /// message in this round, so their details were not read.
+    /// The problems of failed one-off jobs that were only counted, as a map from problem id to number of jobs. They
+    /// need no message in this round, so their details were not read and they are not in `problems`.
     counted: &'a BTreeMap<String, u64>,
     growths: &'a Growths,
 }
@@ -207,8 +207,8 @@ impl AlertReview<'_> {
                 .chain(counted)
             {
                 let key = (channel.tenant, id.to_owned());
-                // A new leader has no earlier samples, so it measures growth from the count in the
-                // channel's last alert.
+                // A new leader has no earlier samples of the problem's count of affected jobs or schedules. It measures
+                // growth from the count that the channel's last alert reported.
                 let told = channel.alerts.get(id).map_or(count, |it| it.topic.count);
                 let mut growth = known.get(&key).copied().unwrap_or(Growth::new(told, now));
                 growth.sample(count, now);

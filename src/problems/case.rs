@@ -19,10 +19,10 @@ use punctual_state::problems::fingerprint;
 pub(crate) struct Case {
     /// The hash of the job's name.
     pub(crate) job: u64,
-    /// The hash of the job's error. `None` if the problem's cause, such as a pause, is the whole explanation.
+    /// The hash of the job's error. `None` if there is no error to report, for example because the job is only paused.
     pub(crate) error: Option<u64>,
-    /// A hash of the cause, error and HTTP target. It is equal for cases that failed in the same
-    /// way, even in different problems.
+    /// A hash of the problem's cause, the error and the HTTP server that was called. Jobs that failed in the same way
+    /// have the same hash, even in different problems.
     pub(crate) fault: u64,
     pub(crate) name: String,
     /// Describes the case in one line.
@@ -32,8 +32,8 @@ pub(crate) struct Case {
     pub(crate) since: Timestamp,
     /// Whether the case is not to be reported now, because it is pending or muted.
     pub(crate) is_held: bool,
-    /// For a one-off job, the hash of its kind. Reporting this case also marks the kind as
-    /// reported.
+    /// For a one-off job, the hash of its job kind. When a channel is told of this job, it stores this hash too, so
+    /// that the kind counts as reported.
     kind: Option<u64>,
     /// Whether this is the problem's latest one-off job, which the problem's own alert describes.
     is_latest: bool,
@@ -49,12 +49,12 @@ pub(crate) struct FailedJob {
     pub(crate) ended_at: Timestamp,
 }
 
-/// Hashes a one-off job's program or kind together with the status codes in its error. If the
-/// problem mixes unrelated errors, it uses the error's whole pattern instead of the codes.
+/// Hashes `name`, a one-off job's program or kind, together with the status codes in `error`. With `has_mixed_errors`
+/// (the problem contains unrelated errors), the error's words are hashed too, except for variable parts such as ids.
 fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool, level: u16) -> u64 {
     let variant = match has_mixed_errors {
-        // The name is only the generic command kind if the dead letter has expired and its program
-        // is unknown. Ignore the error then, so that the job is not reported as a new one.
+        // A command job's `name` is normally its program. If the dead letter has expired, the program is unknown and
+        // `name` is the generic job kind. Ignore the error then, so that the job is not reported as a new one.
         _ if name == command_job::KIND => String::new(),
         true => stored_error::pattern(error, level),
         false => stored_error::statuses(error, level),
@@ -91,7 +91,8 @@ fn error_mark(problem: &FoundProblem) -> Option<u64> {
     Some(fingerprint(&format!("error {error}")))
 }
 
-/// Hashes each kind of one-off job that the [`FailedJobs`] row `name` counts.
+/// Returns a hash for each kind of one-off job that is counted in `jobs`. `name` is the key under which this
+/// [`FailedJobs`] row is stored.
 pub(crate) fn marks_of<'a>(name: &str, jobs: &'a FailedJobs) -> impl Iterator<Item = u64> + 'a {
     let has_kinds = !counts_runs(name);
     let kinds = jobs.earlier_kinds.iter().chain([&jobs.job]);
@@ -139,7 +140,7 @@ impl Case {
         }
     }
 
-    /// Builds the case of the one-off job in `problem`'s description.
+    /// Builds a case (one affected job of a problem) for the one-off job that `problem` describes.
     pub(crate) fn of_one_off(problem: &FoundProblem, kind: &str, has_mixed_errors: bool) -> Self {
         let name = problem.job.as_deref().unwrap_or(kind);
         let mark = one_off_mark(
@@ -157,7 +158,7 @@ impl Case {
         }
     }
 
-    /// Builds the case of `job`, as if it were the only job in `problem`.
+    /// Builds a case (one affected job of a problem) for `job`, described as if it were the only job in `problem`.
     fn of_failed_job(problem: &FoundProblem, job: FailedJob, has_mixed_errors: bool) -> Self {
         let mut own = problem.clone();
         if let Symptom::FailedJobs { count, .. } = &mut own.description.symptom {
@@ -186,8 +187,8 @@ impl Case {
         };
         let mut first = Self::of_failed_job(problem, latest.clone(), is_mixed);
         first.is_latest = true;
-        // This row counts runs of schedules that no longer exist. They were reported at the time,
-        // so they are not news.
+        // These failed jobs are runs of schedules that no longer exist. They were reported when they failed, so do not
+        // report them again.
         if counts_runs(name) {
             first.error = None;
             first.line = text::first_line(problem, "");
@@ -218,8 +219,9 @@ impl Case {
         let mut all = Vec::from_iter(earlier);
         let recent = recent.into_iter();
         all.extend(recent.map(|job| Self::of_failed_job(problem, job, is_mixed)));
-        // Use the problem's line, with its total count, only if all its jobs have one kind. Command
-        // jobs share a kind but can run different programs, so the total would mislead.
+        // Reuse the problem's one-line description, which includes the total number of jobs, only if all the jobs have
+        // the same kind. Do not reuse it for command jobs: they share one kind but can run different programs, so the
+        // total would mislead.
         if all.is_empty() && jobs.job != command_job::KIND {
             first.line = text::first_line(problem, "");
         }
@@ -243,14 +245,14 @@ impl Case {
         }
     }
 
-    /// Selects the cases that the problem's own message describes.
+    /// Returns the cases (affected jobs) of `problem` that its alert already describes.
     pub(crate) fn described_by(problem: &FoundProblem) -> impl Iterator<Item = &Self> {
         let error = error_mark(problem);
         let is_described = move |case: &&Self| match &problem.description.symptom {
             _ if case.error.is_none() || problem.may_name_other_tenants => true,
             Symptom::FailedJobs { .. } => case.is_latest,
-            // An alert about retrying jobs names at most one kind but counts all the jobs, so it
-            // covers every case.
+            // An alert about retrying jobs names at most one job kind, but its count includes all the jobs. Treat them
+            // all as described.
             Symptom::RetryingJobs { .. } => true,
             Symptom::System(SystemSymptom::Managed(group)) => group.names.contains(&case.name),
             _ => case.error == error,

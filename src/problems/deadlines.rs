@@ -15,15 +15,15 @@ use punctual_state::replica::Replica;
 
 /// A deadline is announced this long in advance.
 pub const NOTICE: Millis = Millis::days(14);
-/// A calendar gets a deadline only if its dates span at least this long. A shorter list holds
-/// one-off exceptions, such as an office move, and needs no extending.
+/// A calendar gets an expiry warning only if its first and last dates are at least this far apart. A shorter list of
+/// dates holds one-off exceptions, such as an office move, and does not need to be extended.
 const LIST_SPAN: Millis = Millis::days(60);
 const YEAR: Millis = Millis::days(365);
 
 /// The thing that has a deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expiring {
-    /// The first of a node's certificates to expire.
+    /// The certificate that expires first on the node with this id.
     Certificate(u64),
     Token(TokenId),
     /// A calendar whose list of dates runs out. The date is the last one that it lists.
@@ -36,15 +36,16 @@ pub enum Expiring {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deadline {
     pub of: Expiring,
-    /// The tenant that owns the calendar, where the caller needs it. Other deadlines belong to the
-    /// whole cluster.
+    /// For a calendar's deadline, the tenant that owns the calendar. Only `stored_deadlines` fills it in. Other
+    /// deadlines belong to the whole cluster.
     pub tenant: Option<(TenantNo, TenantId)>,
     /// When the deadline passes. Like every `now` in this module, it is calendar time, not the replicated log's time.
     pub at: Timestamp,
     pub has_passed: bool,
 }
 
-/// Splits a name such as `2025b` or `2025b-rearguard` into its year and the rest. Other names have no known age.
+/// Splits the name of a time zone data release, such as `2025b` or `2025b-rearguard`, into its year and the rest.
+/// Returns `None` for a name in any other format.
 pub(crate) fn iana_version(release: &str) -> Option<(u16, &str)> {
     let (year, rest) = release.split_at_checked(4)?;
     rest.starts_with(|it: char| it.is_ascii_lowercase())
@@ -87,8 +88,9 @@ impl Deadline {
         Self::if_near(Expiring::Calendar(id.clone(), *last), end, now)
     }
 
-    /// The deadline of a time zone release: a year after its activation, or when its name shows
-    /// that it is over a year old, whichever is earlier. For `2025b`, the latter is 1 January 2027.
+    /// Returns the deadline for updating the time zone data `release`. It is the earlier of two times: a year after
+    /// `activated`, and the time when the year in the name proves that the release is over a year old (1 January 2027
+    /// for `2025b`).
     fn of_zone_data(release: &str, activated: Option<Timestamp>, now: Timestamp) -> Option<Self> {
         let by_name = iana_version(release).map(|(year, _)| midnight(i64::from(year) + 2, 1, 1));
         let by_use = activated.map(|at| at.plus(YEAR));

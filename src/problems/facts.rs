@@ -25,7 +25,8 @@ pub enum Access<'a> {
     /// The tenant's work in every queue.
     WholeTenant(&'a str),
     AllQueues,
-    /// See this token, because the caller uses either it or a token derived from it.
+    /// Permission to see this token. The caller has it if it authenticated with this token, or with one derived from
+    /// it.
     OwnToken(&'a TokenId),
     Queue(&'a str, &'a str),
     Jobs(&'a str, &'a MemoryState, QueueNo),
@@ -42,8 +43,8 @@ pub struct JobFacts {
     pub list_bytes: usize,
     /// The parts of the memory budget that each tenant has used up.
     pub shortages: BTreeMap<TenantNo, Vec<Part>>,
-    /// When the leader first saw each condition that must last before it is reported. This field, `excused` and
-    /// `fully_indexed` are copied from [`Observations`](crate::observations::Observations).
+    /// When the leader first saw each condition that is reported only if it persists, such as a missing backup. This
+    /// field, `excused` and `fully_indexed` are copied from [`Observations`](crate::observations::Observations).
     pub first_seen: BTreeMap<(TenantNo, String), Timestamp>,
     pub excused: BTreeSet<(TenantNo, QueueNo)>,
     pub fully_indexed: BTreeSet<TenantNo>,
@@ -121,7 +122,7 @@ pub struct ManagedGroup {
     pub count: usize,
     /// The names of the first few.
     pub names: Vec<String>,
-    /// The names of all resources or plans in the group.
+    /// The names of all the managed resources or plans that are in this condition.
     pub members: Vec<String>,
     /// For a plan that is only partly applied, its collection.
     pub unfinished_in: Option<String>,

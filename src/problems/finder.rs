@@ -111,7 +111,8 @@ pub struct Finder<'a> {
     pub outdated: Vec<EvidenceChange>,
     /// The expiries, such as a token's, that the caller may see but that are not reported as problems. Nearest first.
     pub deadlines: Vec<Deadline>,
-    /// The examined tenants whose dead letters are all counted in the problem index, because none predates that index.
+    /// The examined tenants for which the problem index counts every dead letter. The index misses only dead letters
+    /// that are older than the index itself, and these tenants have none.
     pub fully_indexed: BTreeSet<TenantNo>,
 }
 
@@ -332,8 +333,8 @@ impl<'a> Finder<'a> {
             || (tenant == NO_TENANT && !self.tenants_with_news.is_empty())
     }
 
-    /// Adds each managed resource or plan of the problem to `problem.cases`, so that channels can be told of it. A new
-    /// one is reported only after it has been in the problem for `span`.
+    /// Adds each managed resource or plan that `problem` affects to `problem.cases`, so that channels can be notified
+    /// of each separately. A resource or plan is reported only after it has been affected for `span`.
     fn add_members(&mut self, problem: &mut FoundProblem, span: Millis) {
         let Symptom::System(SystemSymptom::Managed(group)) = &problem.description.symptom else {
             return;

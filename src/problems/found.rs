@@ -33,8 +33,8 @@ pub struct LostWork {
     pub(crate) has_outdated: bool,
     /// Whether a schedule has paused itself after failures. A rerun can resume it.
     pub(crate) has_paused: bool,
-    /// The time of the latest failure that was counted but not examined. A rerun that began after
-    /// it has already covered those failures.
+    /// The time of the latest failure among those that were only counted, without reading their details. A rerun that
+    /// began after this time has already covered all of them.
     pub(crate) unread_at: Option<Timestamp>,
     /// When the latest one-off job expired for lack of a worker, if a rerun can repeat it.
     pub(crate) expired_at: Option<Timestamp>,
@@ -92,7 +92,7 @@ pub struct FoundProblem {
     pub(crate) job: Option<String>,
     /// The queue of the affected jobs, if they all have the same.
     pub queue: Option<QueueNo>,
-    /// The affected jobs, one by one. They are collected only if a notification channel needs them.
+    /// One entry for each affected job. The list is filled only if a notification channel needs it.
     pub(crate) cases: Vec<Case>,
     pub(crate) group: Option<GroupPart>,
     pub lost: LostWork,
@@ -150,9 +150,9 @@ impl FoundProblem {
         )
     }
 
-    /// Builds the one summary problem that a channel gets when it has reached its limit of open
-    /// alerts. It counts the `unsent` problems by cause, plus `failed` more with the cause
-    /// `failed`.
+    /// Builds the summary problem that a channel gets instead of further alerts, once it has reached its limit of open
+    /// alerts. The summary counts the `unsent` problems by cause. `failed` is the number of additional problems of
+    /// failed jobs whose details were not read.
     pub(crate) fn summary(tenant: TenantNo, unsent: &[&Self], failed: usize) -> Self {
         let mut counts = BTreeMap::new();
         if failed > 0 {
@@ -214,8 +214,8 @@ impl FoundProblem {
         if rank(&other) < rank(self) {
             std::mem::swap(self, &mut other);
         }
-        // If this part's run cannot be repeated but the other part's can, use the other's advice,
-        // so that the merged problem still recommends a rerun.
+        // If `self` has no run that can be repeated but `other` has one, use the advice of `other`, so that the merged
+        // problem still recommends a rerun.
         if self.next_step.leaves_run() && other.lost.has_runs && !other.next_step.leaves_run() {
             self.next_step = other.next_step;
         }

@@ -17,17 +17,18 @@ pub enum NextStep {
     Rerun {
         resumes: bool,
     },
-    /// Repeat the failed one-off jobs, or discard them. With a `Concern`, the advice names the command that lists them.
+    /// Repeat the failed one-off jobs, or discard them. If a `Concern` is given, the advice also shows the CLI command
+    /// that lists those jobs.
     RerunOrDiscard(Option<Concern>),
-    /// Repeat the expired one-off jobs first, and then take the inner step. That step resolves the
-    /// problem, after which they could no longer be rerun.
+    /// Rerun the expired one-off jobs first, and then follow the boxed step. The order matters: the boxed step resolves
+    /// the problem, and a resolved problem cannot be rerun.
     RerunExpired(Box<Self>),
     /// A rerun of the problem is under way.
     WaitForRerun(OperationId),
     /// The schedule's missed run needs no rerun, or cannot have one, for this reason.
     LeaveRun(LeftOut),
-    /// Replay `run`, which uses the schedule's current definition. This is advised where `problem rerun` is
-    /// unavailable, as it is below feature level 8.
+    /// Replay `run`. The replay uses the schedule's current definition. This is advised when `punctual problem rerun`
+    /// is unavailable, for example below feature level 8.
     ReplayRun {
         run: ExecutionId,
         force: bool,
@@ -35,7 +36,7 @@ pub enum NextStep {
     /// Repeat the work manually. Below feature level 8, no command repeats exactly the missed work.
     RepeatByHand,
     WaitForRetries,
-    /// Wait, because no schedule of the group has a run that a rerun would repeat.
+    /// Wait, because none of the failing schedules in the schedule group has a run that can be repeated.
     WaitForGroup,
     /// The inner step applies to one of many schedules, and is shown as an example.
     ForExample(Box<Self>),
@@ -57,8 +58,8 @@ pub enum NextStep {
     CheckQueueOrTimeout,
     SpeedUp(ScheduleId),
     ResumeOrAcknowledge(ScheduleId),
-    /// Suspend the Kubernetes CronJob. Kubernetes was responsible for this run, so triggering it
-    /// here would do the work twice.
+    /// Suspend the Kubernetes CronJob for this schedule. Do not trigger the failed run again: Kubernetes still ran the
+    /// CronJob itself, so the work would be done twice.
     SuspendCronJob,
     CreateChannel(String),
     TestChannel(String),
@@ -76,8 +77,8 @@ pub enum NextStep {
     RunFewerJobs(Box<Self>),
     CheckLostWorker(WorkerId),
     CancelIfStuck(ExecutionId),
-    /// Submit the job again after cancelling it. This is part of the advice to cancel, because no problem will remind
-    /// the user later: a cancelled one-off job is not listed.
+    /// Submit the job again after cancelling it. This step is shown together with the advice to cancel. A cancelled
+    /// one-off job is not listed as a problem, so nothing would remind the user later.
     SubmitAgain,
     ShowRun(ExecutionId),
     ExplainRun(ExecutionId),
@@ -87,10 +88,10 @@ pub enum NextStep {
     ReplayOrDiscard {
         may_have_expired: bool,
     },
-    /// Replay the dead letter that holds a sequence.
+    /// Replay the dead letter that blocks a sequence.
     ReplayHolder(ExecutionId),
-    /// Discard these dead letters, which retention has already removed, so that the sequences they
-    /// hold continue.
+    /// Discard these dead letters to unblock their sequences. They cannot be replayed, because retention has already
+    /// removed their data.
     DiscardHolders(Vec<ExecutionId>),
     Resubmit,
     FixLargest,

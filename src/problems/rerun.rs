@@ -46,8 +46,8 @@ pub struct FoundWork {
     bytes: usize,
 }
 
-/// Builds the selection with which a bulk operation repeats the failed or missed runs and jobs of `problem`. Returns
-/// `None` if this kind of problem has nothing to repeat.
+/// Builds the `Selection` that tells a bulk operation which failed or missed runs and jobs of `problem` to repeat.
+/// Returns `None` if this kind of problem has nothing to repeat.
 pub fn selection(
     replica: &Replica,
     problem: &FoundProblem,
@@ -170,7 +170,8 @@ impl Search<'_> {
         after: Option<&[u8]>,
     ) -> Result<Candidates<ScheduleId>, Fault> {
         let (tenant, listing) = (self.tenant.0, ListReader::of(self.replica));
-        // In the problem index, the name of a group's member ends in the schedule's id.
+        // The problem index has a row for each failing schedule of a schedule group. The row's name ends in the
+        // schedule's id.
         let named = |name: String| {
             Some((
                 name.clone().into_bytes(),
@@ -361,8 +362,8 @@ impl Search<'_> {
         }))
     }
 
-    /// Finds the dead letter that holds a sequence. `name` is the name of the hold's row in the
-    /// problem index.
+    /// Finds the dead letter that blocks a sequence. `name` is the key of the blocked sequence's row in the problem
+    /// index.
     fn holder(&self, name: &str, selector: &JobSelector) -> Result<Vec<FoundWork>, Fault> {
         let (reader, tenant) = (self.replica.read(), self.tenant.0);
         let hold = reader.problem_row::<punctual_model::sequence::Hold>(

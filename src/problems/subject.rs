@@ -137,7 +137,7 @@ impl Subject {
         problem_id(&self.key())
     }
 
-    /// Whether only the channels of tenants with the recommended rules may hear of the problem.
+    /// Whether channels are notified of this problem only if their tenant uses the recommended alert rules.
     #[must_use]
     pub const fn needs_recommended_rules(&self) -> bool {
         matches!(self, Self::Deadline(..) | Self::PostponedJobs { .. })

@@ -106,8 +106,8 @@ pub enum Symptom {
         example: ExecutionId,
         symptom: Box<Self>,
     },
-    /// Workers keep releasing one-off jobs unfinished. `example` is the first such job, and its releases began `age`
-    /// ago.
+    /// Workers keep returning one-off jobs to the queue unfinished. `example` is the first such job, and this has been
+    /// happening to it for `age`.
     PostponedJobs {
         kind: String,
         queue: String,
@@ -138,7 +138,7 @@ pub enum Symptom {
 #[derive(Clone, Debug)]
 pub enum SystemSymptom {
     ClusterPaused(PauseInfo),
-    /// The cluster has been held for this long after a restore.
+    /// The cluster has been on hold, starting no jobs, for this long since it was restored from a backup.
     Held(Millis),
     FiringLate(Millis),
     ClockUnconfirmed,
@@ -269,7 +269,7 @@ pub enum SettingsOwner {
 pub enum Awaited {
     Worker(Workers, Lack),
     Slot(Workers),
-    /// The job waits for the earlier members of the sequence with this key.
+    /// The job waits for earlier jobs in its sequence. The string is the sequence's key.
     Turn(String),
     Limit(Scope),
     ZeroLimit(Scope),

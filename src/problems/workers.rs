@@ -19,9 +19,9 @@ use punctual_model::host;
 use punctual_model::lease::Lease;
 use punctual_state::memory::MemoryState;
 
-/// A worker without a lease or an open request is silent after this long.
+/// A worker that has no lease and no open request is presumed dead this long after its last request.
 pub const GONE_AFTER: Millis = Millis::minutes(1);
-/// A worker that has promised frequent renewals is silent after this long without one.
+/// A worker that has promised frequent lease renewals (heartbeats) is presumed dead after this long without one.
 pub const SILENT_AFTER: Millis = Millis::minutes(2);
 /// A host is offline once its stored record is this old. A live worker updates the record about once a minute.
 pub const OFFLINE_AFTER: Millis = Millis::minutes(3);
@@ -30,14 +30,15 @@ pub const OFFLINE_AFTER: Millis = Millis::minutes(3);
 #[derive(Clone, Copy, Debug)]
 pub struct Job<'a> {
     pub tenant: TenantNo,
-    /// `None` if the caller has already chosen the workers by their queues.
+    /// The job's queue. `None` if the caller passes only workers of that queue, so that it need not be checked.
     pub queue: Option<&'a str>,
     pub kind: &'a Kind,
     /// The required labels; `None` if they are no longer known.
     pub requires: Option<&'a Labels>,
 }
 
-/// How close the most suitable worker comes to running a job. A later variant is closer.
+/// Whether a worker can run a job and, if not, why. The variants are ordered from worst to best, and the best result
+/// among all workers applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Availability {
     /// No worker serves the queue.
@@ -51,7 +52,8 @@ pub enum Availability {
     Draining {
         is_busy: bool,
     },
-    /// The worker has no lease and no open claim. Its last request was at this time.
+    /// A suitable worker is between two polls: it runs no job and is not waiting for one. Its last request was at this
+    /// time.
     BetweenPolls(Timestamp),
     /// This many workers can run the job after their current ones.
     Busy(usize),
@@ -103,10 +105,12 @@ fn availability_of(
     {
         return Availability::NoWorker;
     }
-    // Only a claim shows a worker's kinds and labels. Until then, it is taken to run every job of the queue that it serves.
+    // The leader learns a worker's job kinds and labels only from its claim requests. Until the first claim, assume
+    // that the worker can run every job in its queue.
     if worker.has_claimed {
         let filter = &worker.filter;
-        // Without its label, an HTTP job would look like an application's own job, which HTTP workers do not take.
+        // For an HTTP job, compare only the kind. `admits` with no labels would mistake the job for an application's
+        // own job of the same kind, which HTTP workers do not take.
         let takes_kind = match job.requires.is_none_or(http_job::has_label) {
             true => filter
                 .kinds
@@ -191,8 +195,8 @@ pub fn serves(worker: &KnownWorker, queue: &str, state: &MemoryState) -> bool {
     leases(worker, state).any(|lease| Some(&lease.queue) == no)
 }
 
-/// If a lease's worker promised heartbeats but has sent none for [`SILENT_AFTER`], returns the time
-/// of its last renewal, or of the election if that was later.
+/// If a lease's worker promised heartbeats but has sent none for [`SILENT_AFTER`], returns when its silence began. That
+/// is the lease's last renewal or the current leader's election, whichever was later.
 #[must_use]
 pub fn silent_since(state: &MemoryState, lease: &Lease, now: Timestamp) -> Option<Timestamp> {
     let is_promised = lease.request_id.as_ref()?.starts_with(HEARTBEAT_PREFIX);
@@ -220,7 +224,8 @@ impl Contact {
         }
     }
 
-    /// Whether the worker is certainly alive. Holding a lease does not show that.
+    /// Whether the worker is certainly alive: it is polling now, or has made a request within `GONE_AFTER`. A lease is
+    /// no proof, because a dead worker can still hold one.
     #[must_use]
     pub fn is_recent(self, now: Timestamp) -> bool {
         self.is_polling || now.since(self.last_seen_at) < GONE_AFTER
@@ -266,7 +271,7 @@ pub fn worker_state(worker: &KnownWorker, state: &MemoryState, now: Timestamp) -
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostState {
-    /// The host was invited, but has no recorded worker.
+    /// The host was invited to the cluster, but no worker on it has been recorded yet.
     Joined,
     Online,
     Draining,
@@ -285,9 +290,9 @@ impl HostState {
     }
 }
 
-/// Returns the state of a host whose stored record was last updated at `recorded_at`. Without a recently seen worker,
-/// the host is offline once that record is `offline_after` old. Pass zero if `workers` is complete, and otherwise
-/// [`OFFLINE_AFTER`].
+/// Returns the state of a host whose stored record was last updated at `recorded_at`. If none of `workers` was seen
+/// recently, the host is offline once that record is `offline_after` old. Pass zero as `offline_after` if `workers`
+/// lists all of the host's workers, and [`OFFLINE_AFTER`] otherwise.
 pub fn host_state(
     recorded_at: Option<Timestamp>,
     workers: impl IntoIterator<Item = Contact>,

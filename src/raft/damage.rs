@@ -28,7 +28,8 @@ const KEEP_INSTRUCTIONS: &str = "keep its data directory, because no majority of
 /// Whether the error `text` proves that stored bytes are wrong.
 fn is_proven(text: &str) -> bool {
     let is_missing = text.contains("No such file");
-    // RocksDB also reports corruption if it may not open a file, or does not know its format.
+    // RocksDB also reports corruption when it lacks permission to open a file, or does not know the file's format.
+    // Neither proves damage.
     let has_other_cause = (text.contains("IO error") && !is_missing)
         || ["nsupported", "unknown tag", "unknown format"]
             .iter()
@@ -138,8 +139,8 @@ impl SendGate {
         is_damage
     }
 
-    /// Like [`Self::note_failed_read`], but for damage that a check has found, such as a backup's,
-    /// before any request needed those rows.
+    /// Like [`Self::note_failed_read`], but for a fault that a check has found, such as the verification of a backup.
+    /// No request has needed the damaged rows yet.
     pub(super) fn note_damage(&self, fault: &Fault) -> bool {
         let found = diagnose(&unreadable(fault));
         let Some(damage) = found.filter(|it| it.part == DamagedPart::State) else {

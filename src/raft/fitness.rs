@@ -128,8 +128,8 @@ pub(super) fn successor(
         report.is_some_and(|it| !it.is_some_and(Unfit::is_space))
     };
     let worst_accepted = match own {
-        // Keep leading unless a majority has disk space. Otherwise the new leader would accept work
-        // that fills a disk which the cluster needs.
+        // A leader that is short of disk space keeps leading unless a majority of the voters has enough space.
+        // Otherwise the new leader would accept more work, and fill the disk of a node that is needed for a majority.
         Unfit::LowSpace | Unfit::NoSpace if !is_majority(&has_space) => return None,
         Unfit::LowSpace | Unfit::NoSpace | Unfit::Damaged => None,
         Unfit::NoState => Some(Unfit::Damaged),
@@ -145,12 +145,13 @@ pub(super) fn successor(
 #[derive(Default)]
 pub(super) struct Fitness {
     own: Mutex<Symptoms>,
-    /// Each unfit member's reason, and the number of polls for which it stays valid.
+    /// For each member that reported itself unfit to lead: its reason, and the number of polls until that report
+    /// expires.
     peers: Mutex<BTreeMap<u64, (Unfit, u32)>>,
     are_all_others_unfit: AtomicBool,
     /// The first and the latest of this node's recent attempts to start an election.
     attempts: Mutex<Option<(Instant, Instant)>>,
-    /// The members to which this leader sends no entries.
+    /// The members to which this leader sends no log entries, because they are out of disk space.
     paused: Mutex<BTreeSet<u64>>,
 }
 
@@ -210,7 +211,8 @@ impl Fitness {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Whether another node is the leader, and is running with its state store instead of only voting.
+    /// Whether another node is the leader and has a usable state store. A node that has lost its store runs only to
+    /// vote.
     #[must_use]
     pub fn follows_leader_with_state(&self) -> bool {
         let shared = &self.shared;

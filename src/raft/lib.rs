@@ -305,8 +305,8 @@ pub trait Consensus: Send + Sync + 'static {
     /// corruption, the node lets other nodes lead. Blocks on disk I/O.
     fn note_failed_check(&self, _fault: &Fault) {}
 
-    /// Sets the callback with which the leader commits a damaged node's permission to repair itself. Until the callback
-    /// is set, no repair is permitted.
+    /// Sets the callback that the leader uses to write to the Raft log that a damaged node may repair itself. Until the
+    /// callback is set, no repair is permitted.
     fn set_permit_writer(&self, _writer: repair::PermitWriter) {}
 
     /// Whether the network drops this node's attempts to connect to `node`.

@@ -25,7 +25,8 @@ const MARGIN: u64 = 3;
 /// A request may be this many times as large as the largest one that has succeeded. Sizes grow gradually, because a
 /// request that times out still keeps the link busy until the kernel has sent all of it.
 const GROWTH: u64 = 4;
-/// The longest extension of a deadline. The largest entry needs this long at 70 kbit/s.
+/// The most time that is added to a request's deadline for a slow link. Sending the largest log entry takes this long
+/// at 70 kbit/s.
 const LONGEST_EXTENSION: Duration = Duration::from_secs(120);
 
 /// What is known about the link to one node.
@@ -39,7 +40,7 @@ struct Link {
 pub(super) struct LinkSpeeds {
     links: Mutex<BTreeMap<u64, Link>>,
     unmeasured: Link,
-    /// The target time for sending one request of the full size, in milliseconds.
+    /// Requests are sized so that sending one takes at most about this many milliseconds.
     step_ms: u64,
 }
 
@@ -76,11 +77,11 @@ impl LinkSpeeds {
         Duration::from_millis(ms).min(LONGEST_EXTENSION)
     }
 
-    /// Records how a request of this size ended.
+    /// Updates the estimated speed of the link to `node`, after a request of `bytes` bytes has succeeded or failed.
     pub(super) fn note(&self, node: u64, bytes: u64, took: Duration, error: Option<&PeerError>) {
         let first = self.unmeasured.piece_bytes;
-        // The smallest request that measures the link's speed. The time of a smaller one mostly
-        // shows network latency and the node's disk.
+        // Requests below this size are not used to measure the link's speed. Their duration mostly reflects network
+        // latency and the receiver's disk.
         let smallest = first.div_ceil(8);
         let took_ms = Millis::from(took).0.max(1);
         let speed = bytes.saturating_mul(1_000) / took_ms;

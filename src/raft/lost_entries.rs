@@ -79,9 +79,9 @@ pub(super) fn check_purged(
     let applied = machine.applied().position;
     match applied < log.status()?.purged {
         false => Ok(()),
-        // A state that lacks entries which were purged from the log is damaged. Either RocksDB's manifest was
-        // truncated, or the node ran with a `StandIn`, which discards snapshots. An empty state proves no damage,
-        // because a mount may simply be missing.
+        // A state store that lacks entries which were purged from the log is damaged. Either RocksDB's manifest was
+        // truncated, or the node ran without its store (with a `StandIn`) and so discarded a snapshot. A completely
+        // empty store is no proof of damage, because a mount may simply be missing.
         true if is_damaged || applied.is_some() => {
             Err(super::damage::of_state(Fault::corrupt(what)))
         }

@@ -211,7 +211,8 @@ impl<R: NodeRuntime> PeerClient<R> {
         }
     }
 
-    /// Sends a request. Entries and snapshots get the extra time that their link needs, and measure its speed.
+    /// Sends a request. If it carries log entries or snapshot data, its deadline is extended to suit the link's speed,
+    /// and its duration updates the estimate of that speed.
     async fn send(
         &self,
         ahead: u64,
@@ -226,7 +227,8 @@ impl<R: NodeRuntime> PeerClient<R> {
                 .call(to, address, kind, request, within)
                 .await;
         }
-        // The request waits for the earlier ones on the link. An append also waits for their disk syncs.
+        // The deadline must cover the `ahead` bytes of earlier requests, which cross the link first. An append must
+        // also wait until the receiver has synced the earlier appends to disk.
         let (bytes, began) = (ahead + to_u64(request.len()), tokio::time::Instant::now());
         let syncs = 1 + u32::from(ahead > 0 && kind == ConnectionKind::Log);
         let within = within * syncs + self.speeds.extension(to, bytes);
@@ -234,9 +236,9 @@ impl<R: NodeRuntime> PeerClient<R> {
             .transport
             .call(to, address, kind, request, within)
             .await;
-        // If this request failed while earlier ones were in flight, do not use it to measure the link's speed. Counting
-        // their bytes would make one lost request look like a slow link, which the earlier requests would reveal
-        // anyway.
+        // If this request failed while earlier ones were in flight, do not use it to measure the link's speed. Its size
+        // includes their bytes, so one lost request would make the link look slow. If the link really is slow, the
+        // earlier requests will show that.
         let measured = if answer.is_err() && ahead > 0 {
             0
         } else {

@@ -72,8 +72,8 @@ pub type Obstacle<'a> = &'a (dyn Fn() -> Option<String> + Send + Sync);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RepairRequest {
-    /// The Raft id that the sender wants to give up. If its identity is damaged, it sends the
-    /// request under another id.
+    /// The Raft id that the sender wants to give up. It differs from the id under which the request is sent if the
+    /// sender's identity file is damaged.
     node: u64,
     /// Whether the sender runs Raft, and so answers polls.
     is_running: bool,
@@ -187,9 +187,9 @@ impl Applicant<'_> {
         permission.unwrap_or(Permission::Elsewhere(None))
     }
 
-    /// Asks the leader once for permission to repair, and returns the remedy. If the node should
-    /// keep running, the error is the message to log. A node that `can_serve` stops only if it has
-    /// already repaired itself recently.
+    /// Asks the leader once for permission to repair, and returns whether the node must repair itself or stop. If it
+    /// should keep running instead, returns `Err` with the message to log. With `can_serve` (the node still works
+    /// despite the damage), a rejection stops the node only if it has already repaired itself recently.
     async fn decide(
         &self,
         damage: &Damage,
@@ -231,8 +231,8 @@ impl Applicant<'_> {
 }
 
 impl<R: NodeRuntime> RaftNode<R> {
-    /// Waits until this node has found damaged data and it is decided whether the node repairs itself or stops. The
-    /// node keeps voting while it waits. After [`Remedy::Repair`] is returned, it no longer takes part in Raft.
+    /// Waits until this node finds damaged data, and then until it knows whether to repair itself or stop. The node
+    /// keeps voting while it waits. After [`Remedy::Repair`] is returned, it no longer takes part in Raft.
     pub async fn await_remedy(&self, obstacle: Obstacle<'_>) -> Remedy {
         let (shared, mut logged) = (&self.shared, String::new());
         let record = &shared.gate.damage;

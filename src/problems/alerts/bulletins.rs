@@ -32,11 +32,11 @@ pub(super) struct Item<'a> {
 
 /// One line of a message, which stands for one or more similar failures.
 pub(super) struct Line<'a> {
-    /// The newest failure. Its text describes the whole line.
+    /// The newest of the similar failures. The line shows this failure's description for all of them.
     first: Item<'a>,
     others: Vec<Item<'a>>,
-    /// Whether the line differs from most lines of its queue. A rare line is listed first, and is
-    /// not merged with the common ones.
+    /// Whether this line's text is unlike that of most other lines about the same queue. A rare line is listed first,
+    /// and is not merged with the common ones.
     is_rare: bool,
 }
 
@@ -162,8 +162,8 @@ impl Review<'_> {
         lines: &[Line<'a>],
     ) -> Option<(AlertMessage, Vec<Item<'a>>)> {
         let mut shown = fitting(lines);
-        // Put the least frequent error first, and so into the title. It would be easy to miss among
-        // the frequent ones.
+        // Sort the least frequent error first, because the first line becomes the message's title. That error would be
+        // easy to miss among the frequent ones.
         shown.sort_by_key(|(line, _)| line.others.len());
         let Item { problem, case } = shown.first()?.0.first;
         let told = shown
@@ -172,8 +172,8 @@ impl Review<'_> {
         let told = Vec::from_iter(told.copied());
         let topic = topic(case.name.clone(), NEWS, told.len());
         let message = match told.len() {
-            // If the news is about a single problem, send that problem's usual message, with its
-            // next step and log.
+            // If there is only one failure to report, and it is the whole of its problem, send that problem's usual
+            // alert text, which includes advice and a log excerpt.
             1 if problem.cases.len() == 1 && case.line == text::first_line(problem, "") => {
                 AlertMessage {
                     topic,

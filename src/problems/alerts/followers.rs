@@ -43,7 +43,7 @@ pub(super) struct Follower {
     pub(super) log_lines: Option<u32>,
     pub(super) has_digest: bool,
     /// When the channel's oldest open alert about a hung job was sent. If that job has since become a dead letter, the
-    /// alert must stay open, so dead letters from this time on are read in full.
+    /// alert must stay open. To detect this, the details of the dead letters since this time are read.
     pub(super) hung_since: Option<Timestamp>,
 }
 
@@ -65,7 +65,8 @@ impl Follower {
             alerts_max,
             is_failing: channel.failure.is_some(),
             log_lines: definition.log_lines,
-            // In PagerDuty, a digest would be an incident of its own, whereas a reminder joins the problem's incident.
+            // PagerDuty channels get reminders instead of a daily digest. A digest would open a separate incident
+            // there, whereas a reminder is added to the problem's existing incident.
             has_digest: settings.is_some_and(|it| it.wants(NoticeEvent::DailyDigest))
                 && ChannelType::of(&definition) != Some(ChannelType::PagerDuty),
         }
@@ -83,12 +84,13 @@ impl Follower {
 /// The notification channels that may need messages now. Muted channels are left out, and catch up when the mute ends.
 pub struct Followers {
     by_tenant: BTreeMap<TenantNo, Vec<Follower>>,
-    /// The tenants for which every problem must be read in full, because a channel can still open
-    /// another alert, or its digest is due.
+    /// The tenants for which the details of every problem must be read. A tenant is listed if one of its channels is
+    /// below its limit of open alerts, or may be due a daily digest.
     need_all: BTreeSet<TenantNo>,
     has_news: bool,
     now: Timestamp,
-    /// Deletions of the [`HeardProblem`] rows of channels that were deleted or have unsubscribed.
+    /// Changes that delete obsolete [`HeardProblem`] rows, which record what a channel has been told. A row is obsolete
+    /// if its channel was deleted or has unsubscribed.
     pub(super) unwanted: Vec<HeardChange>,
 }
 

@@ -8,7 +8,7 @@ use punctual_base::width;
 use punctual_model::alert::{AlertAction, AlertMessage, AlertTopic};
 use punctual_wire::ConcernObject as About;
 
-/// Maximum length of a text in a message, in bytes.
+/// Maximum length of each text field of an alert (title, detail and next step), in bytes.
 pub(super) const TEXT_MAX: usize = 900;
 /// How many lines at the end of a log are searched for the cause of a failure.
 const LINES_SEARCHED: u32 = 10;

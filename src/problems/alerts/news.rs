@@ -24,16 +24,17 @@ const NEWS_EVERY: Millis = Millis::minutes(5);
 /// Maximum number of different errors that are reported for one failing schedule. Some errors
 /// differ in every run, and would otherwise cause a message each time.
 const ERRORS_MAX: usize = 5;
-/// Limit on the stored hashes of the jobs and errors that a channel was told of for one problem. Above it, the hashes
-/// of those that have left the problem are dropped. Only problems of one-off jobs or of a single schedule keep such
-/// past hashes.
+/// Limit on the stored hashes that record which jobs and errors of one problem a channel was told of. Problems of
+/// one-off jobs or of a single schedule also keep the hashes of jobs and errors that they no longer contain. Above this
+/// limit, those old hashes are dropped.
 const FORMER_MARKS_MAX: usize = 256;
 
 /// Changes to the record of what a channel has been told, by problem id. `None` deletes the problem's record.
 pub(super) type HeardChanges = Vec<(String, Option<HeardProblem>)>;
 type Marks = BTreeSet<u64>;
 
-/// Whether the problem is about a single schedule. A failure on particular hosts of a multi-host run does not count.
+/// Whether the problem is about a single schedule. Returns `false` if the schedule runs on several hosts and the
+/// problem describes one host's failure.
 fn is_of_schedule(problem: &FoundProblem) -> bool {
     matches!(problem.subject, Subject::Schedule(..))
         && problem.counted.is_none()
@@ -45,8 +46,8 @@ fn unheard_cases<'a>(problem: &'a FoundProblem, heard: Option<&Marks>) -> Vec<&'
     let Some(marks) = heard else {
         return cases.collect();
     };
-    // Report a schedule's new error only if the channel already knows an earlier one. The first
-    // error of a hung or late run is just the end of the incident that the alert reported.
+    // Report a schedule's new error only if the channel was already told of an earlier error. If the alert was about a
+    // hung or late run, the first error is only that run's outcome, and not a new incident.
     let tells_errors = is_of_schedule(problem) && {
         let jobs = BTreeSet::from_iter(problem.cases.iter().map(|it| it.job));
         (1..ERRORS_MAX).contains(&marks.difference(&jobs).count())
@@ -91,8 +92,8 @@ impl Review<'_> {
                 actions.push((NEWS.to_owned(), AlertAction::Retry));
                 false
             }
-            // Wait until the previous news has been delivered, because a newer message would end
-            // its retries.
+            // Wait until the previous news message has been delivered. Sending a new one would stop the retries of the
+            // previous delivery.
             Some(it) => {
                 self.now.since(it.sent_at) >= NEWS_EVERY
                     && !it.is_undelivered
@@ -109,8 +110,8 @@ impl Review<'_> {
                 marks.extend(case.marks());
             }
         }
-        // Keep a problem's row while its alert is open. The problem may be missing from the list
-        // only because its state is unknown.
+        // While a problem's alert is open, keep the record of what the channel was told about it. The problem may be
+        // missing from the list only because its state is unknown.
         let is_over = |id: &&String| {
             !heard.contains_key(id.as_str())
                 && !self.counted.contains_key(*id)
@@ -127,16 +128,16 @@ impl Review<'_> {
     }
 
     /// Whether the message about the failures in `items` can be postponed. It can if a summary alert has just counted
-    /// them, and other alerts have named their errors. Sending it now would delay the message about a different failure
-    /// by [`NEWS_EVERY`].
+    /// these failures, and other alerts have already shown the same errors. Postponing helps because a channel gets
+    /// only one such message per [`NEWS_EVERY`], and a different failure may need it.
     fn can_wait(&self, items: &[Item<'_>], actions: &Actions) -> bool {
         let (channel, sent) = (self.channel, sent_now(actions));
         let sent_at = |id: &str| match sent.contains(id) {
             true => Some(self.now),
             false => channel.alerts.get(id).map(|it| it.sent_at),
         };
-        // If the summary came within `NEWS_EVERY` of the previous news, these failures may have been delayed once
-        // already. Do not delay them again.
+        // Postpone only if the summary alert was sent at least `NEWS_EVERY` after the previous news message. Otherwise
+        // these failures may already have waited once.
         let latest = channel.bulletins.get(NEWS);
         let is_new = sent_at(&Subject::Summary.id()).is_some_and(|at| {
             self.now.since(at) < NEWS_EVERY
@@ -173,14 +174,14 @@ impl Review<'_> {
             return None;
         }
         let Some(stored) = self.channel.heard.get(id) else {
-            // An alert that was opened below feature level 7 has no `HeardProblem` row. Treat its
-            // cases as known, like those of an acknowledged problem.
+            // Alerts that were opened below feature level 7 have no record of what the channel was told. Assume that it
+            // knows all of the problem's affected jobs. Assume the same for an acknowledged problem.
             let is_known = has_alert || problem.shown.acknowledged_by.is_some();
             return is_known.then(|| all_marks(problem));
         };
-        // Usually, forget the jobs that have left the problem, so that they are reported if they
-        // fail again. One-off jobs and a schedule's errors drop out only because newer ones replace
-        // them, so keep remembering those.
+        // Usually, forget the jobs that are no longer part of the problem, so that they are reported if they fail
+        // again. Problems of one-off jobs or of a single schedule are the exception. They list only their newest jobs
+        // or errors, so one that is no longer listed has not necessarily recovered.
         let keeps_former = (matches!(problem.subject, Subject::FailedJobs(..))
             || is_of_schedule(problem))
             && stored.marks.len() <= FORMER_MARKS_MAX;
@@ -190,8 +191,9 @@ impl Review<'_> {
         })
     }
 
-    /// After a news message was lost, resets the channel's record to what its alerts described. The
-    /// cases in the lost message are not stored, so all earlier news is reported again.
+    /// Call this when a news message could not be delivered. Resets the record of what the channel has been told to
+    /// what its alerts described. All earlier news is then sent again, because the contents of the lost message are not
+    /// stored.
     fn forget_news(&self) -> HeardChanges {
         let forgotten = self.channel.heard.keys().filter_map(|id| {
             if !self.channel.alerts.contains_key(id) {

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A word or shape is rare if at most this many lines have it, or at most one line in [`RARE_SHARE`].
+/// A word, or a line's set of common words, is rare if it occurs in at most this many lines, or in at most one of every
+/// [`RARE_SHARE`] lines.
 const RARE_LINES: usize = 3;
 const RARE_SHARE: usize = 50;
 

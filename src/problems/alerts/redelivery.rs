@@ -13,7 +13,8 @@ impl Review<'_> {
         ALERT_RETRIES.is_in(self.level)
     }
 
-    /// Whether the alert's delivery is backing off, although the channel has since been corrected or has delivered a message.
+    /// Whether the alert's delivery job is waiting to retry and can skip that wait. It can if the channel has since
+    /// been corrected, or has delivered another message.
     pub(super) fn can_retry_now(&self, alert: &OpenAlert) -> Result<bool, Fault> {
         if self.channel.is_failing || !self.has_retries() {
             return Ok(false);
@@ -24,7 +25,8 @@ impl Review<'_> {
 
     /// Whether the alert needs a new delivery, because the latest one was cancelled, has expired or has given up.
     pub(super) fn needs_new_delivery(&self, alert: &OpenAlert) -> bool {
-        // Below feature level 6, an "undelivered" email may have reached most of its recipients.
+        // Wait longer before resending below feature level 6. At those levels, an email can count as undelivered
+        // although most of its recipients got it.
         let pause = Millis::hours(if self.has_retries() { 1 } else { 24 });
         alert.is_undelivered && (!self.channel.is_failing || self.now.since(alert.sent_at) >= pause)
     }
@@ -32,7 +34,7 @@ impl Review<'_> {
     /// Chooses whether an alert ends with a recovery message (`Close`) or silently (`Forget`). An undelivered alert
     /// normally gets a recovery message too, because one of its earlier messages may have arrived.
     pub(super) const fn closing(&self, alert: &OpenAlert) -> AlertAction {
-        // Below the feature level that retries deliveries, a recovery message to a failing channel
+        // Below feature level 6, deliveries are not retried after every error. A recovery message to a failing channel
         // would only become a dead letter, so send none.
         match alert.is_undelivered && self.channel.is_failing && !self.has_retries() {
             true => AlertAction::Forget,

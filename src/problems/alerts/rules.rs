@@ -101,15 +101,16 @@ impl Review<'_> {
         self.growths.get(&(self.channel.tenant, id.to_owned()))
     }
 
-    /// Whether the number of jobs or schedules that the problem `id` affects has multiplied in this round. Growth
-    /// within `SAME_WAVE` of the problem's appearance is ignored, because it belongs to the first outage.
+    /// Whether this round found a surge in the problem `id`: a several-fold rise in the number of affected jobs or
+    /// schedules. A rise within `SAME_WAVE` after the problem appeared is ignored, because it is part of the original
+    /// outage.
     pub(super) fn has_just_surged(&self, id: &str) -> bool {
         self.growth(id).is_some_and(|it| {
             it.surged_at == Some(self.now) && self.now > it.first_seen.plus(SAME_WAVE)
         })
     }
 
-    /// Whether the channel needs another message about a problem that it knows.
+    /// Whether the open `alert` must be sent again, for example as a reminder or because `problem` got worse.
     fn is_repeated(&self, alert: &OpenAlert, problem: &FoundProblem) -> bool {
         let age = self.now.since(alert.sent_at);
         let shown = &problem.shown;
@@ -150,13 +151,14 @@ impl Review<'_> {
         use ProblemCause::{Behind, Certificate, Compaction, Disk, Host, Memory, TooMany};
         let tenant = self.channel.tenant;
         let cause = ProblemCause::from_word(&alert.topic.cause);
-        // Keep the alert open if its problem may only be hidden: the list is incomplete, or a
-        // provider has a problem, so the state of its jobs is unknown.
+        // Keep the alert open if its problem might still exist without being listed. That can happen if the list of
+        // problems was cut short, or if a provider has a problem, which leaves the state of its resources unknown.
         let hides = |it: &&FoundProblem| {
             it.cause() == Some(TooMany)
                 || (it.shown.object == About::Provider && is_of_resources(tenant, id, alert))
         };
-        // A hung job that has become a dead letter has another problem now, but it has not recovered.
+        // Keep a hung job's alert open if the job has become a dead letter. It is then listed under a different
+        // problem, but it has not recovered.
         let continues = |it: &&FoundProblem| {
             cause == Some(ProblemCause::Hung)
                 && self.settings.wants(NoticeEvent::Recommended)
@@ -180,8 +182,8 @@ impl Review<'_> {
     }
 }
 
-/// Whether the alert `id` is about managed resources. The id of such an alert is derived from the resources' condition,
-/// which the alert stores as its cause.
+/// Whether the alert `id` is about resources that are managed at a provider. To find out, it computes the id that such
+/// an alert would have from the cause stored in `alert`, and compares the two ids.
 fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
     let subject = |tenant| Subject::Object {
         tenant,

@@ -65,7 +65,8 @@ pub(crate) struct Lost {
     pub(crate) bytes: usize,
 }
 
-/// Whether the run failed only because Kubernetes still runs the same CronJob.
+/// Whether the run failed only because the Kubernetes CronJob for this schedule is not suspended, so Kubernetes still
+/// runs the job itself.
 pub(super) fn is_done_elsewhere(miss: &Miss) -> bool {
     miss.cause == MissCause::Failed && miss.error.starts_with("CronJobNotSuspended")
 }
@@ -86,7 +87,8 @@ fn user_choice(
 }
 
 impl Diagnosis<'_> {
-    /// Whether advice may recommend a rerun for the schedule. Punctual repeats its own provider jobs by itself.
+    /// Whether a problem's advice may recommend `punctual problem rerun` for the schedules of `tenant`. It may not for
+    /// the system tenant, whose provider jobs Punctual repeats automatically.
     pub(crate) fn can_rerun(&self, tenant: punctual_base::ids::TenantNo) -> bool {
         let name = self.reader.tenants.get(&tenant).map(|it| it.id.as_str());
         self.reader.cluster.has(PROBLEM_RERUNS) && name != Some(punctual_base::system::TENANT)
@@ -109,9 +111,9 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// Decides whether and how a rerun repeats the run `miss`, and returns that with the matching
-    /// advice. With `host`, it decides only for that host; otherwise, for all hosts that have no
-    /// problem of their own.
+    /// Decides whether and how a rerun repeats the failed or missed run `miss`. Returns the decision and the advice for
+    /// the user. If `host` is given, the decision covers only that host. Otherwise it covers all hosts that are not
+    /// reported in a separate problem.
     pub(super) fn lost_run(
         &self,
         row: &Schedule,
@@ -159,8 +161,8 @@ impl Diagnosis<'_> {
             }
         }
         let is_chained = row.spec.rule.parents().is_some();
-        // Some repeats need the original run's row. Only that row has a trigger's overrides, the
-        // parent runs and the hosts that succeeded.
+        // Some runs can be repeated only while the original run is still stored. No other record has the overrides of a
+        // manual trigger, the runs of parent schedules, or the list of hosts that succeeded.
         let needs_run = host.is_some()
             || (miss.execution.is_some()
                 && (nominal_at.is_none() || is_chained || row.spec.each.is_some()));
@@ -253,7 +255,8 @@ impl Diagnosis<'_> {
         Ok(join.is_some_and(|it| !it.is_dormant && !it.has_run))
     }
 
-    /// Whether each parent has a recent run that lets the schedule run for the time `at`.
+    /// Whether every parent of the chained schedule `row` has finished a recent run for the time `at`, with the outcome
+    /// that `row` requires.
     fn have_parents_run(&self, row: &Schedule, at: Timestamp) -> Result<bool, Fault> {
         let rule = &row.spec.rule;
         let needs_success = matches!(rule.parents(), Some((_, RunIf::Succeeded)));

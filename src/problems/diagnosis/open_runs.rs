@@ -94,8 +94,8 @@ impl Diagnosis<'_> {
         if !own.is_waiting {
             own.description.command = self.command_of(row);
         }
-        // Do not report a run as outdated if a pause or a limit blocks it, or if its worker is
-        // silent. That must be fixed first.
+        // Do not report that a run uses an outdated schedule definition while a pause or a limit blocks the run, or
+        // while its worker is not responding. The user must fix that first.
         let is_stopped = match own.is_waiting {
             true => own.cause != ProblemCause::NoWorker,
             false => own.cause == ProblemCause::NoWorker,
@@ -174,8 +174,8 @@ impl Diagnosis<'_> {
         (age >= limit).then(|| about(run, ProblemCause::Hung, Symptom::Hung(age), step))
     }
 
-    /// Reports a one-off job that workers have been releasing unfinished for too long. It applies only to tenants that
-    /// use the recommended alert rules.
+    /// Reports the one-off `job` if workers have kept returning it to the queue unfinished for too long. Only tenants
+    /// that use the recommended alert rules get this report.
     pub(crate) fn given_back(&self, job: &Execution) -> Option<Finding> {
         let since = given_back_since(job)?;
         let age = self.now.since(since);

@@ -101,9 +101,9 @@ impl Diagnosis<'_> {
         }))
     }
 
-    /// If `found` is the failure of an HTTP job, adds the server that the job calls. If that server accepts no
-    /// connections, all schedules that call it share one problem. Schedules in a group stay in the group's problem,
-    /// because each may call a different server.
+    /// If `found` is the failure of an HTTP job, records in it which server the job calls. If that server accepts no
+    /// connections, all schedules that call it are reported as one problem, except for schedules in a schedule group.
+    /// Those stay in their group's problem, because each may call a different server.
     pub(crate) fn with_target(
         &self,
         row: &Schedule,
@@ -133,9 +133,9 @@ impl Diagnosis<'_> {
         Ok(found)
     }
 
-    /// If the schedule has been edited, returns the host that its failed run called, which may differ from the current
-    /// URL's. The problem's id depends on the host. It must survive a correction of the URL, because the advice names
-    /// it.
+    /// If the schedule has been edited, returns the host that its failed run called, which may differ from the host in
+    /// the current URL. The problem's id is derived from this host. The id must not change when a user corrects the
+    /// URL, because the suggested commands contain it.
     fn called_target(
         &self,
         row: &Schedule,

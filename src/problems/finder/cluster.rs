@@ -68,7 +68,7 @@ impl Finder<'_> {
         for node in &facts.nodes {
             self.node(node);
         }
-        // While a node is being replaced, two members have its `node_id`.
+        // Visit each configured `node_id` once. While a node is being replaced, two Raft members share its `node_id`.
         for name in BTreeSet::from_iter(facts.nodes.iter().map(|it| configured_id(it.id))) {
             self.damage(name, &facts.nodes);
         }
@@ -103,7 +103,8 @@ impl Finder<'_> {
             )
         };
         let Some(since) = since else { return };
-        // Late work is only a symptom of the hold, and the advice for it would not help.
+        // Drop the problems about late jobs. They are late only because the cluster is on hold after a restore, so the
+        // usual advice would not help.
         self.found.retain(|_, it| {
             it.cause() != Some(ProblemCause::Late)
                 && (is_paused || it.subject != Subject::ClusterPause)
@@ -157,8 +158,8 @@ impl Finder<'_> {
         for (cause, text) in warnings.filter(|it| it.0 != ProblemCause::OtherCopy) {
             self.add_of_cluster(Some(node), *cause, SystemSymptom::NodeWarning(text.clone()));
         }
-        // The key contains the node's log index, so the timer restarts whenever the node stores an
-        // entry.
+        // `is_recent` keeps a timer for each key. This key contains the node's log index, so the timer restarts
+        // whenever the node stores another entry.
         let position = format!("log of {node} at {:?}", facts.replicated_index);
         let stands_still = entries > 0 && !self.is_recent((NO_TENANT, position), LASTING);
         if let Some(fault) = facts.fault {
@@ -182,8 +183,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Adds a problem if the node whose `node_id` is `name` is damaged or has repaired itself. A
-    /// repair stays listed; once acknowledged, it reopens only if the node is damaged again.
+    /// Adds a problem if the node whose `node_id` is `name` has damaged data, or has repaired itself. The problem stays
+    /// listed after the repair. Once acknowledged, it reopens only if the node is damaged again.
     fn damage(&mut self, name: u64, members: &[NodeFacts]) {
         let repairs = self.replica.memory().cluster.repairs.clone();
         let repaired = repairs.iter().find(|it| it.name == name).map(|it| it.node);

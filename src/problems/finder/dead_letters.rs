@@ -69,8 +69,9 @@ impl Finder<'_> {
         recent: Vec<FailedJob>,
         kept_groups: Option<&BTreeSet<u64>>,
     ) -> Result<Option<FoundProblem>, Fault> {
-        // Rows written below feature level 7 lack `last_at`, so looking up an expired job would
-        // search the whole history. Skip the lookup if its error group has no dead letters left.
+        // Rows written below feature level 7 lack `last_at`, the time of the last failure. Without it, looking up a job
+        // that retention has removed would search the whole history. So skip the lookup if no dead letters with this
+        // error remain.
         let group = jobs.error_group.filter(|_| jobs.last_at.is_none());
         let is_gone = kept_groups
             .zip(group)
@@ -103,8 +104,8 @@ impl Finder<'_> {
             if self.needs_cases(tenant) {
                 problem.cases = Case::of_failed_jobs(problem, (name, jobs), recent);
             }
-            // If jobs that are still retrying have the same problem, replace that entry with this
-            // one about the dead letters, and keep its cases.
+            // The same problem may already be listed for jobs that are still retrying. Replace that entry with this one
+            // about the dead letters, but keep the old entry's affected jobs (`cases`).
             let retrying = self.found.remove(&(tenant, problem.shown.id.clone()));
             problem
                 .cases
@@ -180,8 +181,8 @@ impl Finder<'_> {
         drop(memory);
         let listing = ListReader::of(self.replica);
         for tenant in Vec::from_iter(self.tenants.keys().copied().take(UNTRACKED_MAX)) {
-            // Skip the search if all of the tenant's dead letters are known to be in the problem index. It costs one
-            // seek in every period of the history, even for an idle tenant.
+            // Skip searching the history if the problem index is known to count all of the tenant's dead letters. The
+            // history is partitioned by time, and a search costs one seek in each partition, even for an idle tenant.
             let (mut groups, is_whole) = match self.facts.fully_indexed.contains(&tenant) {
                 true => (Vec::new(), true),
                 false => listing.dead_groups(tenant)?,

@@ -23,8 +23,8 @@ impl Finder<'_> {
                 it.wants(NoticeEvent::Recommended) && it.wants(NoticeEvent::ClusterProblems)
             })
         };
-        // Time zone data that is older than the binary's is already reported as a problem, so it
-        // needs no deadline too.
+        // If the active time zone data is older than the data in this binary, that is already reported as a problem. Do
+        // not report its expiry as well.
         let is_outdated = self
             .found
             .contains_key(&(NO_TENANT, Subject::ZoneData.id()));

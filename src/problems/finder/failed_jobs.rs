@@ -15,7 +15,7 @@ use punctual_model::problem::FailedJobs;
 use punctual_state::problems::ProblemRow;
 use punctual_state::reader::lists::ListReader;
 
-/// A stored count of failed jobs that belong to no schedule, with the names that identify it.
+/// A stored count of failed jobs that belong to no schedule, with its tenant, its problem's id and its storage key.
 pub struct CountedJobs<'a> {
     pub tenant: TenantNo,
     /// The id of the problem that reports these jobs.
@@ -28,7 +28,7 @@ pub struct CountedJobs<'a> {
 /// Selects which problems of failed one-off jobs are read in full. The others are only counted.
 #[derive(Clone, Copy)]
 pub enum Described<'a> {
-    /// Read the first this many problems of each tenant, those with the most failed jobs first.
+    /// Read at most this many problems of each tenant in full, choosing those with the most failed jobs.
     First(usize),
     /// The problems for which the function returns `true`, up to [`EXAMINED_MAX`] for each tenant.
     Matching(&'a dyn Fn(&CountedJobs<'_>) -> bool),
@@ -50,8 +50,8 @@ impl Finder<'_> {
         self.counted.values().map(|it| it.count).sum()
     }
 
-    /// Scans the tenant's stored counts of failed one-off jobs, and returns the ones to report in full, with their
-    /// names. Adds the remaining ones to `self.counted`.
+    /// Scans the tenant's stored counts of failed one-off jobs. Returns the counts whose problems must be described in
+    /// detail, each with its storage key. The other counts are only added to `self.counted`.
     pub(super) fn chosen_rows(
         &mut self,
         tenant: TenantNo,
@@ -66,8 +66,9 @@ impl Finder<'_> {
         let mut first = BTreeMap::<((Reverse<u64>, Timestamp), String), FailedJobs>::new();
         let mut seen_queues = BTreeMap::new();
         let visit = |name: &str, jobs: FailedJobs| {
-            // Always read a row in full if it has no error group, counts Punctual's own provider jobs, or has jobs that
-            // are still retrying. Such rows are few, and some are no longer a problem.
+            // Always examine a stored count in detail if it has no error group, if it counts Punctual's own provider
+            // jobs, or if some of its jobs are still retrying. Such counts are few, and the details may show that they
+            // are no longer a problem.
             if jobs.error_group.is_none()
                 || jobs.job == punctual_base::system::STEP
                 || retrying.contains(name)

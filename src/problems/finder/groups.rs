@@ -30,7 +30,8 @@ pub(super) struct SampledSet {
     stored: AffectedSet,
     surged_at: Option<Timestamp>,
     examined: u64,
-    /// How many of the examined schedules have each problem. The key is the problem's id and the schedule's cause.
+    /// How many of the examined schedules have each problem. The key is the problem's id and the cause that was found
+    /// for the schedule, such as `failed` or `retrying`.
     hits: BTreeMap<(String, &'static str), u64>,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct GroupPart {
     pub(crate) examples: BTreeSet<String>,
     /// The number of schedules by cause.
     causes: BTreeMap<&'static str, u64>,
-    /// When the number of schedules with this error last multiplied.
+    /// When the number of schedules with this error last rose several-fold, which suggests a new outage.
     pub(crate) surged_at: Option<Timestamp>,
 }
 
@@ -72,7 +73,8 @@ impl GroupPart {
     }
 }
 
-/// Describes a group's problem as a whole, instead of by one of its schedules.
+/// Rewrites the description and advice of `problem` to cover all affected schedules of `group`, instead of a single
+/// one.
 fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
     use ProblemCause::{Failed, PausedItself, Retrying};
     let causes = [Failed, PausedItself, Retrying];
@@ -105,12 +107,12 @@ fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
         _ if retrying > 0 && can_rerun => NextStep::FixRetrying,
         _ if retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
         _ if failed > 0 => NextStep::WaitForGroup,
-        // Do not present a rerun as an example for one schedule, because it covers the whole group.
+        // A rerun covers the whole schedule group, so do not word this advice as an example for one schedule.
         own if lost.has_runs && can_rerun => own,
         own => NextStep::ForExample(Box::new(own)),
     };
-    // Give channels one case for the whole group. The sampled schedules keep changing, and each would otherwise be
-    // reported as a new failure.
+    // Replace the list of affected schedules with one entry for the whole schedule group. The list is only a sample
+    // that keeps changing, so channels would otherwise be told of each newly sampled schedule as a new failure.
     if !problem.cases.is_empty() {
         problem.cases = vec![Case::of_group(problem, &group.name)];
     }
@@ -175,8 +177,8 @@ impl Finder<'_> {
         problem: &FoundProblem,
         found: &Finding,
     ) {
-        // Do not extrapolate from waiting or running jobs, because another search already counts
-        // them all.
+        // Leave waiting and running jobs out of the sample from which the group's total is estimated. A separate search
+        // already counts all of those jobs.
         let is_counted = problem.shown.count == 0
             || found.is_waiting
             || matches!(found.description.symptom, Symptom::LostContact { .. });
@@ -186,8 +188,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Adds the schedules that were not sampled to each group problem's count, in proportion to the
-    /// sampled schedules that have the problem.
+    /// Estimates how many schedules each schedule group's problem affects. Only a sample of the failing schedules was
+    /// examined, so the others are divided among the problems in the same proportions as the sample.
     pub(super) fn complete_groups(&mut self) {
         for ((tenant, ..), set) in std::mem::take(&mut self.sets) {
             let rest = set.stored.count.saturating_sub(set.examined);

@@ -163,7 +163,8 @@ impl Finder<'_> {
             }
             ProblemCause::Postponed => {
                 found.title = Some(Title::Name(kind.clone()));
-                // The error of an attempt that was given back is only the word "released".
+                // When a worker returns a job unfinished, the attempt's error is just the word "released", which is not
+                // worth showing.
                 found.description.error.clear();
                 Subject::PostponedJobs {
                     tenant,
@@ -384,8 +385,8 @@ impl Finder<'_> {
         if let Some(SharedCause::Parent(parent)) = &found.shared {
             let root = self.diagnosis(reader).chain_root(row, parent)?;
             if matches!(root.subject, Subject::Group { .. }) {
-                // This schedule only runs after a member of the group. Do not count it, because a
-                // group's problem counts only the group's own schedules.
+                // This schedule was skipped because an upstream schedule in a schedule group has a problem. Do not
+                // count it: a group's problem counts only the group's members.
                 problem.shown.count = 0;
             }
             // What is tolerated for the parent is tolerated for the runs that it costs the child.

@@ -81,7 +81,7 @@ impl Finder<'_> {
         let since = pause.since.plus(FORGOTTEN_AFTER);
         if pause.until.is_some()
             || pause.by == PAUSED_BY_ITSELF
-            // A pause in a group is never reported as forgotten: applications pause these schedules
+            // Never report a schedule in a schedule group as paused for too long. Applications pause these schedules
             // for their users, for any length of time.
             || row.spec.group.is_some()
             || row.spec.template.labels.contains_key(DISABLED_REASON)

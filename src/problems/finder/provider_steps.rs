@@ -28,8 +28,8 @@ impl Finder<'_> {
             return;
         };
         problem.next_step = NextStep::CheckProvider(provider.to_owned());
-        // A step releases its lease while it waits for the provider. That records "released" as its
-        // error, which is not worth showing.
+        // Punctual's own provider jobs release their lease while they wait for the provider. That records "released" as
+        // the job's error, which is not worth showing.
         if problem.description.error == AttemptOutcome::Released.as_str() {
             problem.description.error.clear();
         }

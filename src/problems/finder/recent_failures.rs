@@ -19,16 +19,16 @@ use punctual_state::reader::StoredExecution;
 use punctual_state::reader::lists::{ExecutionSearch, ListReader, PageLimits};
 use punctual_validate::convert::command_job::summary;
 
-/// How far back dead letters are read. This is much longer than the interval between news messages,
-/// so that none is missed.
+/// How far back in time dead letters are read. This is much longer than the interval between a channel's messages about
+/// new failures, so that no dead letter is missed.
 const RECENT: Millis = Millis::hours(1);
 /// Maximum number of a tenant's queues that are searched for recent dead letters.
 const QUEUES_MAX: usize = 10;
 /// Maximum number of dead letters that are read in the search of one queue.
 const READ_MAX: usize = 1_000;
 
-/// Whether `jobs` may include a recent failure other than its latest one. The count, which is stored under `name`, has
-/// the details of only the latest failure, so others must be read from the history.
+/// Whether the failures counted in `jobs` may include a recent one besides the latest. `jobs` has the details of only
+/// the latest failure, so any others must be read from the history. `name` is the storage key of `jobs`.
 pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp) -> bool {
     jobs.count > 1
         && jobs.error_group.is_some()
@@ -41,7 +41,7 @@ pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp)
 pub(super) struct RecentFailures(BTreeMap<(QueueNo, Option<u64>, Option<String>), Vec<FailedJob>>);
 
 impl RecentFailures {
-    /// Removes and returns the recent failures that belong to `jobs`, the count that is stored under `name`.
+    /// Removes and returns the recent failures that are counted in `jobs`. `name` is the storage key of `jobs`.
     pub(super) fn take(&mut self, name: &str, jobs: &FailedJobs) -> Vec<FailedJob> {
         let target = target_in(name).map(str::to_owned);
         let key = (jobs.queue, jobs.error_group, target);
@@ -87,8 +87,8 @@ impl Finder<'_> {
         for (_, row) in rows.into_iter().take(QUEUES_MAX) {
             let name = self.replica.memory().queue_name(row.queue).cloned();
             let name = name.as_ref().map_or("", |it| it.as_str());
-            // `group` only narrows the search to the parts of the history that hold this queue's
-            // dead letters.
+            // The search's `group` field does not filter the results by error. It only skips the parts of the history
+            // that hold no dead letters of this queue.
             let search = ExecutionSearch {
                 group: row.error_group,
                 finished_from: Some(from),

@@ -25,12 +25,12 @@ struct HeldSequence {
     hold: Hold,
 }
 
-/// A summary of the sequences that one queue's dead letters hold up.
+/// A summary of the sequences (jobs that run in order) that are blocked by dead letters in one queue.
 struct Holds {
-    /// The most recently held sequence. It describes the problem, because retention keeps its dead
-    /// letter longest.
+    /// The most recently blocked sequence. The problem's description uses this one, because its dead letter is the last
+    /// that retention will remove.
     newest: HeldSequence,
-    /// Some of the other dead letters, each with the time at which it ended.
+    /// Some of the dead letters that block the other sequences, each with the time at which it ended.
     others: Vec<(ExecutionId, Timestamp)>,
     count: u64,
     since: Timestamp,
@@ -89,8 +89,8 @@ impl Finder<'_> {
         Ok(())
     }
 
-    /// Builds the problem about one queue's held sequences. Returns `None` if the caller may not
-    /// see the dead letters.
+    /// Builds the problem about the sequences that dead letters block in one queue. Returns `None` if the caller may
+    /// not see the dead letters.
     fn describe_holds(
         &self,
         tenant: TenantNo,

@@ -25,7 +25,8 @@ const RUNS_NAMED: usize = 3;
 pub struct AdviceTenant<'a> {
     /// Empty if the advice concerns no tenant.
     pub name: &'a str,
-    /// Whether the cluster has other tenants. The reader's CLI may then use one of those by default.
+    /// Whether the cluster has other tenants. If so, the user's CLI may default to one of those, so commands need
+    /// `--tenant` even for the tenant `default`.
     pub has_others: bool,
 }
 
@@ -171,8 +172,9 @@ impl Advice<'_> {
             .edit(|part| part.shows_details = true)
     }
 
-    /// Appends the command `problem rerun ID`. It needs no tenant, because problem ids are unique
-    /// in the cluster. The text names the required CLI version, because older CLIs print it too.
+    /// Appends the command `problem rerun ID` to the advice. The command needs no `--tenant`, because problem ids are
+    /// unique in the cluster. The advice says which CLI version is required, because older CLIs display the advice but
+    /// lack the command.
     fn rerun(&mut self, resumes: bool) -> &mut Self {
         let (id, flag) = (self.problem, if resumes { " --resume" } else { "" });
         self.command(

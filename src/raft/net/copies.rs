@@ -21,7 +21,8 @@ use punctual_base::rt::Runtime;
 /// seconds, so a copy that is silent for this long has stopped.
 const REMEMBERED_FOR: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The sender id of a probe. No member has this id, so the listener neither rejects nor records the probe.
+/// The sender id in a probe, which is a handshake that looks for another copy of the cluster. No member has this id, so
+/// the receiver neither rejects nor records the probe.
 const NO_MEMBER: u64 = ANY_NODE;
 
 /// The time and address of this node's last contact with another copy of its cluster. Clones share the same value.
@@ -50,8 +51,8 @@ impl LocalPeer {
         }
     }
 
-    /// Whether the node at `address` belongs to the cluster with the id `cluster`. That node neither logs nor stores
-    /// the probe.
+    /// Probes the node at `address`, and returns whether it belongs to the cluster with the id `cluster`. That node
+    /// neither logs nor stores the probe.
     pub async fn finds_copy(&self, cluster: u64, address: &str, rt: &dyn Runtime) -> bool {
         // Send cluster id 0, as a node that has not joined yet does. The other node then responds with its own cluster
         // id.
@@ -63,7 +64,7 @@ impl LocalPeer {
         cluster != 0 && response.is_some_and(|it| it.cluster_id == cluster)
     }
 
-    /// Lets the copy at `address` know that this cluster is running too.
+    /// Contacts another copy of this cluster at `address`, so that it learns that this copy is running too.
     pub async fn greet_copy(&self, address: &str, rt: &dyn Runtime) {
         let _always_rejected = self.exchange(&self.probe(rt), address).await;
     }
@@ -72,7 +73,7 @@ impl LocalPeer {
         let nonce = [rt.random_u64(), rt.random_u64()];
         HandshakeHello {
             from: NO_MEMBER,
-            // The other copy may run an older release.
+            // Require no feature level, because the other copy of the cluster may run an older release.
             required_level: 0,
             ..self.hello(ANY_NODE, ConnectionKind::Control, nonce)
         }

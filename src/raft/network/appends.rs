@@ -41,8 +41,8 @@ impl Append {
         ahead: u64,
     ) -> AppendResponse<R> {
         let within = match client.kind {
-            // On the control connection, allow as long as for a vote. A missed deadline closes the connection, which
-            // would also fail the votes and polls that share it.
+            // On the control connection, give an append the same deadline as a vote request. A missed deadline closes
+            // the connection, which would also fail the votes and polls that share it.
             ConnectionKind::Control => client.settings.vote_deadline(),
             _ => client.settings.append_deadline(),
         };
@@ -50,9 +50,10 @@ impl Append {
         match (reply.await?, self.prev) {
             (Reply::Appended(None), _) => Ok(Ok(self.last.as_ref().map(from_position))),
             (Reply::Appended(Some(upto)), _) => Ok(Ok(upto.as_ref().map(from_position))),
-            // Report the conflict as a network error, because this append may have overtaken an earlier one, for
-            // example on a new connection. If the earlier one succeeded, openraft would conclude that the follower has
-            // lost entries. If the conflict is real, the next stream of appends finds it again.
+            // Report the log conflict as a network error, because it may be false: this append may have overtaken an
+            // earlier one, for example on a new connection. If the earlier append succeeded, a conflict would make
+            // openraft conclude that the follower has lost entries. A real conflict is found again by the next stream
+            // of appends.
             (Reply::Conflict, _) if ahead > 0 => {
                 let why = "the append arrived before an earlier one";
                 Err(RPCError::Network(NetworkError::from_string(why)))

@@ -11,7 +11,8 @@ use super::PeerClient;
 use crate::transport::ConnectionKind;
 use punctual_base::feature::PIPELINED_REPLICATION;
 
-/// Maximum number of requests in flight. The receiver stops reading at twice this number.
+/// Maximum number of requests in flight. The receiving node stops reading the connection only when twice as many are
+/// pending.
 const REQUESTS_MAX: usize = 32;
 /// No request is added while this many bytes are in flight.
 const BYTES_MAX: u64 = 8 << 20;
@@ -38,8 +39,8 @@ impl<'a, T> Pipeline<'a, T> {
         self.bytes
     }
 
-    /// Whether `client` may send another request now. Fewer bytes may be in flight on a slow link, because heartbeats
-    /// have to wait behind them.
+    /// Whether `client` may send another request now. The limit on bytes in flight is lower on a slow link, because
+    /// heartbeats have to wait behind those bytes.
     pub(super) fn has_space<R>(&self, client: &PeerClient<R>) -> bool {
         self.is_empty()
             || (client.kind != ConnectionKind::Control
@@ -52,7 +53,8 @@ impl<'a, T> Pipeline<'a, T> {
     pub(super) fn push(&mut self, bytes: u64, request: impl Future<Output = T> + Send + 'a) {
         let bytes = bytes.max(1);
         self.bytes += bytes;
-        // If tokio made this request yield before it is sent, the next one could overtake it.
+        // Exempt the request from tokio's cooperative yielding. If it yielded before it was sent, the next request
+        // could overtake it.
         let request = tokio::task::coop::unconstrained(async move { (bytes, request.await) });
         self.requests.push_back(Box::pin(request));
     }
