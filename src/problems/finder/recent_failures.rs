@@ -88,7 +88,7 @@ impl Finder<'_> {
             let name = self.replica.memory().queue_name(row.queue).cloned();
             let name = name.as_ref().map_or("", |it| it.as_str());
             // The search's `group` field does not filter the results by error. It only skips the parts of the history
-            // that hold no dead letters of this queue.
+            // that hold no dead letters of that error group.
             let search = ExecutionSearch {
                 group: row.error_group,
                 finished_from: Some(from),
