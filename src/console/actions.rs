@@ -104,7 +104,7 @@ pub(crate) enum FieldKind {
     Events,
     /// One of the known hosts, or unset.
     Host,
-    /// Names of channels: checkboxes, and a text input if there are many.
+    /// Names of notification channels. The form shows checkboxes, and also a text input if there are many channels.
     Channels,
     /// A date and time in the chosen time zone.
     Time,

@@ -43,7 +43,8 @@ const REVISION: &str = "if-match";
 const FLAGS: [&str; 2] = ["/force", "/resume"];
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
-/// The value of [`TRY`] with which the page's script asks for only the preview of the rule.
+/// The value of the form field [`TRY`] that requests only the preview of the schedule's rule. The page's script sends
+/// it.
 const ONLY_RULE: &str = "rule";
 /// The name prefix of the hidden input that holds a field's stored value as of when the form was rendered.
 const BEFORE: &str = "before:";
@@ -132,7 +133,7 @@ struct FormPage<'a> {
     /// The number of runs that are cancelled before the action.
     outdated_runs: usize,
     deletion_warning: Option<String>,
-    /// Whether the user may not read what the schedule runs.
+    /// Whether the schedule's job, such as its command, is hidden because the user may not read it.
     is_job_hidden: bool,
     inputs: Vec<FormInput>,
     /// The chosen type of job, if the form offers that choice.
@@ -146,7 +147,7 @@ struct FormPage<'a> {
     /// The controls and the preview of a schedule's rule.
     rule: Option<RuleControls>,
     preview: Option<RulePreview>,
-    /// The channels that the tenant's own settings notify about this schedule.
+    /// The channels that the tenant's notification settings already alert when this schedule fails.
     tenant_channels: Vec<String>,
     /// Whether a channel in `tenant_channels` would get each alert twice if it were also chosen for
     /// this schedule.
@@ -170,7 +171,8 @@ impl FormPage<'_> {
         self.inputs.iter().any(|it| it.field.starts_advanced)
     }
 
-    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or a part of the schedule's command.
+    /// Whether the form's "Advanced" section starts expanded. It does if it holds an error, an unsaved value, or a part
+    /// of the schedule's command.
     fn opens_advanced(&self) -> bool {
         let inputs = self
             .inputs
@@ -321,7 +323,7 @@ impl<'a> ActionContext<'a> {
         named.next().unwrap_or_default()
     }
 
-    /// The number of runs with an earlier definition of the schedule that "Run now" will cancel. Returns 0 unless the
+    /// How many runs "Run now" will cancel because they use an earlier definition of the schedule. Returns 0 unless the
     /// form's URL has `outdated=cancel`.
     fn outdated_runs(&self) -> usize {
         let is_asked = self.visitor.param("outdated") == Some("cancel");
@@ -433,7 +435,8 @@ impl<'a> ActionContext<'a> {
             if let Some(tried) = &mut tried {
                 tried.warnings.retain(|it| !shown.warnings.contains(it));
             }
-            // A rejected form shows each error at its input.
+            // If the form was rejected, omit a preview that has an error, because each error is already shown at its
+            // input.
             preview = Some(shown).filter(|it| it.error.is_empty() || problem.is_none());
         }
         let saved = match channel_fault {

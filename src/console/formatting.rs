@@ -114,8 +114,8 @@ impl Prose {
         })
     }
 
-    /// Like [`Self::of`], but leaves local times in the rule's own time zone. Use it for text about
-    /// that zone's clock.
+    /// Like [`Self::of`], but a timestamp that names a time zone keeps its local time instead of being converted to the
+    /// visitor's zone. Use it for text about a clock change in a schedule's time zone.
     pub(crate) fn of_local(text: &str) -> Self {
         Self::of_words(text, |word| in_utc(word).or_else(|| as_local(word)))
     }

@@ -106,7 +106,7 @@ impl fmt::Display for JobReport {
     }
 }
 
-/// The start of an error's type and message, for a table's row.
+/// An error's type and message, shortened to fit in a table row.
 pub(crate) struct ErrorLine(String);
 
 impl ErrorLine {

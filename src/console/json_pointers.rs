@@ -138,7 +138,7 @@ impl FormField {
     }
 }
 
-/// The time of a one-time rule, in the time zone of its `schedule`.
+/// Formats `text`, the timestamp of a one-time rule, as a local time in the time zone of `schedule`.
 fn single_time(text: &str, schedule: &Json) -> Option<String> {
     let zone = at(schedule, ZONE).and_then(|it| it.parse::<String>().ok());
     zones::write_local(

@@ -128,7 +128,8 @@ pub(crate) fn allowed_pages(visitor: &RequestContext) -> Vec<&'static str> {
     allowed.map(|(path, ..)| *path).collect()
 }
 
-/// The paths of the menu's pages that have no content in `tenant` or, if that is empty, in any of `tenants`.
+/// The paths of the menu's pages that have no content in `tenant`. If `tenant` is the empty string, a page must have no
+/// content in any of `tenants`.
 pub(crate) async fn unused_pages(
     visitor: &RequestContext,
     tenants: &Tenants,
@@ -164,9 +165,8 @@ pub(crate) async fn unused_pages(
         }
         unused.push(page);
     }
-    // First ask whether any managed resource exists, because listing drift or plans checks all of
-    // them. Skip this for a scoped token, for which even that question could scan all other teams'
-    // resources.
+    // Listing drift or plans is slow, because it checks every managed resource, so first ask whether any exists. Do not
+    // ask with a scoped token: the server might scan all other teams' resources to find one that it may see.
     if !visitor.is_scoped() && is_empty(visitor, "/v1/resources").await {
         unused.push("drift");
         if is_empty(visitor, "/v1/plans").await {

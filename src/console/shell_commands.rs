@@ -41,7 +41,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("listWorkers", "worker list"),
 ];
 
-/// The query parameters that a subcommand has a flag for. The flag has the same name, unless [`RENAMED`] has another.
+/// For each route id, the query parameters that the matching CLI subcommand accepts as flags. A flag is named like its
+/// parameter, unless [`RENAMED`] lists another name.
 const FLAGS: &[(&str, &str)] = &[
     (
         "listSchedules",
@@ -86,7 +87,8 @@ pub(crate) fn quoted(word: &str) -> String {
     }
 }
 
-/// The flag for one query parameter, after a space. Returns `None` if the subcommand has no such flag.
+/// Formats one query parameter as a CLI flag with a leading space, such as ` --queue mail`. Returns an empty string if
+/// the parameter needs no flag, and `None` if it needs one that the subcommand lacks.
 fn flag(call: &str, name: &str, value: &str) -> Option<String> {
     let has_flag =
         |(id, names): &(&str, &str)| *id == call && names.split(' ').any(|it| it == name);

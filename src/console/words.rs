@@ -4,10 +4,10 @@ use punctual_wire::{RunIf, Warning};
 
 use crate::formatting::Prose;
 
-/// The first words of the advice in the API's warning that no worker can run a command.
+/// When no worker can run a command, the API's warning includes advice that starts with these words.
 const NAME_A_HOST: &str = "name a host with --host";
-/// Pairs of a phrase from the API's warnings and its replacement in the console. The phrases name flags or JSON fields,
-/// and the replacements name the controls of the schedule's form.
+/// Pairs of a phrase from the API's warnings and its replacement in the console. Each phrase mentions a CLI flag or
+/// JSON field, and its replacement mentions the matching input of the schedule form.
 const CONTROLS: [(&str, &str); 15] = [
     (NAME_A_HOST, "edit the schedule and choose a Host"),
     ("add --user", "fill in User"),

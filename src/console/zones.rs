@@ -1,4 +1,4 @@
-//! Converts between timestamps and the texts of inputs, and finds the time zone that the visitor has chosen.
+//! Converts between timestamps and the text in form inputs, and finds the time zone that the visitor has chosen.
 
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Timestamp, instant};
@@ -7,11 +7,11 @@ use punctual_calendar::{CompiledRule, ZoneData, parse_at};
 use crate::formatting::utc;
 use crate::visitor::RequestContext;
 
-/// The cookie in which the page's script names the browser's time zone, if the user has chosen local time.
+/// The cookie in which the page's script stores the browser's time zone, if the user has chosen local time.
 const COOKIE: &str = "punctual-zone";
 
 impl RequestContext {
-    /// The chosen time zone. `None` means UTC, which also replaces a zone that the node does not know.
+    /// The time zone that the visitor has chosen. Returns `None` for UTC, and for a zone that this node does not know.
     pub(crate) fn zone(&self) -> Option<&str> {
         let (_, zone) = crate::session::pairs(self.cookies()).find(|it| it.0 == COOKIE)?;
         let is_known = read_local("2000-01-01 00:00", zone).is_some();
@@ -19,7 +19,8 @@ impl RequestContext {
     }
 }
 
-/// Reads a local time as the API does: a skipped time moves later by the gap, and a repeated time means the first one.
+/// Parses a local time in `zone` as the API does. A time that a clock change skips moves later by the length of the
+/// gap, and a time that occurs twice means the first occurrence.
 pub(crate) fn read_local(text: &str, zone: &str) -> Option<Timestamp> {
     parse_at(text, Some(zone), &ZoneData::bundled()).ok()
 }
@@ -39,8 +40,9 @@ pub(crate) fn write_local(at: Timestamp, zone: &str) -> Option<String> {
     }
 }
 
-/// Reads a timestamp, or a date with an optional time in UTC. Without an offset, it accepts only the forms that the page's
-/// script converts, so that a local time is never taken for UTC.
+/// Parses an RFC 3339 timestamp, or a date with an optional time, which is taken as UTC. Text without an offset must
+/// have a format that the page's script converts to UTC before submitting. In any other format, it could still be a
+/// local time.
 pub(crate) fn read_utc(text: &str) -> Option<Timestamp> {
     let completed = |rest: &str| instant::read_strictly(&format!("{text}{rest}"))?.instant();
     Timestamp::parse_rfc3339(text)
@@ -48,7 +50,8 @@ pub(crate) fn read_utc(text: &str) -> Option<Timestamp> {
         .or_else(|| completed("T00:00Z"))
 }
 
-/// Rewrites a timestamp for an input in the console's format, unless that would lose its milliseconds.
+/// Converts an RFC 3339 timestamp to the console's date format, for display in a form input. Leaves `text` unchanged if
+/// the conversion would lose milliseconds.
 pub(crate) fn for_input(text: &str) -> String {
     let at = Timestamp::parse_rfc3339(text).filter(|at| at.millis() % 1_000 == 0);
     at.map_or_else(|| text.to_owned(), utc)

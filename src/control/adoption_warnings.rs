@@ -1,4 +1,5 @@
-//! Warns when a plan adopts schedules that a program or file declares, because that owner can then no longer change them.
+//! Warns when a plan puts a schedule under a manifest's control although a program or file declares that schedule. The
+//! program or file can then no longer change it.
 
 use crate::{responses, stored_resources};
 use punctual_model::control::{ChangeAction, ResourceKind};
@@ -7,7 +8,7 @@ use punctual_validate::declared::owner_in_spec;
 use punctual_validate::problem::Error;
 use punctual_wire::Warning;
 
-/// Maximum number of schedules that the warnings about one plan name.
+/// Maximum number of schedules that one plan's warnings list by name.
 const NAMED_MAX: usize = 20;
 
 pub(crate) fn of_plan(registry: ResourceRegistry<'_>, hash: &str) -> Result<Vec<Warning>, Error> {

@@ -249,8 +249,9 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
     .into()
 }
 
-/// Lists the fields that a change alters, with their old and new values. An optional setting that is removed from the
-/// manifest keeps its value, so it is listed as `managed.NAME` changing from true to false.
+/// Lists the fields that a change alters, with their old and new values. Removing an optional setting from a manifest
+/// does not change the setting's value; the manifest only stops managing it. That is listed as the field `managed.NAME`
+/// changing from true to false.
 fn difference(change: &PlannedChange) -> Vec<(String, Value, Value)> {
     let mut found = document::difference(change.before.as_ref(), change.after.as_ref());
     if let Some((before, after)) = change.before.as_ref().zip(change.after.as_ref()) {

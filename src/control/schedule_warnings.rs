@@ -23,7 +23,7 @@ use punctual_wire::Warning;
 #[derive(Clone, Copy)]
 pub(crate) enum Changes {
     Pending,
-    /// The changes that have been applied, from this index in the plan on.
+    /// The plan's applied changes, starting at this index.
     AppliedFrom(u32),
 }
 
@@ -58,8 +58,8 @@ pub(crate) fn of_plan(
     let found = changes.map_while(Result::ok).filter_map(|change| {
         let (name, after) = (&change.name, change.after.as_ref()?);
         saved.insert(name.clone());
-        // Record the planned retention for the schedules that follow. A plan lists queues and tenants before their
-        // schedules.
+        // Remember the retention that the plan gives each queue and tenant, because the warnings about their schedules
+        // depend on it. A plan lists queues and tenants before their schedules.
         if matches!(name.kind, ResourceKind::Queue | ResourceKind::Tenant) {
             retention.insert(name.clone(), rule_warnings::retention_in(&after.spec));
         }
@@ -117,8 +117,8 @@ fn of_pending(
         Arc::clone(&reader.calendar_data),
     );
     drop(reader);
-    // The checker compiled the rule with empty calendars. Compile it again with the stored ones,
-    // unless the plan has yet to create them.
+    // `checker` compiled the rule as if its calendars were empty. Compile it again with the stored calendars, unless
+    // one of them does not exist until the plan is applied.
     let calendar = |it: &str| api.compiler.calendar(&calendars, no?, it);
     if !new.spec.rule.calendars.is_empty()
         && let Ok(rule) =

@@ -44,8 +44,8 @@ fn count_denial(summary: &mut v1::ControlSummary, evaluation: &Evaluation) {
     }
 }
 
-/// Finds a resource that has changed since `plan` was made. The stored status shows that only once somebody has tried to
-/// approve or apply the plan.
+/// Finds a resource that has changed since `plan` was made, which makes the plan stale. The plan's stored status is not
+/// enough, because it becomes stale only when somebody tries to approve or apply the plan.
 fn overtaken_by(
     reader: &StateReader<'_>,
     plan: &ChangePlan,
@@ -245,7 +245,8 @@ fn mark_overtaken(api: &Api, call: &Call, plans: &mut [v1::Plan]) -> Result<(), 
     Ok(())
 }
 
-/// Adds the health of its resources to each plan that has succeeded, and marks the waiting plans that are stale.
+/// For each plan that has succeeded, adds the health of the plan's resources. Marks a waiting plan as stale if one of
+/// its resources has changed since it was made.
 pub(crate) fn with_outcomes(
     api: &Api,
     call: &Call,

@@ -24,7 +24,8 @@ use punctual_terminal::output::Output;
 
 /// How often the file is compared with the schedules.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How many times a save is retried at once after another replica or an operator wrote first.
+/// How many times saving the crontab's schedules is retried immediately after a conflict with a write by another
+/// replica or an operator.
 const CONFLICTS_MAX: usize = 20;
 
 /// Why the schedules are being compared with the file.
@@ -44,7 +45,7 @@ pub(super) struct Schedules<'a> {
     rollout: Rollout,
     /// While new lines wait for disk space: the schedules from before the file was loaded.
     unsaved: Option<Vec<Known>>,
-    /// The schedules that could not be changed since the file was loaded, because manifests manage them.
+    /// The schedules that could not be updated because manifests manage them. Cleared whenever the crontab is loaded.
     managed: BTreeSet<String>,
 }
 

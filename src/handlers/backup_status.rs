@@ -1,5 +1,5 @@
 //! Reports the results of scheduled backups, for the status endpoint, the overview and metrics. Also lets an admin
-//! request one, or confirm that backups or their uploads are off.
+//! request a backup, or confirm that backups or their uploads were turned off on purpose.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ fn status_of(api: &Api, is_expected: bool) -> BackupStatus {
     status.expected = is_expected;
     let requested_at = api.replica.memory().cluster.backup_requested_at;
     status.requested_at = requested_at.map(Into::into);
-    // The old results of backups that were switched off must raise no alerts.
+    // Backups are switched off, so omit the results of earlier backups, which would raise alerts.
     if !status.scheduled && !status.expected {
         return status;
     }

@@ -107,8 +107,8 @@ fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host
     .into()
 }
 
-/// The contact records (latest requests) of the tenant's live workers, grouped by host name. Only
-/// the leader has any.
+/// The latest request of each of the tenant's live workers, grouped by host name. Only the leader tracks these
+/// requests, so the result is empty on other nodes.
 fn contacts(api: &Api, tenant: &TenantId) -> BTreeMap<String, Vec<Contact>> {
     let (workers, now) = (api.leader.recent_workers(), api.leader.now());
     let memory = api.replica.memory();

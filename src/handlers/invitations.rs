@@ -28,8 +28,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 const LIFE: Millis = Millis::secs(3_600);
-/// The longest time for which a person's invitation link is valid. The person may not read it until
-/// the next morning.
+/// The longest time for which a person's invitation link is valid. It is a whole day, because the person might not see
+/// the link until the next morning.
 const LINK_LIFE: Millis = Millis::days(1);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -261,9 +261,10 @@ async fn restrict_queue(
         .map(drop)
 }
 
-/// Returns an invitation's secret. For a request with an idempotency key, the secret is derived from the certificate
-/// authority's private key. Only its hash is stored, so this lets any node compute it again for a repeated request.
-/// Otherwise the secret is random, so repeating a request fails in a cluster without an authority.
+/// Generates an invitation's secret. The cluster stores only the secret's hash, so a repeated request must compute the
+/// secret again. If the request has an idempotency key and the cluster has a certificate authority, the secret is
+/// derived from the authority's private key, and any node can recompute it. Otherwise the secret is random, so a
+/// repeated request fails in a cluster without an authority.
 fn secret_for(
     api: &Api,
     purpose: &WriteContext,

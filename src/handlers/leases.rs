@@ -161,7 +161,8 @@ fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
     Ok(())
 }
 
-/// Validates a claim, and limits it to what the caller may access. Also returns the output of its reported jobs.
+/// Validates a claim, and limits it to what the caller may access. A claim can also report finished jobs, so this also
+/// returns the log output that it carries.
 fn read_claim(api: &Api, call: &Call) -> Result<(Claim, Vec<JobOutput>), Error> {
     let queue = call.path.contains_key("queue").then(|| call.queue());
     let queue = queue.transpose()?;

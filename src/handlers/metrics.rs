@@ -261,8 +261,8 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let busy = api.leader.busy_queues();
     let omitted = Value::Whole(width::to_u64(busy.omitted.len()));
     all.push(NodeMetric::BusyQueuesOmitted.sample(&[], omitted));
-    // Always export the `_other` series if there are more than `QUEUES_MAX` queues, even while all
-    // the extra queues are busy and have series of their own.
+    // The `_other` series sums up the queues beyond the first `QUEUES_MAX`. Export it whenever there are such queues,
+    // even while all of them are busy and so have series of their own.
     if queues.len() > QUEUES_MAX {
         open.extend(STATES.map(|state| ((OTHER, state), 0)));
         waits.insert(OTHER, 0);

@@ -225,7 +225,8 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
     if route.repeat.with == RepeatWith::Key {
         let key = (!route.keyed).then_some(("Idempotency-Key", KEY_WITH_EPOCH));
         for (name, about) in key.into_iter().chain([("X-Write-Epoch", WRITE_EPOCH)]) {
-            // Punctual's libraries set these themselves, so `clients/generate` gives their calls no argument for them.
+            // Punctual's client libraries set these headers themselves. `x-automatic` tells `clients/generate` not to
+            // generate method arguments for them.
             let automatic = Extensions::from_iter([("x-automatic", serde_json::json!(true))]);
             builder = builder.parameter(header_parameter(name, about).extensions(Some(automatic)));
         }

@@ -200,8 +200,8 @@ fn survey(
     let mut warnings = owners.warnings(api, spec);
     warnings.extend(risks.finish());
     warnings.extend(pauses.warning(spec));
-    // Skip this warning for a jitter change, whose own warnings already name the collections that
-    // manage the schedules.
+    // Skip this warning if the operation changes jitter. That operation has its own warnings, which already list the
+    // manifest collections that manage the schedules.
     if managed > 0 && spec.jitter().is_none() {
         warnings.push(wire::Warning {
             code: "managed_by_manifest".to_owned(),
@@ -210,8 +210,8 @@ fn survey(
             ),
         });
     }
-    // A bulk replay takes the newest dead letter first. Dead letters whose sequence has continued
-    // rejoin it at the end, so their order can be reversed.
+    // A bulk replay takes the newest dead letter first. If a sequence has continued past its dead letters, each
+    // replayed job joins the end of that sequence, so the jobs can run in reverse order.
     let members = search.continuing_members();
     if spec.action == OperationAction::Replay && members > 1 {
         warnings.push(wire::Warning {
@@ -225,7 +225,8 @@ fn survey(
     Ok((MatchCount { managed, ..found }, warnings))
 }
 
-/// Whether the schedule's manifest forbids the action. The result is only advice, so a failed read counts as no.
+/// Whether a manifest manages the schedule and so forbids `action`. Returns `false` if the lookup fails, because the
+/// result is only informational.
 fn is_managed(api: &Api, row: &Schedule, action: OperationAction) -> bool {
     let now = api.leader.now();
     let reader = api.replica.read();

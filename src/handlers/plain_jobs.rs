@@ -59,7 +59,7 @@ impl Text {
         value.map_or(Ok(()), |value| self.put(before, &value))
     }
 
-    /// Appends a timestamp, which is given on the replicated clock.
+    /// Appends `at`, after converting it from the cluster's replicated clock to the time that users see.
     #[inline]
     fn time(&mut self, before: &str, at: Timestamp) {
         self.raw(before);
@@ -107,8 +107,9 @@ impl Text {
     }
 }
 
-/// Whether an execution has not started and uses no rarer feature, so that the fast path can write it. The pattern
-/// lists every field: a new field fails to compile until this function and [`claim`] handle it.
+/// Whether the fast path can write this execution: it has not started, and uses no rare feature such as a batch or a
+/// dependency. The body destructures every field, so a new field fails to compile until this function and [`claim`]
+/// handle it.
 fn is_plain_and_new(row: &Execution) -> bool {
     let Execution {
         occurrence: None,
@@ -219,7 +220,8 @@ pub(crate) fn new_execution(
     Ok(Some(out.0))
 }
 
-/// Writes the response to a claim, or returns `None` unless every job is plain and every report was accepted.
+/// Writes the response to a claim. Returns `None` if a claimed job uses a feature that this fast path does not handle,
+/// or if a result that was reported with the claim was not accepted.
 pub(crate) fn claim(
     state: &PublishedState,
     claimed: &ClaimOutcome,

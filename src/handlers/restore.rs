@@ -1,5 +1,5 @@
-//! Handles the endpoints of a restored cluster: the list of the work that would start, and the requests to continue and to
-//! acknowledge.
+//! Handles the endpoints for a cluster that was restored from a backup. They list the work that is on hold, let the
+//! cluster continue, and acknowledge the restore.
 
 use std::sync::Arc;
 
@@ -72,9 +72,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let listing = Listing {
             restored_at: restore.restored_at,
             restored_index: restore.log_index,
-            // The cluster's time can be earlier than the restore while the leader does not trust
-            // its clock. List the runs missed up to the restore anyway, because continuing would
-            // skip them too.
+            // While the leader does not trust its clock, the cluster's time can be earlier than the time of the
+            // restore. Still list the runs missed up to the restore, because `restore continue` would skip them too.
             now: api.leader.now().max(restore.restored_at),
             limit: width::to_usize(limit),
         };
@@ -164,7 +163,8 @@ fn choice_of(api: &Api, call: &Call, body: &ContinueRestore) -> Result<RestoreCh
             .map(|(tenant, id)| reader.schedule(tenant, &id))
             .transpose()?;
         match found.flatten() {
-            // A chained schedule has no missed times of its own, so an exception could only affect its open runs.
+            // A schedule that its parents trigger misses no run times of its own. So listing it in `except_schedules`
+            // has an effect only if it has unfinished runs.
             Some((row, status)) => match row.spec.rule.parents() {
                 Some((parents, _)) if status.open.is_empty() => {
                     let parents = Vec::from_iter(parents.iter().map(ScheduleId::as_str)).join(", ");

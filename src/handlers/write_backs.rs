@@ -1,4 +1,5 @@
-//! Logs the settings that an older client removes when it writes a queue or a channel back with `If-Match`.
+//! Logs the settings that are lost when an older client reads a queue or a channel, and writes it back (with
+//! `If-Match`) without the fields that it does not know.
 
 use serde::Serialize;
 

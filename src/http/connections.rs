@@ -349,7 +349,8 @@ impl ActiveRequest {
         Self { connection, all }
     }
 
-    /// The token of the connection's previous request. The streams of an HTTP/2 connection share it.
+    /// The cached API token from the connection's previous request. All streams of an HTTP/2 connection share this
+    /// cache.
     pub(super) fn last_token(&self) -> &LastToken {
         let carrier = self.connection.carrier.as_ref();
         &carrier.unwrap_or(&self.connection).last_token

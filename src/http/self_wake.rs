@@ -3,7 +3,7 @@
 //! Hyper passes a body through a channel whose two ends are in the same task. Taking a frame wakes the sending end, even
 //! if it has nothing more to send. Tokio then polls the whole request again, and wakes an idle thread to do so.
 //!
-//! Invariant: only that wake-up is dropped, and only after the last byte of the body.
+//! Invariant: the only wake-up that is dropped is the one caused by taking the last frame of a body.
 
 use std::cell::Cell;
 use std::future::poll_fn;

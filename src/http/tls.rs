@@ -194,7 +194,8 @@ impl Tls {
     }
 
     /// Like [`Self::open`], but if `name` is given, accepts only certificates for that host name, including on reloads.
-    /// If the files are unusable, it returns the error too, and has no certificate until [`Self::reload`] loads one.
+    /// If the files are unusable, returns their error together with an instance that has no certificate until
+    /// [`Self::reload`] loads one.
     #[must_use]
     pub fn open_for(files: CertificateFiles, name: Option<&str>) -> (Self, Option<String>) {
         let texts = files.read();
@@ -226,7 +227,7 @@ impl Tls {
         self.validities().iter().map(|it| it.ends_at).min()
     }
 
-    /// The validity of each certificate in the chain.
+    /// The validity period of each certificate in the chain.
     #[must_use]
     pub fn validities(&self) -> Vec<Validity> {
         self.loaded.read().validities.clone()

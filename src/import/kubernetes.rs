@@ -206,8 +206,8 @@ fn reference(entry: &mut Entry, draft: &ParsedObject) {
             .push("has no namespace, so its worker must serve exactly one".into()),
         namespace => entry.schedule["payload"]["namespace"] = json!(namespace),
     }
-    // Allow many attempts, because a retry only attaches to the same Job. With low limits, a
-    // worker's crashes would end a healthy run.
+    // Allow many attempts: a retry does not start a new Kubernetes Job, but reattaches to the existing one. With low
+    // limits, a few worker crashes would fail a run whose Job is healthy.
     entry.schedule["retry"] = json!({
         "max_attempts": 100, "max_lease_losses": 100, "initial_backoff": "1s", "max_backoff": "10s",
     });

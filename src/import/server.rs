@@ -96,8 +96,8 @@ pub fn is_managed(problem: &Problem) -> bool {
     problem.code == "managed_by_manifest"
 }
 
-/// If a manifest manages the schedule, returns the error that any change would get. It uses a dry
-/// run of a deletion, because not every token can find that out by reading.
+/// If a manifest manages the schedule, returns the error with which the server would reject any change to it. This is
+/// tested with a dry run of a deletion, because not every token may read which schedules are managed.
 async fn managed_error(schedule: &str, client: &Client) -> Result<Option<Problem>, Error> {
     let path = format!("/v1/tenants/{}/schedules/{schedule}", client.tenant());
     let call = Call::new(Method::Delete, path).query("dry_run", Some(true));

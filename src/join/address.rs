@@ -106,9 +106,9 @@ pub(crate) struct Ports {
     pub(crate) peer_port: u16,
 }
 
-/// Chooses `0.0.0.0` or `[::]` to listen on, for a name that resolves to `found` on this machine. A
-/// loopback address does not show which IP version other machines use, so the machine's network
-/// decides in that case.
+/// Chooses whether to listen on `0.0.0.0` or `[::]`, given the addresses `found` that the node's host name resolves to
+/// on this machine. A loopback address does not show which IP version other machines use, so `has_only_ipv6` decides in
+/// that case.
 fn wildcard(mut found: impl Iterator<Item = IpAddr>, has_only_ipv6: bool) -> IpAddr {
     match found.any(|ip| ip.is_ipv4() && !(ip.is_loopback() && has_only_ipv6)) {
         true => Ipv4Addr::UNSPECIFIED.into(),
@@ -122,8 +122,9 @@ fn has_only_ipv6() -> bool {
     shows_only_ipv6(&read("/proc/net/route"), &read("/proc/net/if_inet6"))
 }
 
-/// Whether Linux lists an IPv6 address of global scope, and no default route for IPv4. Other IPv4 routes do not count,
-/// because container bridges have them. A listener on `[::]` still accepts connections from those networks.
+/// Whether Linux's network tables show a global IPv6 address and no IPv4 default route. Other IPv4 routes are ignored,
+/// because container bridges add them even on an IPv6-only machine. A listener on `[::]` still accepts connections from
+/// those bridges.
 fn shows_only_ipv6(ipv4_routes: &str, ipv6_addresses: &str) -> bool {
     const MASK: usize = 7;
     const SCOPE: usize = 3;

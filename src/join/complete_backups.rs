@@ -97,8 +97,8 @@ pub(crate) fn replace_key(machine: &mut Machine, output: &Output) -> Result<(), 
     issue_key(machine, &mut node, "", output)
 }
 
-/// Creates a recovery key, saves its public half in the authority file, and prints what to do next.
-/// `step` is an extra instruction for the other nodes.
+/// Creates a recovery key, saves its public half in the authority file, and prints what to do next. `step` is inserted
+/// into those instructions, as an extra step for the user to take on the other nodes.
 fn issue_key(
     machine: &mut Machine,
     node: &mut Node,

@@ -1,4 +1,5 @@
-//! Saves the backup settings that a joining node inherits, and names the settings and files that it does not get.
+//! Saves the backup settings that a joining node inherits from the cluster. Tells the user which settings and files the
+//! node does not inherit.
 
 use std::path::{Path, PathBuf};
 

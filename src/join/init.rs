@@ -118,7 +118,8 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
     started
 }
 
-/// Keeps the settings of a machine that is already a node. Returns whether data was restored.
+/// Handles `punctual init` on a machine that is already a node, whose settings stay unchanged. Returns whether data was
+/// restored from a backup.
 fn repeat(
     machine: &mut Machine,
     node: &Node,
@@ -195,7 +196,8 @@ async fn set_up(
     let authority = match &bundle {
         Some(bundle) => Authority::from_pem(bundle.authority.to_pem().as_bytes())
             .ok_or_else(|| "the backup's certificate authority is not valid".to_owned()),
-        // With a saved authority, hosts and applications keep working after a restore.
+        // When restoring, reuse the certificate authority that is saved on this machine, so that hosts and applications
+        // can still connect.
         None if backup.is_some() && machine.path(AUTHORITY).exists() => {
             Authority::read(&machine.path(AUTHORITY))
         }

@@ -22,8 +22,8 @@ const GROWTH: usize = 12;
 const ENCODED_MIN: usize = 6;
 /// The lines of a secret are also masked on their own, from this length. Shorter ones would match ordinary text.
 const LINE_BYTES_MIN: usize = 8;
-/// From this length, a secret in a command's output is masked in any letter case. A shorter one may be an ordinary word, such
-/// as a user name.
+/// In a command's output, a secret with at least this many characters is masked in any letter case. A shorter secret is
+/// masked only in its own case, because it may be an ordinary word, such as a user name.
 const ANY_CASE_CHARACTERS_MIN: usize = 16;
 /// The length of the longest escape sequence, a UTF-16 surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
@@ -75,7 +75,7 @@ const ENTITIES: [(&str, char); 33] = [
     ("vert", '|'),
 ];
 
-/// One form in which a secret may appear in unescaped text.
+/// One form of a secret to search for. The search runs on text whose escape sequences have been decoded.
 #[derive(PartialEq, Eq)]
 struct Needle {
     folded: Vec<u8>,

@@ -1,11 +1,12 @@
-//! Keeps a command from running twice because its report arrived after the attempt's timeout or lease.
+//! Keeps a command from running twice when its success was reported after the attempt timed out or lost its lease.
 //!
-//! A worker remembers each success until the server has recorded it. That success counts for a later lease only if all of
-//! this holds; in doubt, the command runs:
-//! 1. The lease is for the very next attempt, with the same payload and command.
-//! 2. The server says that the successful attempt timed out or that its lease expired. It says `revoked` after a
-//!    revocation, and `unknown` if this is another cluster or a new execution, such as a replay or a reused id.
-//! 3. The fencing tokens are close. A restore also lets leases expire, but skips a day's worth of tokens.
+//! A worker remembers each success until the server has recorded it. When the worker leases the job again, it reports
+//! that success instead of running the command, but only if it is sure of all three conditions:
+//! 1. The new lease is for the very next attempt, with the same payload and command.
+//! 2. The server says that the successful attempt timed out or that its lease expired. This rules out a revoked lease
+//!    (`revoked`), and another cluster or a new execution, such as a replay or a reused id (`unknown`).
+//! 3. The two leases' fencing tokens are close. This rules out a restore from a backup, which also lets leases expire,
+//!    but skips a day's worth of tokens.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,14 +24,14 @@ use super::report::{item, reference};
 use super::{Handler, Outcome, Work};
 use punctual_wire::{LeaseRef, ReportItem, ReportResult};
 
-/// How long a worker remembers a success that the server has not recorded. A dead worker's lease file that cannot be
-/// resolved is deleted after the same time.
+/// How long a worker remembers a success that the server has not recorded. This is also the age at which a dead
+/// worker's lease file is deleted, even if its outcomes could not be reported.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// Maximum number of remembered successes: one for each slot of the largest pool. Each result has
-/// at most 64 KiB.
+/// Maximum number of successes that a worker remembers. It equals the most jobs that a worker can run at once. Each
+/// remembered result takes at most 64 KiB.
 const KEPT_MAX: usize = 1_000;
-/// The limit on the gap between the fencing tokens of consecutive attempts. A restore skips about
-/// 80 times as many tokens, so a larger gap may mean a restore.
+/// Two attempts count as consecutive only if their fencing tokens differ by less than this. A larger gap may mean a
+/// restore from a backup, which skips about 80 times this many tokens.
 const TOKEN_GAP_MAX: u64 = 1 << 30;
 /// How many times the worker tries to ask the server about the earlier attempt. The first try may fail if the network
 /// has only just come back.
@@ -126,8 +127,8 @@ impl EarlierAttempts {
     /// If the job's previous attempt ran `command` successfully but was reported too late, returns that outcome. The
     /// worker then reports it instead of running the command again.
     pub(super) async fn outcome_for(&self, work: &Work, command: &str) -> Option<Outcome> {
-        // A timeout or an expired lease records no error. So an error means that another attempt
-        // ran after the remembered success.
+        // The job has an error from a previous attempt. A timeout or an expired lease records none, so another attempt
+        // must have run after any remembered success.
         if !work.lease().previous_error.is_null() {
             return None;
         }

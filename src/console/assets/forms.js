@@ -1,7 +1,7 @@
 // Offers the browser's time zone, and previews a schedule's rule while it is edited. Forms also work without this script.
 /* global showTimes */
 
-// Puts the browser's zone first in the menu. Only a new schedule starts with it.
+// Puts the browser's time zone first in the menu, and preselects it only in the form for a new schedule.
 function offerOwnZone(menu) {
   const name = Intl.DateTimeFormat().resolvedOptions().timeZone;
   const chosen = 'blank' in menu.form.dataset && menu.value === 'UTC' ? name : menu.value;
@@ -36,11 +36,12 @@ function previewWhileTyping(form, preview) {
     clearTimeout(timer);
     timer = setTimeout(update, 250);
   });
-  // The browser's zone, or values that the browser restored, can differ from those that the server rendered.
+  // Update the preview when the page is shown. The form's time zone, or values that the browser restored, can differ
+  // from those for which the server rendered the preview.
   addEventListener('pageshow', () => preview.firstChild && update());
 }
 
-// Shows the rule's description in the bar with the Save button while the preview is covered or out of view.
+// While the rule's preview is covered or out of view, repeats its description in `bar`, which holds the Save button.
 function repeatWhileHidden(bar, preview) {
   let isVisible = true;
   function update() {

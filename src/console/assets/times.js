@@ -9,7 +9,8 @@ function inChosenZone(time) {
   return text?.slice(0, 19).replace('T', ' ') ?? '';
 }
 
-// Converts "2027-03-01 09:00:00 UTC", or "09:00 UTC" of the last day's timeline, at the start of a tooltip or menu entry.
+// Converts the UTC time at the start of a tooltip or menu entry to the chosen zone. The time looks like "2027-03-01
+// 09:00:00 UTC", or like "09:00 UTC" for a time within the last 24 hours.
 function withChosenZone(text) {
   return text.replace(/^(?:(\S{10}) (\S{8})|(\d\d:\d\d)) UTC/, (_, date, time, hour) => {
     if (date) return inChosenZone(`${date}T${time}Z`);
@@ -19,16 +20,18 @@ function withChosenZone(text) {
   });
 }
 
-// Reads a date with an optional time. Without a zone of its own, it has `zone`, where '' is the browser's. As in the API, a
-// time that a clock change skips moves later by the gap, and a repeated time means the first one.
+// Parses a date with an optional time, and returns it in UTC. Text without an offset is read in `zone`: 'Z' for UTC, or
+// '' for the browser's zone. As in the API, a time that a clock change skips moves later by the length of the gap, and
+// a time that occurs twice means the first occurrence.
 function utcOf(text, zone) {
   const [, date, time = '00:00', own] = /^(\d{4}-\d\d-\d\d)(?:[ T]([\d:.]+)(Z|[+-]\d\d:\d\d)?)?$/.exec(text.trim().toUpperCase()) ?? [];
-  // Browsers read 30 February as a day in March.
+  // Reject impossible dates. Browsers would read 30 February as a day in March.
   if (!new Date(date).toJSON()?.startsWith(date)) return undefined;
   return new Date(`${date}T${time}${own ?? zone}`).toJSON() ?? undefined;
 }
 
-// The server draws the calendar, so it needs the zone. A calendar that was drawn for another zone is loaded again.
+// Stores the chosen time zone in a cookie, because the server needs it to draw the calendar of runs. Reloads the
+// calendar if it was drawn for another zone.
 async function shareZone() {
   const zone = isLocalZone() ? Intl.DateTimeFormat().resolvedOptions().timeZone : 'UTC';
   document.cookie = `punctual-zone=${zone}; Path=/; Max-Age=31536000; SameSite=Lax`;
@@ -62,8 +65,8 @@ function showTimes(root) {
   }
 }
 
-// Times are typed in the chosen zone, and sent in UTC so that a filter's address means the same to everybody. An unedited
-// time is sent as it came, because its local text can be ambiguous.
+// Convert the typed times from the chosen zone to UTC on submit, so that a filter's URL means the same to everybody. An
+// unedited time keeps the value that the server rendered, because its local form can be ambiguous.
 document.querySelector('form:has(input.when)')?.addEventListener('formdata', ({ target, formData }) => {
   for (const it of target.querySelectorAll('input.when')) {
     formData.set(it.name, it.value === it.dataset.shown ? it.defaultValue : utcOf(it.value, isLocalZone() ? '' : 'Z') ?? it.value);

@@ -1,6 +1,7 @@
 //! Adapts the form of a new channel to the chosen type, and checks the channel after it is saved.
 //!
-//! Invariant: a form without the input `by-type` is sent as it is, and is not checked afterwards.
+//! Invariant: both steps apply only if the submitted form has the input `by-type`. Any other form is sent to the API
+//! unchanged.
 
 use bytes::Bytes;
 use punctual_api::http_jobs::channel_address_warning;
@@ -68,7 +69,7 @@ const HINTS: [(&str, &str, &str); 7] = [
 ];
 
 impl FormField {
-    /// The types of channel that have this field, separated by spaces; `None` if it is not a field of only some types.
+    /// The channel types that have this field, separated by spaces. `None` if the field does not depend on the type.
     pub(super) fn channel_types(&self) -> Option<&'static str> {
         let found = OWN_FIELDS.iter().find(|(place, _)| *place == self.place);
         found.map(|(_, types)| *types)
@@ -86,7 +87,8 @@ impl ActionContext<'_> {
         self.action.call == "putChannel"
     }
 
-    /// Empties the fields that the user filled in before choosing another type, because they are now hidden.
+    /// Empties the fields that the chosen channel type does not have. They are hidden, but the user may have filled
+    /// them in before switching types.
     pub(super) fn keep_own_fields(&self, sent: &mut FormValues) {
         if !self.is_channel() || !sent.is_set(BY_TYPE) {
             return;

@@ -15,7 +15,7 @@ pub(super) fn of(original: &Json) -> Option<Json> {
     let imported = job_type::with_command(original);
     let mut copy: Schedule = imported.as_ref().unwrap_or(original).parse().ok()?;
     copy.schedule_id = copy.schedule_id.map(|name| format!("{name}-copy"));
-    // The copy cannot keep the key, because a key determines its schedule's name.
+    // The copy cannot keep `schedule_key`, because a schedule's name is derived from that key.
     copy.schedule_key = None;
     copy.incarnation = None;
     copy.generation = None;

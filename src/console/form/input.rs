@@ -32,12 +32,13 @@ const EVENTS: [&str; 8] = [
 ];
 /// The page size for reading the queues, channels or hosts that an input offers.
 const PAGE_SIZE: &str = "1000";
-/// Maximum number of pages of hosts to offer. The name of any other host can be typed.
+/// Maximum number of API result pages that are read to suggest hosts. The user can still type any other host's name.
 const HOST_PAGES: usize = 10;
-/// Maximum number of hosts in a menu, and of channels with a checkbox. Longer lists are searched by typing.
+/// Maximum number of hosts in a drop-down menu. With more hosts, the user searches for one by typing.
 const MENU_MAX: usize = 100;
 const CHECKBOXES_MAX: usize = 20;
-/// The regions whose time zones are offered. The other names are old aliases and fixed offsets.
+/// The form offers only the time zones whose names start with one of these regions. Other time zone names are old
+/// aliases or fixed offsets.
 const REGIONS: [&str; 9] = [
     "Africa/",
     "America/",
@@ -135,7 +136,7 @@ impl FormInput {
         }
     }
 
-    /// The entries of the input's menu, including its current value. Empty if the value is typed.
+    /// The entries of the input's drop-down menu, including its current value. Empty if the input has no menu.
     pub(super) fn menu(&self) -> Vec<Choice> {
         let entry = |value: &str, label: &str| Choice::new(value, label, value == self.value);
         let known = self.suggestions.iter().flatten().map(String::as_str);
@@ -169,7 +170,8 @@ impl FormInput {
         [first].into_iter().chain(words.iter().map(entry)).collect()
     }
 
-    /// Replaces a rejected name of a schedule or channel, such as "Nightly report", with a valid one to confirm.
+    /// If the name of a schedule or channel was rejected, such as "Nightly report", fills in a valid name instead. The
+    /// user confirms it by saving again.
     pub(super) fn suggest_name(&mut self) {
         let is_name = ["/schedule_id", "/channel"].contains(&self.field.place);
         if !is_name || self.error.is_empty() {

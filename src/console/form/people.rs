@@ -1,6 +1,7 @@
 //! Renders and submits the forms that invite people, and that create, rotate and revoke tokens.
 //!
-//! They are not ordinary actions, because a secret is shown once, in the response. It must never be part of a redirect.
+//! These forms bypass the console's usual form handling, which ends in a redirect. They show a secret once, in the
+//! response itself, and a secret must never be part of a redirect.
 
 use askama::Template;
 use bytes::Bytes;
@@ -121,7 +122,7 @@ fn filled<'a>(sent: &'a FormValues, field: &str) -> Option<&'a str> {
     sent.get(field).map(str::trim).filter(|it| !it.is_empty())
 }
 
-/// The name and permissions of a new person or token.
+/// Builds the API request's body from the form: the name and permissions of the new person or token.
 fn requested(sent: &FormValues) -> Value {
     let scope = |(field, ..): (&str, &str, &str)| {
         let names = filled(sent, field)
@@ -237,8 +238,8 @@ pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
         return Err(PageError::new(409, "No invitation is needed", detail));
     }
     let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
-    // Visitors cannot reset their own access: that would end their session before it could create
-    // the new link.
+    // Ignore a visitor's request to reset their own access. The reset would end their session before that session could
+    // create the new sign-in link.
     let is_posted = visitor.method() == "POST" && !(is_own && verb == "reset");
     let sent = FormValues::of(if is_posted {
         visitor.body()

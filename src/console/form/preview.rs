@@ -19,7 +19,7 @@ use crate::words;
 
 /// The name of the input which records that the form has already asked the user to choose a host.
 const ASKED: &str = "asked-for-host";
-/// The tenant's events that report a failed run of any schedule.
+/// If a tenant's notification settings include one of these events, a failed run of any schedule is reported.
 const COVERING_EVENTS: [&str; 4] = ["problems", "problem", "failed", "dead_lettered"];
 
 /// The result of a dry run.
@@ -53,7 +53,7 @@ impl DryRunPreview {
     }
 }
 
-/// A rule in words with its next runs, or the reason why there are none.
+/// The preview of a schedule's rule: a description in words and the next run times, or the reason why it has no runs.
 #[derive(Default, Template)]
 #[template(path = "rule_preview.html")]
 pub(super) struct RulePreview {
@@ -100,7 +100,7 @@ impl RulePreview {
 }
 
 impl ActionContext<'_> {
-    /// Previews the rule alone, so that the rest of the form may be incomplete.
+    /// Previews only the schedule's rule. This works even while the rest of the form is incomplete.
     pub(super) async fn preview_rule(
         &self,
         values: &FormValues,
@@ -130,7 +130,8 @@ impl ActionContext<'_> {
         let body = json!({
             "rule": self.whole_rule(values, controls),
             "count": 3,
-            // The API accepts a tenant only together with a name, which the user may not have typed yet.
+            // Fall back to a placeholder, because the user may not have typed a name yet. The API accepts `tenant` only
+            // together with `schedule_id`.
             "schedule_id": name.unwrap_or("unnamed"),
             "tenant": self.visitor.param("tenant"),
         });
@@ -149,8 +150,8 @@ impl ActionContext<'_> {
         }
     }
 
-    /// Before a command without a host is saved, checks once whether any worker would run it. Returns the dry run if none
-    /// would.
+    /// If the form saves a command without a host, checks with a dry run whether any worker would run it. If none
+    /// would, returns the dry run's result, so that the form can ask for a host. The form asks only once.
     pub(super) async fn ask_for_host(&self, sent: &FormValues) -> Option<DryRunPreview> {
         let is_command = sent.get(WHEN).is_some() && sent.get(JOB_TYPE) == Some("command");
         if !self.has_rule() || !is_command || sent.is_set("/command/host") || sent.is_set(ASKED) {
@@ -160,9 +161,9 @@ impl ActionContext<'_> {
         DryRunPreview::read(&reply).ok().filter(|it| it.needs_host)
     }
 
-    /// Returns the channels that the tenant's settings notify when any schedule fails, and whether
-    /// they do so through a problem event. A problem is a different event from a schedule's
-    /// `failed`, so a channel with both gets two messages.
+    /// Returns the channels that the tenant's settings notify when any schedule fails. The flag is true if the settings
+    /// use the event `problem` or `problems`. Such a channel gets two messages if it also gets a schedule's own
+    /// `failed` event.
     pub(super) async fn tenant_channels(&self) -> Option<(Vec<String>, bool)> {
         let tenant = self.visitor.param("tenant")?;
         if !self.has_rule() || !self.visitor.may_in("getTenantNotify", Some(tenant)) {

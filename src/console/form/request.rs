@@ -72,8 +72,8 @@ impl ActionContext<'_> {
     /// Turns the error for a queue outside the token's scope into an error at the queue input. The
     /// API names no field in that error, and the input may be empty, which selects a default queue.
     async fn queue_error(&self, sent: &FormValues, problem: &Problem) -> Option<FieldError> {
-        // The error about the notifications' queue has the same prefix, but more words follow the
-        // queue's name.
+        // The error about a forbidden notification queue starts with the same text. It has more words after the queue's
+        // name, so the check for a space below excludes it.
         let queue = problem
             .detail
             .strip_prefix("the token does not have access to the queue ")?;

@@ -1,5 +1,5 @@
-//! Lets a form say when a schedule runs with a time, days or an interval, and translates these controls into the fields
-//! `/rule/cron` and `/rule/every`.
+//! Provides the form controls that say when a schedule runs, such as a time of day, weekdays or an interval. Translates
+//! their values into the API fields `/rule/cron` and `/rule/every`.
 //!
 //! Invariants:
 //! 1. A form without the input `when` is not translated.
@@ -16,17 +16,18 @@ use super::{ActionContext, FormValues};
 use crate::actions::FormField;
 use crate::json_pointers::{JsonNode, at};
 
-/// The name of the input that holds the kind of rule. The other controls' names start with it.
+/// The name of the input that selects the kind of rule, such as daily or weekly. It is also the prefix of the other
+/// rule inputs' names, such as `when_time`.
 pub(super) const WHEN: &str = "when";
 pub(super) const CRON: &str = "/rule/cron";
 pub(super) const EVERY: &str = "/rule/every";
 pub(crate) const AT: &str = "/rule/at";
 pub(crate) const ZONE: &str = "/rule/time_zone";
 const PARENTS: &str = "/after_schedules";
-/// The fields of a schedule that runs after other schedules.
+/// The fields that make a schedule start when its parent schedules finish.
 const PARENT_FIELDS: [&str; 4] = [PARENTS, "/run_if", "/parents_within", "/include_upstream"];
-/// The settings that the form does not show and that only one kind of rule accepts, as (the rule's field, the setting's
-/// field).
+/// The settings that the form does not show and that only one kind of rule accepts. Each pair holds the field of that
+/// kind of rule, such as `/rule/cron`, and the field of the setting, such as `/rule/dialect`.
 const HIDDEN_SETTINGS: [(&str, &str); 5] = [
     (EVERY, "/rule/anchor"),
     (CRON, "/rule/dialect"),
@@ -59,7 +60,7 @@ const UNITS: [(&str, &str, u64); 4] = [
     ("h", "hours", 3_600_000),
     ("d", "days", 86_400_000),
 ];
-/// The day of the month that means its last day.
+/// The value of the day-of-month control that means "the last day of the month".
 const LAST: &str = "L";
 
 impl FormField {
@@ -74,7 +75,7 @@ impl FormField {
         }
     }
 
-    /// The kind of rule for which the form shows this field; `None` if it always does.
+    /// The kind of rule that must be selected for the form to show this field. `None` if the field is always shown.
     pub(super) fn rule_mode(&self) -> Option<&'static str> {
         match self.place {
             CRON => Some("cron"),
@@ -84,14 +85,14 @@ impl FormField {
     }
 }
 
-/// The hidden settings that belong to the kind of rule in the field `place`. They must be removed
-/// together with that rule.
+/// The settings that the form does not show for the rule field `place`, such as `/rule/dialect` for `/rule/cron`. They
+/// must be removed when that rule field is removed.
 pub(super) fn hidden_settings(place: &str) -> Vec<&'static str> {
     let own = HIDDEN_SETTINGS.iter().filter(|(rule, _)| *rule == place);
     own.map(|(_, setting)| *setting).collect()
 }
 
-/// The text with which a field of a new schedule starts.
+/// The initial value of the field `place` in the form for a new schedule.
 pub(super) fn initial(place: &str) -> Option<&'static str> {
     match place {
         CRON => Some("0 2 * * *"),
@@ -269,7 +270,8 @@ fn day_of_month(text: &str) -> Option<String> {
     }
 }
 
-/// Reads cron's field of weekdays, if it has only days and rising ranges. Both 0 and 7 are Sunday.
+/// Parses the day-of-week field of a cron expression, where both 0 and 7 are Sunday. Returns `None` unless the field
+/// has only single days and ascending ranges.
 fn weekdays(text: &str) -> Option<BTreeSet<usize>> {
     let day = |word: &str| match DAYS.iter().position(|(name, _)| *name == word) {
         Some(place) => Some((place + 1) % 7),
@@ -298,7 +300,8 @@ impl ActionContext<'_> {
         at(&self.begin, "/rule/dialect").is_some_and(|it| !it.is_null() && it.text() != "\"unix\"")
     }
 
-    /// Writes the rule that the controls give into its field, and empties the fields of the other kinds of rule.
+    /// Builds a rule from the submitted time, day or interval controls, and writes it to `/rule/cron` or `/rule/every`
+    /// in `sent`. Empties the fields of the other kinds of rule.
     pub(super) fn translate_rule(&self, sent: &mut FormValues) {
         let Some(controls) = RuleControls::sent(sent).filter(|_| self.has_rule()) else {
             return;
@@ -347,8 +350,8 @@ impl ActionContext<'_> {
         fields.any(|field| field.is_rule() && sent.is_set(field.place))
     }
 
-    /// The values of the rule's controls, such as time and days. They are the submitted ones,
-    /// unless somebody else has since changed the rule.
+    /// The values to show in the rule's controls, such as time and days. Uses the submitted values in `sent`, unless
+    /// somebody else has changed the rule in the meantime. Otherwise derives them from `inputs`.
     pub(super) fn controls(&self, inputs: &[FormInput], sent: Option<&FormValues>) -> RuleControls {
         let rules = || inputs.iter().filter(|it| it.field.rule_mode().is_some());
         let is_current = |sent: &&FormValues| {

@@ -1,13 +1,14 @@
-//! Limits the size of a submitted form. A form is parsed and shown again outside the memory budget of the API's requests.
+//! Limits the size of a submitted form. Forms need their own limit, because the memory for parsing a form and rendering
+//! it again does not count against the API's memory budget for requests.
 //!
-//! Invariant: a field that the user did not change does not count, because a stored payload can be much longer once it
-//! is indented.
+//! Invariant: a field that the user did not change does not count towards the limit. The form shows a stored payload
+//! with indentation, which can make it much longer.
 
 use super::{ActionContext, BEFORE, FormValues, plain};
 use crate::actions::{Action, FormField};
 use crate::visitor::{PageError, RequestContext};
 
-/// Maximum number of values in a submitted form. The largest form, a selection of executions, has a tenth of this.
+/// Maximum number of values in a submitted form. The largest real form, which selects executions, has a tenth as many.
 const VALUES_MAX: usize = 10_000;
 /// Maximum size of the entered values: four times the largest payload.
 const ENTERED_BYTES: usize = 1 << 20;
@@ -20,8 +21,8 @@ fn too_large() -> PageError {
     PageError::new(413, "The form is too large", detail)
 }
 
-/// Rejects a submitted form that is too long or has too many values, before it is parsed. An action's form is exempt
-/// from the length limit, because it includes stored values.
+/// Rejects a submitted form before it is parsed, if it has too many values. Forms outside `/do/` are also rejected if
+/// they are too long. The action forms under `/do/` may be longer, because they include stored values.
 pub(crate) fn check_body(visitor: &RequestContext) -> Result<(), PageError> {
     let body = visitor.body();
     let action = visitor.path().strip_prefix("/do/").and_then(Action::named);

@@ -1,9 +1,10 @@
-//! Arranges a schedule's outcomes by the days of the chosen time zone.
+//! Counts a schedule's succeeded, failed and cancelled runs for each day in the visitor's time zone.
 //!
-//! The schedule's counters are by UTC day, so another zone needs the time of each run. A stored run has it. For the other
-//! runs, it is estimated from the times of day at which the schedule is known to run.
+//! The server counts runs by UTC day, so regrouping them for another zone needs the time of each run. That time is
+//! known for a run that is still stored. For other runs, it is estimated from the times of day at which the schedule is
+//! known to run.
 //!
-//! Invariant: a run is counted at most once, and only if the counters have it.
+//! Invariant: a run is counted at most once, and only if the server's daily counters include it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -61,7 +62,7 @@ pub(super) fn start_of(day: &ScheduleDay) -> Option<Timestamp> {
     Timestamp::parse_rfc3339(&format!("{}T00:00:00Z", day.date))
 }
 
-/// The time under which the daily counters count a finished run.
+/// The time that decides on which day a finished run is counted: its due time, or its finish time if that is earlier.
 pub(super) fn due(run: &Execution) -> Option<Timestamp> {
     Some(run.due_at?.0.min(run.finished_at?.0))
 }
@@ -78,8 +79,8 @@ pub(super) fn in_utc(days: &[ScheduleDay]) -> Vec<Day> {
     days.iter().filter_map(one).collect()
 }
 
-/// Regroups the daily counters from UTC days into the days of `zone`, leaving out a day that begins
-/// before the counters do. `next` is the schedule's next due time.
+/// Regroups the daily counters from UTC days into the days of `zone`. Omits a local day that begins before the first
+/// UTC day in `days`. `next` is the schedule's next due time.
 pub(super) fn in_zone(
     days: &[ScheduleDay],
     zone: &str,
@@ -114,7 +115,7 @@ fn empty_days(counted: &[Day], zone: &str, now: Timestamp) -> Vec<Day> {
         let start = read_local(&format!("{date} 00:00"), zone)?;
         Some((date, start))
     };
-    // The local date can be a day ahead of UTC, and that day needs an end.
+    // Take two extra dates: the local date can be one day ahead of UTC, and that day ends where the next one starts.
     let dates = std::iter::successors(Some(first), |at| Some(at.plus(DAY))).take(counted.len() + 2);
     let starts: Vec<_> = dates.filter_map(midnight).collect();
     let pairs = starts.iter().zip(starts.iter().skip(1));
@@ -171,9 +172,9 @@ fn place(day: &Day, runs: &[&Execution], usual: &BTreeSet<i64>, now: Timestamp) 
             let times = (0..number).map(|it| free[(2 * it + 1) * free.len() / (2 * number)]);
             placed.extend(times.map(|at| estimate(at, outcome, 1)));
         } else {
-            // Place the remaining runs in the middle of the UTC day, so that they count for the
-            // local day that overlaps it most. A busy schedule's stored runs cover only its last
-            // minutes.
+            // There are more runs to place than known times of day, as for a busy schedule, whose stored runs cover
+            // only its last minutes. Put them in the middle of the UTC day, so that they count for the local day that
+            // overlaps it most.
             let length = day.span.end.min(now).since(day.span.start);
             placed.push(estimate(
                 day.span.start.plus(Millis(length.0 / 2)),

@@ -39,7 +39,8 @@ pub(super) struct ChainDiagram {
 }
 
 impl ChainDiagram {
-    /// Why `name` was skipped in the run that is shown. A schedule's history has no record of that for a manual run.
+    /// Why the schedule `name` was skipped in the chain run that the diagram shows. For a manually started run, the
+    /// schedule's own history does not record the reason.
     pub(super) fn why_skipped(&self, name: &str) -> Option<String> {
         let mut all = self.columns.iter().flatten();
         let own = all.find(|it| it.schedule_id == name)?;

@@ -19,9 +19,9 @@ struct ClusterPage<'a> {
     health: Health,
     members: Vec<(&'a Member, Button)>,
     actions: Vec<Button>,
-    /// `None` if the status cannot be read, as without a leader.
+    /// The status of backups. `None` if it cannot be read, for example because the cluster has no leader.
     backup: Option<BackupStatus>,
-    /// Set while the cluster is held after a restore.
+    /// The status of the restore, while a restored cluster is on hold and starts no jobs.
     held: Option<RestoreStatus>,
     continue_restore: Button,
 }

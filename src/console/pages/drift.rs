@@ -40,7 +40,7 @@ struct DriftListPage<'a> {
 }
 
 pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
-    // The summary covers the whole cluster, so a scoped token gets only the list.
+    // A token with a limited scope may not read the drift summary, because the summary covers the whole cluster.
     let has_summary = visitor.may("getControlSummary");
     let summary: &ControlSummary = &match has_summary {
         true => visitor.get("/v1/drift:summary", &[]).await?,

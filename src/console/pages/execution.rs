@@ -183,8 +183,8 @@ impl ExecutionPage<'_> {
     fn error(&self, attempt: &Attempt) -> JobReport {
         let report = self.in_words(JobReport::of_error(&attempt.error));
         match &self.log {
-            // Omit error text that the log already shows, but only for a finished execution. A page
-            // refresh does not read the log, so the text would otherwise reappear.
+            // Omit error text that the log already shows, but only once the execution has finished. Until then the page
+            // refreshes itself without reading the log, so the omitted text would reappear.
             Some(Ok(log)) if self.it.state.is_final() => report.without_text(&log.html),
             _ => report,
         }

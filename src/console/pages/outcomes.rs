@@ -19,7 +19,7 @@ use crate::visitor::{PageError, RequestContext};
 /// Maximum number of skip records that are read. Consecutive skips share a record.
 const SKIPS: &str = "500";
 const SHORTEST_RETENTION: Millis = Millis::hours(1);
-/// Maximum number of failed runs that are read to find their local day.
+/// Maximum number of failed runs that are read to find out on which day they ran in the visitor's time zone.
 const FAILURES: &str = "200";
 /// A day is marked as late from this start delay.
 const LATE_MS: u64 = 60_000;
@@ -175,7 +175,8 @@ async fn latest(
     runs
 }
 
-/// Arranges `days` by the visitor's time zone. `runs` are the latest finished runs.
+/// Regroups the per-UTC-day counters in `days` into days of the visitor's time zone. The times of `runs`, the latest
+/// finished runs, help to assign each count to a local day.
 async fn chosen_days(
     visitor: &RequestContext,
     schedule: &Schedule,
@@ -185,8 +186,8 @@ async fn chosen_days(
     let Some(zone) = visitor.zone() else {
         return calendar::in_utc(days);
     };
-    // Also read the latest failed runs. The right day matters most for a failure, and failed runs
-    // are stored longest.
+    // Also read the latest failed runs, to get their exact times. Showing a run on the correct local day matters most
+    // for a failure, and failed runs are stored longest.
     let mut failures = Vec::new();
     if days.iter().any(|it| it.failed > 0) {
         failures = Box::pin(latest(visitor, schedule, "dead_lettered,expired", FAILURES)).await;
@@ -203,8 +204,8 @@ async fn chosen_days(
     )
 }
 
-/// Whether a record of skipped runs includes a run on `day`. A record stores only its first and last time, so the days
-/// between them count only if it has at least as many runs as days.
+/// Whether `skip`, a record of consecutive skipped runs, includes a run on `day`. The record stores only the times of
+/// its first and last run. The days in between are assumed to have a run if it has at least as many runs as days.
 fn touches(skip: &OccurrenceRecord, day: &Range<Timestamp>) -> bool {
     let Some(from) = skip.nominal_at.or(skip.triggered_at) else {
         return false;

@@ -43,8 +43,8 @@ impl ProblemRow {
             .iter()
             .filter(|name| !(is_of_one_schedule(&problem) && **name == problem.name))
             .filter(|_| problem.cause != ProblemCause::Removed.as_str())
-            // List no schedules for a schedule group's problem. Its text names some keys, and it
-            // links to the whole group.
+            // Do not list the affected schedules if the problem is about a schedule group. The problem's text already
+            // gives some of their keys, and links to the whole group.
             .filter(|_| problem.schedule_group.is_none());
         let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
         let link = link(visitor, &problem);
@@ -82,8 +82,8 @@ fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'st
         (ConcernObject::DeadLetters, _) => {
             return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
         }
-        // Link to the queue's dead letters. The queue's page does not show held sequences, and
-        // retention may have deleted the dead letter itself.
+        // A dead letter is blocking a sequence, so link to the list of the queue's dead letters. The queue's page does
+        // not show blocked sequences, and the dead letter's own page is gone if retention has deleted it.
         (ConcernObject::Queue, Some(ProblemCause::SequenceHeld)) => {
             let list = format!("/t/{tenant}/executions?state=dead_lettered&queue={name}");
             return Some((list, "Review"));
@@ -203,8 +203,8 @@ impl HealthLookup {
         names.filter(|name| seen.insert(*name)).cloned().collect()
     }
 
-    /// Returns the cause of each problem that affects a schedule group or one of its queues. The group's own problems
-    /// also have a count; those of its queues have `None`.
+    /// Returns the cause of each problem of the schedule group, with the number of schedules affected. Also returns the
+    /// causes of problems of the group's queues, with `None` for the number.
     pub(super) fn of_group(
         &self,
         tenant: &str,
@@ -230,7 +230,8 @@ impl HealthLookup {
         schedules: Vec<&Schedule>,
     ) -> Vec<ScheduleHealth> {
         let mut all = Vec::with_capacity(schedules.len());
-        // Concurrent requests share one read barrier, which is slow on a busy leader.
+        // Send the requests concurrently, so that they share one consistency check with the leader (a read barrier).
+        // That check is slow if the leader is busy.
         for chunk in schedules.chunks(CONCURRENT_REQUESTS) {
             let mut pending = Vec::new();
             for schedule in chunk {

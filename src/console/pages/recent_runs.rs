@@ -1,5 +1,5 @@
-//! Reads the runs that the pages of schedules show: the latest ones with their durations and errors, and whether one is
-//! running.
+//! Reads run data for the schedule pages: a schedule's latest runs with their durations and errors, and whether the
+//! schedule is running now.
 
 use futures::future::join_all;
 use punctual_wire::v1::{Execution, OccurrenceRecord};
@@ -13,10 +13,12 @@ use crate::visitor::{PageError, RequestContext};
 
 /// Number of recent runs on a schedule's page.
 const HISTORY: &str = "10";
-/// For a schedule that runs on every host: the maximum number of unfinished hosts that are checked for a running job.
+/// For a schedule that runs on every host: how many of a run's unfinished jobs are read, at most, to find one that is
+/// running.
 const OPEN_HOSTS: &str = "10";
 
-/// A run, or consecutive skipped runs. The details are empty if the execution is no longer stored.
+/// One entry in a schedule's history: a run, or a series of consecutive skipped runs. The duration, attempts and error
+/// are empty if the run's execution is no longer stored.
 #[derive(Default)]
 pub(super) struct RecentRun {
     pub(super) record: OccurrenceRecord,
@@ -130,7 +132,8 @@ pub(super) async fn read(
     Ok(join_all(records.map(|it| RecentRun::of(visitor, tenant, it))).await)
 }
 
-/// Whether a worker is running a job of the schedule. The list of schedules has only the number of unfinished runs.
+/// Whether a worker is running a job of the schedule. This needs its own request, because the list of schedules does
+/// not say whether an unfinished run has started.
 pub(super) async fn is_running(visitor: &RequestContext, tenant: &str, schedule: &str) -> bool {
     let query = [
         ("schedule", schedule),

@@ -9,7 +9,7 @@ use crate::formatting::encoded;
 use crate::navigation::list_address;
 use crate::visitor::{PageError, RequestContext};
 
-/// The parameter that holds the position in a tenant's list of groups.
+/// The query parameter that holds the pagination cursor for a tenant's list of schedule groups.
 const CURSOR: &str = "group_cursor";
 /// Number of schedule groups shown for each tenant when the page lists all tenants.
 const SHARE: &str = "10";
@@ -25,13 +25,14 @@ pub(super) struct GroupRow {
     pub(super) more: Option<String>,
 }
 
-/// The URL that lists the schedules whose `filter` has this value.
+/// The URL of the tenant's list of schedules, with the query parameter `filter` set to `value`.
 pub(super) fn filtered_list(tenant: &str, filter: &str, value: &str) -> String {
     let list = list_address(tenant, "schedules");
     format!("{list}?{filter}={}", encoded(value))
 }
 
-/// Reads the groups of one tenant or, if `tenant` is empty, the first groups of each tenant on the page.
+/// Reads a page of the schedule groups of `tenant`. If `tenant` is the empty string, reads the first few groups of each
+/// tenant that the page lists.
 pub(super) async fn read(
     visitor: &RequestContext,
     tenant: &str,
@@ -61,8 +62,8 @@ pub(super) async fn read(
     Ok(rows)
 }
 
-/// Returns the URL of the schedule with this key, or of a list if several groups have the key. If no schedule has the
-/// key but a group has that name, returns the group's URL.
+/// Returns the URL of the schedule whose `schedule_key` is `key`. If several schedules have that key, returns the URL
+/// that lists them. If none has it but a schedule group is named `key`, returns that group's URL.
 pub(super) async fn find(visitor: &RequestContext, tenant: &str, key: &str) -> Option<String> {
     let (path, query) = (of_tenant(tenant, "schedules"), [("schedule_key", key)]);
     let page: Page<Schedule> = visitor.try_get(&path, &query).await?;

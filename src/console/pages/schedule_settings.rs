@@ -12,7 +12,8 @@ use serde_json::json;
 use crate::formatting::Prose;
 use crate::words;
 
-/// An interval's default anchor is the time of the request in whole seconds, shortly before the schedule is created.
+/// An interval's anchor (its start time) counts as the default if it is this close to the schedule's creation time. The
+/// two differ slightly, because the default anchor is the time of the request in whole seconds.
 const ANCHOR_TOLERANCE_MS: u64 = 2_000;
 
 /// Lists a schedule's settings as labels and values, omitting those that are not set.
@@ -109,7 +110,8 @@ pub(super) fn with_command(schedule: &Schedule) -> Vec<(&'static str, String)> {
     all
 }
 
-/// The lines of the [`settings`] that differ from the defaults. `status` is the schedule's own.
+/// Lists the schedule's [`settings`] that differ from the defaults. Of a setting with several lines, only the lines
+/// that differ are kept.
 pub(super) fn changed(schedule: &Schedule, status: &ScheduleStatus) -> Vec<(&'static str, String)> {
     let usual = settings(&with_defaults(schedule, status));
     let differing = |(name, text): (&'static str, String)| {
@@ -124,7 +126,8 @@ pub(super) fn changed(schedule: &Schedule, status: &ScheduleStatus) -> Vec<(&'st
     all.filter_map(differing).collect()
 }
 
-/// A schedule with the same name and type of job, whose other settings are those that the server fills in.
+/// Builds a schedule to compare `schedule` with. It has the same type of job, and the server's defaults for all other
+/// settings.
 fn with_defaults(schedule: &Schedule, status: &ScheduleStatus) -> Schedule {
     let by_type = BTreeMap::from_iter(defaults::by_type());
     let json = json!({

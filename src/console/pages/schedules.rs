@@ -119,8 +119,8 @@ impl ScheduleRow {
         }
     }
 
-    /// Describes the schedule's unfinished runs, such as "3 unfinished". Returns `None` if the
-    /// status badge already says it all.
+    /// Describes the schedule's unfinished runs, such as "3 unfinished". Returns `None` if there are none, or if the
+    /// only one is running and the status badge already shows that.
     fn unfinished(&self) -> Option<String> {
         match self.status.open.total {
             0 => None,
@@ -218,8 +218,8 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     // Do not trim the schedule key, because it can begin or end with a space.
     query.extend(visitor.param("schedule_key").map(|it| ("schedule_key", it)));
     let health = HealthLookup::new(visitor, tenant).await;
-    // Show rows for schedule groups only without a filter, because a filter also lists the
-    // schedules inside groups. For one tenant, show them only on the first page.
+    // Show a summary row for each schedule group only if no filter is set, because a filtered list shows the groups'
+    // schedules individually. In a single tenant's list, show these rows only on the first page.
     let groups = match query.is_empty() && (tenant.is_empty() || visitor.param("cursor").is_none())
     {
         true => schedule_groups::read(visitor, tenant, &health).await?,

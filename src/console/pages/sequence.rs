@@ -1,4 +1,4 @@
-//! Finds what a sequence waits for, for the pages of the sequence and its jobs.
+//! Finds the job or dead letter that blocks a sequence. The pages of the sequence and of its jobs show it.
 
 use punctual_wire::v1::Execution;
 use punctual_wire::{ExecutionState, ExplainedGate, Explanation, Page};
@@ -8,8 +8,8 @@ use crate::formatting::encoded;
 use crate::layout::Button;
 use crate::visitor::RequestContext;
 
-/// Finds the failed `sequence` check in a job's explanation, which means that the job waits for an
-/// earlier job of its sequence. Other checks may fail before it.
+/// Finds the failed `sequence` check in a job's explanation, even if it is not the first failed check. It means that
+/// the job waits for an earlier job of its sequence.
 pub(super) fn awaited_turn(explained: &Explanation) -> Option<&ExplainedGate> {
     let mut gates = explained.gates.iter();
     gates.find(|it| it.gate == "sequence" && !it.passed)
@@ -24,7 +24,7 @@ pub(super) struct HeldSequence {
 }
 
 impl HeldSequence {
-    /// `None` if the sequence is not held, or its dead letter cannot be read.
+    /// Finds the dead letter that blocks the sequence `key`. Returns `None` if there is none, or it cannot be read.
     pub(super) async fn of(visitor: &RequestContext, tenant: &str, key: &str) -> Option<Self> {
         let path = of_tenant(tenant, "executions");
         let query = [("sequence", key), ("page_size", "1")];
@@ -33,8 +33,8 @@ impl HeldSequence {
         let is_kept = first.state == ExecutionState::DeadLettered;
         let dead_letter = match first.state {
             ExecutionState::DeadLettered => first.execution_id,
-            // If the first listed job is blocked, retention has deleted the dead letter before it.
-            // The job's explanation still has that id.
+            // The first listed job is waiting, so retention has deleted the dead letter that blocks it. The job's
+            // explanation still has the dead letter's id.
             ExecutionState::Waiting => {
                 let explain = format!("{path}/{}:explain", encoded(&first.execution_id));
                 let explained: Explanation = visitor.try_get(&explain, &[]).await?;

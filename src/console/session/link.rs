@@ -28,7 +28,7 @@ struct LinkPage<'a> {
     f: &'a Layout,
     /// The invited person, if the link can be used.
     person: Option<Token>,
-    /// The invitation for the confirmation form; `None` if confirming cannot succeed.
+    /// The encoded invitation that the confirmation form submits. `None` if the sign-in cannot succeed.
     invitation: Option<String>,
     /// The name under which the browser is signed in now.
     current: Option<String>,

@@ -177,7 +177,8 @@ async fn planned(api: Arc<Api>, call: Call, source: PlanSource) -> Result<Reply,
     Ok(reply.with_warnings(&warnings))
 }
 
-/// The warnings about the jobs, channels and chains in those of the `manifests` that a plan saves.
+/// Returns the warnings about jobs, channels and schedule chains in `manifests`. It covers only the resources in
+/// `saved`, which the plan creates or changes.
 fn of_manifests(
     api: &Api,
     rights: &CallerPermissions,
@@ -201,8 +202,8 @@ async fn schedule_warnings(
     plan: &str,
     which: Changes,
 ) -> Result<PlanWarnings, Error> {
-    // Read schedules from the live state, even in a dry run. Planning changes none of them, and the
-    // dry run's copy of the state is locked while its plan is read.
+    // Read schedules from the live state, even in a dry run, whose private copy of the state is locked while the plan
+    // is read from it. Both have the same schedules, because planning changes none.
     let live = Call {
         dry_run: None,
         ..call.clone()
@@ -266,7 +267,8 @@ async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let request = PlanActionRequest::of(&api, &call)?;
     let from = request.plan()?.applied;
     request.apply().await?;
-    // A dry run saves no schedule, so its changes are still pending.
+    // A dry run saves no schedule, so compute its warnings from the live state, where the plan's changes are still
+    // pending.
     let live = Call {
         dry_run: None,
         ..call.clone()

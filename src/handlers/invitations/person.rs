@@ -94,8 +94,8 @@ fn permissions(person: &TokenSpec) -> TokenSpec {
     }
 }
 
-/// Creates a token for one of `person`'s devices; `device` is the hash of its secret. A browser
-/// session (`is_session`) expires after [`SESSION_LIFE`], a laptop's token only with `person`.
+/// Creates a token for one of `person`'s devices. `device` is the hash of the new token's secret. A browser session
+/// (`is_session`) expires after [`SESSION_LIFE`]. A laptop's token lasts as long as the person's token.
 pub(super) async fn add_device(
     api: &Arc<Api>,
     call: &Call,

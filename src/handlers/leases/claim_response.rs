@@ -28,8 +28,9 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
     granted.iter().map(|granted| of(&granted.execution)).sum()
 }
 
-/// Builds the response to a claim. `items` are the leases whose results the claim reported. If
-/// `is_completed`, the newly granted leases have already ended, and are shown as expired.
+/// Builds the response to a claim. `items` are the earlier leases whose results the worker reported with this claim.
+/// `is_completed` means that the server has already completed the newly claimed jobs, so their leases are shown as
+/// expired.
 pub(super) fn of_outcome(
     api: &Api,
     claimed: &ClaimOutcome,

@@ -1,4 +1,5 @@
-//! Computes a queue's backlog: the number of worker slots that it could use now, and the wait in its sequences.
+//! Computes a queue's backlog metrics: how many worker slots the queue could use now, and how long its jobs have waited
+//! for earlier jobs of their sequence.
 
 use std::collections::BTreeMap;
 

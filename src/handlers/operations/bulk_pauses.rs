@@ -24,12 +24,13 @@ pub(super) fn check(
         return Ok(None);
     };
     let memory = api.replica.memory();
-    // An older leader would ignore the filter, and resume everything.
+    // A leader from an older release would ignore the `operation` filter, and also resume schedules that were paused in
+    // other ways.
     if !memory.cluster.has(BULK_PAUSES) {
         let detail = "resuming only the schedules that one operation paused needs feature level 8; finish the upgrade of every node";
         return Err(Error::new(Code::UpgradeUnfinished, detail));
     }
-    // An unknown operation is no error: schedules keep its id after its row has been deleted.
+    // An unknown operation id is not an error. Paused schedules keep the id after the operation has been deleted.
     let row = memory.operations.get(&id);
     let Some(row) = row.filter(|it| super::shown(&memory, &call.rights, it).is_some()) else {
         return Ok(None);
@@ -63,7 +64,8 @@ impl MatchedPauses {
         self.individual += u64::from(status.paused_in_bulk.is_none());
     }
 
-    /// Warns if a resume ends individual pauses together with a bulk pause.
+    /// Warns if a bulk resume matches both schedules that a bulk operation paused and schedules that were paused
+    /// individually.
     pub(super) fn warning(&self, spec: &OperationSpec) -> Option<Warning> {
         let (id, count) = (self.latest?, self.individual);
         (spec.action == OperationAction::ResumeSchedules && count > 0).then(|| Warning {

@@ -61,8 +61,8 @@ fn validate(body: &AcknowledgeProblems) -> Result<Option<Millis>, Error> {
     Ok(age)
 }
 
-/// Finds the problems that match the filter, grouped by id, because one problem can have a part in
-/// several tenants. Also returns the number of further matches that were not read.
+/// Finds the problems that match the filter. They are grouped by id, because a problem that spans tenants has one entry
+/// for each tenant. Also returns how many more matches were left unread because of the limit per request.
 fn matching(
     api: &Api,
     rights: &CallerPermissions,

@@ -25,8 +25,8 @@ pub(crate) fn deadlines_out(all: &[Deadline], limit: usize) -> (Vec<v1::Deadline
     (listed.collect(), (more > 0).then_some(more))
 }
 
-/// Adds a metric with the time left until each expiry, such as a token's, even if it is not yet reported as a problem.
-/// Blocks on the store.
+/// Adds a metric with the time left until each expiry, such as a token's. It includes expiries that are too far away to
+/// be reported as a problem. This function does blocking reads from the store.
 pub(crate) fn deadline_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let zones = api.compiler.zones(&api.replica.memory().calendar_data);
     let now = api.leader.now();

@@ -34,7 +34,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::v1::{LostRun, RerunProblem, RerunResult};
 use punctual_wire::{Instant, Warning};
 
-/// Maximum number of search pages that are read to count the work of one operation.
+/// Maximum number of pages of search results that are read to count the runs or jobs that one bulk operation would
+/// rerun.
 const PAGES_COUNTED: usize = 50;
 
 pub(super) fn route() -> Route {
@@ -197,9 +198,9 @@ impl Survey {
     }
 }
 
-/// Limits the selection `whole` to the jobs that the caller may replay. A token that is restricted
-/// to some queues gets one selection for each of them, because a running operation is limited only
-/// by its filter, and not by the token.
+/// Limits the selection `whole` to the jobs that the caller may replay. If the caller's token is restricted to some
+/// queues, returns one selection for each of those queues. The selections must carry this restriction, because a bulk
+/// operation does not check the token while it runs.
 fn within_rights(
     api: &Api,
     rights: &CallerPermissions,
@@ -230,7 +231,8 @@ fn within_rights(
     }))
 }
 
-/// The earlier reruns of the problem that the caller may see, each with its tenant's name.
+/// The bulk operations that earlier requests started to rerun this problem, each with its tenant's name. Omits those
+/// that the caller may not see.
 fn earlier_reruns(api: &Api, call: &Call) -> Vec<(String, Operation)> {
     let memory = api.replica.memory();
     let is_rerun = |row: &&Operation| {

@@ -1,5 +1,5 @@
-//! Describes a restore that nobody has acknowledged, for `status` and the console. It is a warning, and not a problem,
-//! because every restore has one.
+//! Builds the warning that `status` and the console show until somebody acknowledges a restore from a backup. It is not
+//! listed as a problem, because it appears after every restore, even one that went well.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use punctual_model::restore::Restore;
 use punctual_state::memory::MemoryState;
 use punctual_wire::Warning;
 
-/// Maximum number of people, and of tokens, that the warning names. It counts the others.
+/// The warning lists at most this many people and this many tokens by name. It gives only a count of the rest.
 const NAMED_MAX: usize = 20;
 
 pub(super) fn warning(api: &Api, rights: &CallerPermissions) -> Option<Warning> {

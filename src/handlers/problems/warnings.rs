@@ -14,7 +14,8 @@ use punctual_wire::Warning;
 /// Maximum number of queues or tenants that are named for one kind of warning.
 const NAMED_MAX: usize = 10;
 
-/// The warnings that the caller may see, for one tenant or all. Blocks on the store.
+/// Returns the warnings that the caller may see, for `tenant` or, if that is `None`, for all tenants. It does blocking
+/// reads from the store.
 pub(crate) fn warnings(
     api: &Api,
     rights: &CallerPermissions,

@@ -94,8 +94,8 @@ async fn run_round(api: &Arc<Api>) -> Duration {
         // after the hold, when they are outdated.
         Ok(_) if api.replica.memory().cluster.is_held() => {}
         Ok(commands) => {
-            // After a command fails, skip the commands that record what channels have been told,
-            // because its message may not exist. The next round tries again.
+            // Once a command has failed, its alert may not have been created. So skip the later commands that record
+            // alerts as sent to a channel. The next round tries again.
             let mut has_failed = false;
             for command in commands {
                 if has_failed && !command.heard.is_empty() {
@@ -210,7 +210,7 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
     Ok(commands)
 }
 
-/// For each provider with a problem, the tenants that have jobs there.
+/// Maps the name of each provider that has a problem to the tenants whose jobs use that provider.
 fn provider_users(
     api: &Api,
     all: &[FoundProblem],

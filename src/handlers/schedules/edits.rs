@@ -38,7 +38,7 @@ pub(super) fn definition(row: &Schedule, queue: &str) -> Value {
     let mut shown = spec_out(&row.spec, queue.to_owned(), false);
     let payload = shown.payload.take().unwrap_or_default();
     let mut value = serde_json::to_value(shown).unwrap_or_default();
-    // An early release may have stored a payload that cannot be parsed.
+    // Keep the payload as a string if it cannot be parsed. An early release may have stored such a payload.
     value["payload"] = payload.parse().unwrap_or_else(|_| payload.text().into());
     value
 }

@@ -94,7 +94,7 @@ impl GroupFilter {
         }
     }
 
-    /// Whether a schedule from [`Self::scope`] also passes the `grouped` filter.
+    /// Whether the schedule passes the `grouped` filter. The caller applies the other filters through [`Self::scope`].
     pub(super) fn accepts(&self, row: &Schedule) -> bool {
         self.is_grouped
             .is_none_or(|wanted| wanted == row.spec.group.is_some())

@@ -28,7 +28,8 @@ use punctual_validate::newer_fields::{IfMissing, batch_items, missing};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Warning, limits, v1};
 
-/// Maximum number of a batch's new or unchanged schedules that are read again for the warnings about their rules.
+/// Maximum number of new or unchanged schedules in one batch whose rules are checked for warnings. Each check reads the
+/// schedule again.
 const RULES_CHECKED_MAX: usize = 100;
 
 /// Collects the parameters of a `PUT` or `PATCH`. `of_body` is true if `expect` comes only from the body's `revision`.
@@ -84,7 +85,8 @@ pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     write(&api, &call, put).await
 }
 
-/// Restores the group that an older client dropped when it read the schedule and wrote it back as `json`.
+/// Copies the stored `schedule_group` into `body` if an older client, which does not know that field, read the schedule
+/// and wrote it back without it. `json` is the raw request body.
 fn keep_group(
     api: &Api,
     call: &Call,
@@ -304,9 +306,9 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }
 
-/// Chooses which items of a batch are checked for warnings even if they are new or unchanged. Each
-/// check reads the schedule again, which would slow down a large import. So a large batch checks
-/// only the first item with each rule, and one-time schedules whose time may be long past.
+/// Returns, for each item of a batch, whether to check it for warnings even if it is new or unchanged. Each check reads
+/// the schedule again, which would slow down a large import. So in a large batch, only two kinds of item are checked:
+/// the first item with each distinct rule, and one-time schedules whose time may be long past.
 fn worth_checking(items: &[v1::Schedule], creates_old: bool, now: Timestamp) -> Vec<bool> {
     let is_old = |at: &String| {
         !at.parse::<wire::Instant>()

@@ -49,8 +49,8 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     };
     let mut spec = row.spec;
-    // Rotating a person ignores `keep_old`, and ends all links and sessions at once. Otherwise somebody could still use
-    // an open link to set up a laptop, whose token would never expire.
+    // For a person's token, ignore `keep_old`, and end all sign-in links and sessions at once. Otherwise somebody could
+    // still use an unused link to get a token for a laptop, and that token would never expire.
     let mut old_end = if spec.is_person { now } else { now.plus(keep) };
     if let Some(life) = life {
         let parent = spec
@@ -59,8 +59,8 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .map(|it| find(&api, &call, it.as_str()));
         let parent_end = parent.transpose()?.and_then(|it| it.spec.expires_at);
         let end = now.plus(life).min(parent_end.unwrap_or(Timestamp::MAX));
-        // The old secret and its derived tokens must outlive neither the previous expiry nor the
-        // new one.
+        // The old secret, and the tokens derived with it, must expire no later than the earlier of the token's previous
+        // and new expiry times.
         old_end = old_end.min(end).min(spec.expires_at.unwrap_or(end));
         spec.expires_at = Some(end);
     }

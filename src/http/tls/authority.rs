@@ -95,7 +95,8 @@ impl Authority {
         })
     }
 
-    /// The certificate, the private key and the recovery recipient.
+    /// Serialises the authority as PEM text: its certificate, its private key and, if set, the public half of the
+    /// backup recovery key.
     #[must_use]
     pub fn to_pem(&self) -> String {
         let pem = self.certificate() + &self.issuer.key().serialize_pem();
@@ -131,8 +132,8 @@ impl Authority {
         signature.map_err(|error| format!("the authority cannot sign: {error}"))
     }
 
-    /// Checks a signature with the certificate's public key. The private key proves nothing, because anyone can put a key
-    /// of their own beside the certificate.
+    /// Whether this authority made `signature` for `message`. It checks against the public key in the certificate. The
+    /// stored private key is not used, because anyone could pair the certificate with a private key of their own.
     #[must_use]
     pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&self.certificate) else {
@@ -173,7 +174,8 @@ impl Signer {
         let now = date_time_ymd(1970, 1, 1) + since_1970.to_duration();
         (params.not_before, params.not_after) =
             (now - BACKDATE.to_duration(), now + LIFE.to_duration());
-        // With TLS 1.2, the client must offer this key's curve. Some, such as Envoy, offer no NIST curve but P-256.
+        // Use P-256. With TLS 1.2, the client must support the curve of the server's key, and P-256 is the only NIST
+        // curve that some clients, such as Envoy, offer.
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let authority = self.authority.certificate();
         // The chain includes the authority, because `punctual join` knows only its fingerprint.
