@@ -192,8 +192,8 @@ async fn set_up_node(
         (id, name),
         settings.http_calls.as_deref().unwrap_or_default(),
     )?;
-    // A leader of an earlier release does not list the files to copy, so warn about the secrets
-    // here.
+    // If the leader runs an earlier release, its response does not list the files that the user must copy to this node.
+    // Warn about the secrets of HTTP jobs here instead.
     if let (Some(secrets), []) = (&config.http_calls.secrets, &settings.left_out_files[..]) {
         output.note(&format!(
             "warning: HTTP jobs need the secrets in {}; copy them from another node",
@@ -220,7 +220,8 @@ async fn set_up_node(
     Ok(node)
 }
 
-/// Whether the cluster is known to have the feature level for `auto_repair`. Below it, a downgrade must stay possible.
+/// Whether the cluster confirms that its feature level supports `auto_repair`. Until it does, the key must stay out of
+/// the configuration, because the node may be downgraded to a release that rejects it.
 async fn can_repair(node: &Node, servers: &str) -> bool {
     let Ok(client) = admin_client(&node.config, servers, &node.authority.certificate()) else {
         return false;

@@ -55,8 +55,8 @@ pub(crate) async fn join(
         Ok(settings) => {
             let line = format!("{}\n", redemption.token);
             if machine.read(PERSON_TOKEN)?.as_ref() != Some(&line) {
-                // Revoke and delete the old token. Otherwise it would stay valid although it is
-                // stored nowhere, or be sent to another cluster.
+                // Revoke the old token, which would otherwise stay valid with no owner. Also delete its file before the
+                // server addresses change, so that it is never sent to another cluster.
                 if let Some((token, client)) = &current {
                     let _admins_can_revoke_it = client.revoke_token(&token.token).await;
                 }
@@ -66,8 +66,8 @@ pub(crate) async fn join(
             machine.write(PERSON_TOKEN, &line, Access::Private)?;
             true
         }
-        // The link no longer works, but the user is signed in. Assume that the command already
-        // succeeded once.
+        // The invitation link no longer works, but the invited person is already signed in. Assume that an earlier run
+        // of this command used the link.
         Err(_) if is_signed_in && !replaces => {
             output.note("the link cannot be used, so nothing has changed");
             false

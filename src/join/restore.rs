@@ -27,9 +27,10 @@ use punctual_terminal::output::Output;
 /// A file in the data directory that holds the path of the backup it was restored from. It lets
 /// `init` recognise a repeat of the same restore.
 const RESTORED_FROM: &str = "restored-from";
-/// A file in the data directory that says that the restore had `--hold`.
+/// A marker file in the data directory. It exists if the backup was restored with `--hold`, which keeps jobs from
+/// starting.
 const RESTORED_HELD: &str = "restored-held";
-/// Maximum number of hosts, and of tokens, that a message names. JSON output lists all of them.
+/// Maximum number of hosts, and of tokens, that the message about reconnecting lists. JSON output lists all of them.
 const NAMES_SHOWN: usize = 100;
 
 pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {
@@ -37,7 +38,7 @@ pub(crate) fn was_restored_from(data_dir: &Path, backup: &Path) -> bool {
     source.is_ok_and(|it| backup == Path::new(&it)) && !DataDir::is_half_restored(data_dir)
 }
 
-/// Like [`prepare_data_dir`], but accepts the remains of an interrupted restore, which the next one deletes.
+/// Like [`prepare_data_dir`], but accepts files left by an interrupted restore. The new restore deletes those files.
 pub(crate) fn prepare_for_restore(machine: &Machine, data_dir: &Path) -> Result<(), Failure> {
     match DataDir::is_half_restored(data_dir) {
         true => Ok(()),
@@ -63,8 +64,8 @@ pub(crate) fn check_hold(is_held: bool, config: &ServeConfig) -> Result<(), Fail
     }
 }
 
-/// Finds the ports of the backup's node that had this `address`. If `port` is given, the node's API
-/// port must match too.
+/// Finds the node at `address` among the old cluster's `members`, and returns its ports. If `port` is given, the node's
+/// API port must match too.
 pub(crate) fn old_ports(members: &[Member], address: &Address, port: Option<u16>) -> Option<Ports> {
     members.iter().find_map(|member| {
         let (name, api_port) = Address::of_url(&member.api)?;
@@ -81,7 +82,7 @@ pub(crate) struct Backup {
     given: PathBuf,
     source: Source,
     is_complete: bool,
-    /// Whether the machine had an authority before the restore.
+    /// Whether this machine already had a certificate authority before the restore.
     had_authority: bool,
 }
 
@@ -105,7 +106,7 @@ impl Backup {
         if has_data(data_dir)? {
             prepare_for_restore(machine, data_dir)?;
         }
-        // The signature comes first, so that RocksDB never parses a forged file.
+        // Verify the backup's signature first, so that RocksDB never parses a forged file.
         let opened = match key {
             Some(key) => recovery::open(path, key).map(|(source, bundle)| (source, Some(bundle))),
             None => recovery::open_for_authority(path, signer).map(|source| (source, None)),

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES: usize = 32 << 20;
 const PAGE_ITEMS: usize = 100;
-/// Maximum number of objects in a list. A longer list is an error, because a caller would take a
-/// truncated list for a complete one.
+/// Maximum number of objects in a list. A longer list is an error, because a caller would mistake a truncated list for
+/// a complete one.
 const ITEMS_MAX: usize = 20_000;
 
 pub(crate) type Body = BoxStream<'static, Result<Bytes, String>>;
@@ -67,8 +67,8 @@ impl Api {
         if_found(self.call(Method::GET, path, None).await)
     }
 
-    /// Lists the objects that match `query`. Each is reduced by the function `keep`, so that whole objects do not stay
-    /// in memory.
+    /// Lists the objects that match `query`. `keep` extracts the needed fields from each object, so that whole objects
+    /// do not stay in memory.
     pub(crate) async fn list<T>(
         &self,
         path: &str,
@@ -104,7 +104,7 @@ impl Api {
         if_found(self.call(Method::DELETE, path, Some(&options)).await).map(drop)
     }
 
-    /// Opens a response whose body has no limit on time or size.
+    /// Requests `path`, and returns the response body as a stream, with no limit on time or size.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, ApiError> {
         in_time(self.open(Method::GET, path, None)).await
     }

@@ -24,7 +24,8 @@ const MOUNTED: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub struct Connection {
     /// An HTTPS URL, or an HTTP URL on loopback.
     pub url: String,
-    /// A directory with the files `token`, `ca.crt` and `namespace`. With HTTPS, the default is the pod's own.
+    /// A directory with the files `token`, `ca.crt` and `namespace`. With HTTPS, it defaults to the pod's service
+    /// account directory.
     pub credentials: Option<PathBuf>,
 }
 
@@ -74,8 +75,8 @@ impl HttpTransport {
             .tls_backend_preconfigured(tls)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            // Use TCP keepalives, because a dead connection otherwise looks like the log of a pod
-            // that prints nothing.
+            // Use TCP keepalives. Without them, a log stream on a dead connection looks the same as a pod that prints
+            // nothing.
             .tcp_keepalive(Duration::from_secs(15))
             .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")))
             .build()

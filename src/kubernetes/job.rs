@@ -10,27 +10,29 @@ use crate::Settings;
 use crate::api::{array, text};
 use punctual_wire::{Instant, v1::Lease};
 
-/// The label that allows Punctual to run a CronJob. Its value is the tenant that may run the CronJob. A Job has this
-/// key as an annotation instead, because a tenant's name can be too long for a label.
+/// The key of the label that allows Punctual to run a CronJob. The value is the tenant that may run it. Each Job
+/// records its tenant under the same key, but in an annotation, because the name can be too long for a label.
 pub(crate) const TENANT: &str = "punctual/tenant";
-/// The label of a Job whose execution is not yet known to have ended. Its value is [`Job::cronjob`].
+/// The label that marks a Job until a worker has seen its execution end. The value is the CronJob's name,
+/// [`Job::cronjob`].
 pub(crate) const OPEN: &str = "punctual/open";
 /// The annotation with the id of the Job's execution.
 pub(crate) const EXECUTION: &str = "punctual/execution";
 /// The annotation with the TTL that the Job gets once its execution has ended.
 const TTL: &str = "punctual/ttl-seconds";
-/// The annotation that lets a Job wait for free quota or a node without a time limit. A Job inherits it from its
-/// CronJob.
+/// The annotation that turns off the start timeout while a Job waits for free quota or for a node. A Job inherits the
+/// annotation from its CronJob.
 pub(crate) const WAIT_FOR_CAPACITY: &str = "punctual/wait-for-capacity";
 /// The labels in which Kubernetes repeats a Job's name.
 const NAME_LABELS: [&str; 2] = ["job-name", "batch.kubernetes.io/job-name"];
 /// The environment variable that holds the run's scheduled time. Command jobs get the same variable.
 const NOMINAL_AT: &str = "PUNCTUAL_NOMINAL_AT";
 
-/// The TTL of a finished Job until a worker has recorded its outcome.
+/// The TTL that a Job has until a worker has recorded its outcome. It is long, so that Kubernetes does not remove the
+/// finished Job before then.
 const OPEN_TTL_SECONDS: u64 = 7 * 86_400;
-/// The default TTL of a Job that was built from a payload instead of a CronJob. Such a Job needs a TTL, because no
-/// CronJob's history limits remove it.
+/// The default TTL of a Job that was built from a payload instead of a CronJob. Without a CronJob, no history limit
+/// applies, so only a TTL removes the Job.
 const TEMPLATE_TTL_SECONDS: u64 = 3_600;
 const NAME_MAX: usize = 63;
 /// Maximum length of a Job's name before its suffix. The limit leaves space for the index that Kubernetes appends to
@@ -45,9 +47,10 @@ pub(crate) struct Job {
     pub(crate) name: String,
     /// A name that no other execution has.
     pub(crate) hashed_name: String,
-    /// The name that the CronJob controller gives to the Job of the scheduled time.
+    /// The name that Kubernetes' CronJob controller would give the Job for this run's scheduled time.
     pub(crate) native_name: Option<String>,
-    /// The name of the CronJob. For a payload that is a whole Job, it is the name that the payload suggests.
+    /// The name of the CronJob. If the payload is a complete Job manifest, this is the manifest's `generateName` or
+    /// `name`.
     pub(crate) cronjob: String,
     /// The execution's payload, if that is a complete Job manifest rather than the name of a CronJob.
     pub(crate) template: Option<Value>,
@@ -64,7 +67,8 @@ impl fmt::Display for Job {
 }
 
 impl Job {
-    /// Reads the payload, and checks that this worker may run it.
+    /// Determines the Job's namespace and name from the payload in `lease`. Fails if `settings` do not allow that
+    /// payload.
     pub(crate) fn of(lease: &Lease, settings: &Settings) -> Result<Self, String> {
         let payload: Value = lease.payload.parse().unwrap_or_default();
         let is_template = payload["spec"].is_object();
@@ -151,11 +155,11 @@ impl Job {
         job
     }
 
-    /// Builds the Job from a payload that is a whole Job.
+    /// Builds the Job from `template`, a payload that is a complete Job manifest.
     pub(crate) fn manifest_from_template(&self, template: &Value, lease: &Lease) -> Value {
         let mut job = self.manifest(template, Some(TEMPLATE_TTL_SECONDS), lease);
-        // Without `--by-name`, the importer moves the CronJob's retries to the execution. Move them
-        // back to the Job, because an execution creates only one Job.
+        // Without `--by-name`, the importer turns a CronJob's `backoffLimit` into retries of the execution. Turn them
+        // back into a `backoffLimit`, because a retried execution does not create another Job.
         if job["spec"]["backoffLimit"] == 0 {
             job["spec"]["backoffLimit"] = json!(lease.max_attempts.saturating_sub(1));
         }
@@ -167,8 +171,8 @@ impl Job {
         let mut labels = copy(&template["metadata"]["labels"]);
         let mut annotations = copy(&template["metadata"]["annotations"]);
         let mut spec = copy(&template["spec"]);
-        // The API server copies the pod template's labels to a Job that has none. This Job always
-        // has the label `OPEN`, so copy them here.
+        // The API server copies the pod template's labels only to a Job that has no labels. This Job always gets the
+        // label `OPEN`, so make that copy here.
         if labels == json!({}) {
             labels = copy(&spec["template"]["metadata"]["labels"]);
             if spec["manualSelector"] != true {
@@ -196,7 +200,7 @@ impl Job {
     }
 }
 
-/// Adds an environment variable to each container of a Job that does not set it.
+/// Adds an environment variable to each container in the Job's `spec`, unless the container already sets it.
 fn add_variable(spec: &mut Value, name: &str, value: &str) {
     for list in ["/template/spec/initContainers", "/template/spec/containers"] {
         let containers = spec.pointer_mut(list).and_then(Value::as_array_mut);
@@ -212,8 +216,8 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
     }
 }
 
-/// Returns a patch that copies the pod template's labels to the Job again, if the first copy lacks the labels that
-/// Kubernetes adds. Two of those hold the Job's uid, which is not known before the Job exists.
+/// Returns a patch that copies the pod template's labels to `job`, or `None` if none is needed. The labels were first
+/// copied before the Job was created, so they lack the two in which Kubernetes stores the Job's uid.
 pub(crate) fn labels_patch(job: &Value) -> Option<Value> {
     let own = &job["metadata"]["labels"];
     let of_pods = &job["spec"]["template"]["metadata"]["labels"];
@@ -265,7 +269,8 @@ pub(crate) fn native_suffix(nominal_at: Instant) -> String {
     format!("-{}", nominal_at.0.millis() / 60_000)
 }
 
-/// The patch that lets Kubernetes remove a finished Job, by its own TTL or its CronJob's history limits.
+/// The patch that allows Kubernetes to remove a finished Job, according to the Job's TTL or its CronJob's history
+/// limits.
 pub(crate) fn closing_patch(job: &Value) -> Value {
     let mut patch = json!({"metadata": {"labels": {OPEN: null}}});
     let ttl = text(&job["metadata"]["annotations"][TTL]).parse::<u64>();
@@ -283,7 +288,7 @@ pub(crate) fn closing_patch(job: &Value) -> Value {
     patch
 }
 
-/// The condition `Complete` or `Failed`, once the Job has one.
+/// Returns the Job's status condition `Complete` or `Failed`, or `None` if the Job has not finished.
 pub(crate) fn final_condition(job: &Value) -> Option<&Value> {
     let is_final =
         |it: &&Value| matches!(text(&it["type"]), "Complete" | "Failed") && it["status"] == "True";
@@ -294,7 +299,7 @@ pub(crate) fn is_being_deleted(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Whether `name` can be both a segment of a path and a label's value.
+/// Whether `name` is valid both as a segment of a URL path and as the value of a Kubernetes label.
 pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     name.len() <= NAME_MAX

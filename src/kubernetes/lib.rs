@@ -39,7 +39,7 @@ use sweep::Executions;
 /// The kind of the executions that this worker runs.
 pub const KIND: &str = "kubernetes-job";
 
-/// Decides which Jobs the worker creates, and how long it waits for them.
+/// Settings that control which Jobs the worker creates, and how long it waits for them.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The namespaces in which the worker may create Jobs.
@@ -100,10 +100,10 @@ enum Ending {
 }
 
 impl JobRunner {
-    /// Creates a runner. Without namespaces in `settings`, it uses the service account's.
+    /// Creates a runner. If `settings` lists no namespaces, the runner uses the service account's namespace.
     ///
     /// # Errors
-    /// The cause and fix, if a setting is invalid or the credentials cannot be read.
+    /// A message with the cause and the fix, if a setting is invalid or the credentials cannot be read.
     pub fn new(
         connection: &Connection,
         mut settings: Settings,

@@ -17,9 +17,9 @@ use crate::Attempt;
 use crate::api::{Api, ApiError};
 use crate::pods::Pod;
 
-/// Maximum number of one Job's containers that are read at a time.
+/// Maximum number of container logs that are streamed at once for one Job.
 const STREAMS_MAX: usize = 16;
-/// How many different errors of kubelets are remembered, so that each is shown once.
+/// Maximum number of distinct kubelet errors that are remembered, so that each is logged only once.
 const KUBELET_ERRORS_MAX: usize = 100;
 /// Maximum bytes of a log line that are copied at once. A longer line is copied in parts.
 const LINE_BYTES: usize = 16 * 1024;
@@ -28,7 +28,8 @@ const TRIES: u32 = 3;
 /// How long the worker waits for a finished Job's remaining output before it reports the outcome.
 const FINISH_WAIT: Duration = Duration::from_secs(30);
 
-/// The attempt's log. Like `tail`, it prints a heading whenever the source changes.
+/// Writes to the attempt's log. Like `tail` with several files, it prints a heading whenever the output switches to
+/// another container, or to the worker's own messages.
 pub(crate) struct Log<'a> {
     attempt: &'a dyn Attempt,
     last: Mutex<LastWrite>,
@@ -93,19 +94,20 @@ impl<'a> Log<'a> {
 struct Position {
     /// The newest timestamp so far, and the number of lines that had it.
     newest: Option<(Timestamp, u64)>,
-    /// The container's restart count in the latest run whose output has been copied completely.
+    /// Identifies the container's latest run whose output is fully copied, by the restart count during that run.
     complete: Option<u64>,
     failures: u32,
 }
 
-/// Removes the timestamps from one response, and drops the lines that were copied before.
+/// Processes one log response from Kubernetes. It strips each line's timestamp, and drops lines that were already
+/// copied.
 struct Lines<'a> {
     position: &'a mut Position,
-    /// The last line that was copied earlier, as its timestamp and its number among the lines with
-    /// that timestamp. Lines up to it are dropped.
+    /// Where the previous stream stopped: the newest timestamp, and how many lines with that timestamp were copied.
+    /// Lines up to that point are dropped.
     resumes_after: Option<(Timestamp, u64)>,
     buffer: Vec<u8>,
-    /// While a long line arrives in parts: whether its remaining parts are copied or dropped.
+    /// Whether to copy (`true`) or drop the remaining parts of a long line that arrives in parts. `None` between lines.
     keeps_rest: Option<bool>,
 }
 
@@ -135,8 +137,8 @@ impl Lines<'_> {
         if keeps { line } else { Vec::new() }
     }
 
-    /// At the end of a response, takes the kubelet's own error. A kubelet that fails after it has sent status 200
-    /// appends its error to the output, without a timestamp or a line feed.
+    /// Removes and returns the kubelet's error message from the end of a log response, if there is one. A kubelet that
+    /// fails after it has sent status 200 appends the error to the output, without a timestamp or a line feed.
     fn take_kubelet_error(&mut self) -> Option<String> {
         let is_error = !self.buffer.is_empty()
             && self.keeps_rest.is_none()
@@ -163,7 +165,7 @@ impl Lines<'_> {
     }
 }
 
-/// The timestamp at the start of `line`, and its length with the following space.
+/// Parses the timestamp at the start of `line`. Also returns its length in bytes, including the space after it.
 fn timestamp(line: &[u8]) -> Option<(Timestamp, usize)> {
     let end = line.iter().take(40).position(|byte| *byte == b' ')?;
     let at = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
@@ -175,8 +177,8 @@ pub(crate) struct PodLogs<'a> {
     api: &'a Api,
     namespace: &'a str,
     log: &'a Log<'a>,
-    /// How far each container's log has been copied, by `pod/container`. The value is `None` while
-    /// an open stream owns the position.
+    /// How far each container's log has been copied, keyed by `pod/container`. The value is `None` while the
+    /// container's log is being streamed, because the stream then holds the `Position`.
     positions: BTreeMap<String, Option<Position>>,
     streams: FuturesUnordered<BoxFuture<'a, (String, Position)>>,
 }
@@ -206,7 +208,7 @@ impl<'a> PodLogs<'a> {
         }
     }
 
-    /// Opens a stream for each container that may have output left.
+    /// Opens a log stream for each container that may have output that is not copied yet.
     pub(crate) fn follow(&mut self, pods: &[Pod]) {
         self.open_streams(pods, false);
     }
@@ -250,7 +252,8 @@ impl<'a> PodLogs<'a> {
                 self.streams.push(Box::pin(async move {
                     sleep(Duration::from_secs(position.failures.into()).min(FINISH_WAIT)).await;
                     if position.complete < restarts.checked_sub(1) {
-                        // Kubernetes may have removed the output of the run before the restart.
+                        // Copy the output from before the container's last restart. Ignore errors, because Kubernetes
+                        // may have removed that output.
                         let path = format!("{path}&previous=true");
                         let _gone = copy(api, &path, &mut position, (log, &source)).await;
                     }

@@ -72,9 +72,9 @@ impl Pod {
             is_running: is_running(it),
         });
         let exit = all().filter(|it| !is_sidecar(it)).find_map(|it| {
-            // For a pod that is being deleted, report the container's previous exit. At the backoff
-            // limit, Kubernetes kills the container that it has just restarted, so the last exit is
-            // not the cause.
+            // If the pod is being deleted, report the container's previous exit instead of its last. When a Job reaches
+            // its `backoffLimit`, Kubernetes kills the container that it has just restarted, so the last exit shows
+            // only that kill.
             let earlier = Some(&it["lastState"]["terminated"]);
             let earlier = earlier.filter(|end| end.is_object() && is_being_deleted(pod));
             let end = last_end(it).filter(|end| end["exitCode"] != 0)?;

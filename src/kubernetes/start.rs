@@ -1,4 +1,4 @@
-//! Creates an execution's Job, unless it exists already or the CronJob does not allow it.
+//! Creates an execution's Job, unless the Job already exists or its CronJob's settings forbid the run.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ pub(crate) enum Obstacle {
     Unavailable(String),
     /// The pods of an earlier execution are still being deleted.
     Stopping(String),
-    /// Another Job of the same CronJob is still running. Also used if a quota is exhausted and the CronJob is annotated
-    /// to wait for capacity.
+    /// The Job must wait. Either another Job of the same CronJob is still running, or a quota is exhausted and the
+    /// CronJob is annotated to wait for capacity.
     Running(String),
 }
 
@@ -66,7 +66,7 @@ impl JobRunner {
             return Ok(());
         }
         let timeout = self.settings.start_timeout;
-        // When the current kind of obstacle first appeared.
+        // Track which kind of `Obstacle` is keeping the Job from being created, and since when.
         let (mut kind, mut since) = (None, Instant::now());
         while let Err(obstacle) = self.create(job, attempt.lease()).await {
             let current = Some(std::mem::discriminant(&obstacle));
@@ -138,8 +138,8 @@ impl JobRunner {
         };
         if policy != "Allow" {
             let mut unfinished = self.stop_predecessors(job).await?;
-            // A payload that is a whole Job has no concurrency policy, so it waits only for earlier
-            // Jobs that are stopping.
+            // If the payload is a complete Job manifest, there is no CronJob and so no concurrency policy. Then wait
+            // only for earlier Jobs that are being deleted.
             unfinished.retain(|it| job.template.is_none() || matches!(it, Obstacle::Stopping(_)));
             if let Some(obstacle) = unfinished.pop().filter(|_| policy == "Forbid") {
                 return Err(obstacle);
@@ -170,13 +170,13 @@ impl JobRunner {
         Ok(())
     }
 
-    /// Reads the live CronJob, and checks that this execution may run it now.
+    /// Reads the CronJob from Kubernetes, and checks that this execution may run it now.
     async fn cronjob(&self, job: &Job, lease: &Lease) -> Result<Value, Obstacle> {
         let (namespace, name, tenant) = (&job.namespace, &job.cronjob, &lease.tenant);
         let path = format!("/apis/batch/v1/namespaces/{namespace}/cronjobs/{name}");
         let found = self.api.get(&path).await?;
-        // A missing CronJob and one without the tenant's label get the same error, so that a token
-        // cannot find out which CronJobs exist.
+        // Return the same error for a missing CronJob as for one without the tenant's label, so that a tenant cannot
+        // probe which CronJobs exist.
         let Some(cronjob) = found.filter(|it| it["metadata"]["labels"][TENANT] == *tenant) else {
             return Err(Obstacle::Rejected(
                 "CronJobNotAllowed",

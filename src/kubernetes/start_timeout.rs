@@ -12,17 +12,17 @@ use crate::watch::Unchanged;
 use crate::{Attempt, JobRunner};
 use punctual_wire::Json;
 
-/// The extra start timeout for a Job that has already run a pod. Kubernetes waits up to this long
-/// before it replaces a failed pod.
+/// The time added to the start timeout for a Job that has already run a pod. Kubernetes waits up to this long before it
+/// replaces a failed pod.
 const NEXT_POD_WAIT: Duration = Duration::from_secs(600);
-/// How long a pod may take to start before the worker asks Kubernetes for the cause. Each attempt waits at least this
-/// long, or for the whole start timeout if that is shorter.
+/// How long the worker waits for a pod to start before it asks Kubernetes for the cause of the delay. An attempt never
+/// times out sooner than this, unless the start timeout itself is shorter.
 const USUAL_START: Duration = Duration::from_secs(30);
 /// The field of the execution's progress that says that the Job has run a pod.
 const HAS_RUN: &str = "has_run_pod";
 
-/// The state of a Job that has no running pod. A change between two polls means that a pod has come
-/// or gone.
+/// A snapshot of a Job's pods, taken while none is running. If two polls give different snapshots, a pod has started or
+/// ended in between.
 #[derive(PartialEq)]
 struct Wait {
     pending: Option<(String, u64)>,
@@ -126,8 +126,8 @@ impl<'a> StartTimeout<'a> {
             return None;
         }
         let reason = self.reason(object, pending).await;
-        // If the Job may wait for capacity and has no pending pod, keep waiting unless Kubernetes names a cause other
-        // than a quota. It may name no cause at all, because events expire.
+        // A Job that is annotated to wait for capacity must not time out while a quota blocks its pod. Also keep
+        // waiting if Kubernetes gives no reason for the missing pod, because the quota's event may have expired.
         if waits_for_capacity
             && pending.is_none()
             && reason.as_deref().is_none_or(job::is_over_quota)
@@ -154,9 +154,9 @@ impl<'a> StartTimeout<'a> {
         ))
     }
 
-    /// Remembers whether the Job has ever run a pod. `shows_run` is whether Kubernetes currently shows such a pod. It
-    /// stops doing so when, for example, it deletes a pod whose failure the Job ignores. The fact is then saved in the
-    /// execution's progress for later attempts.
+    /// Remembers whether the Job has ever run a pod. `shows_run` is whether Kubernetes still shows a pod that has run.
+    /// Kubernetes can delete that evidence, for example after a pod failure that the Job ignores. In that case, this
+    /// method records the run in the execution's progress, for later attempts.
     fn remember_runs(&mut self, shows_run: bool) {
         if self.has_run && !shows_run {
             let mut progress = self.job.reference();
@@ -186,8 +186,7 @@ impl<'a> StartTimeout<'a> {
             .list(&path, ("fieldSelector", &selector), keep)
             .await;
         let event = events.unwrap_or_default().into_iter().max();
-        // Avoid showing the pod's message twice, because an event often repeats it under another
-        // reason.
+        // Avoid showing the pod's message twice. An event often has the same `message` with a different `reason`.
         let message = waits_for.as_ref().and_then(|it| it.split_once(": "));
         let is_new = |event: &String| message.is_none_or(|(_, message)| !event.ends_with(message));
         let event = event.map(|(_, it)| it).filter(is_new);

@@ -1,5 +1,5 @@
-//! Cleans up the Jobs whose executions have ended. It deletes those that still run, for example because they were
-//! cancelled while no worker was there, and lets Kubernetes remove the finished ones.
+//! Cleans up the Jobs whose executions have ended. It deletes Jobs that still run, for example because the execution
+//! was cancelled while no worker was running. It allows Kubernetes to remove Jobs that have finished.
 //!
 //! Invariant: a Job is touched only if Punctual confirms that its execution has ended. An execution that is not found
 //! may belong to another token or cluster.
@@ -48,7 +48,7 @@ impl Executions for Client {
     }
 }
 
-/// A Job whose execution was still open when a worker last looked.
+/// A Job whose execution had not ended when a worker last checked.
 struct OpenJob {
     name: String,
     tenant: String,
@@ -117,8 +117,8 @@ impl JobRunner {
         errors
     }
 
-    /// Deletes the same CronJob's earlier Jobs that still run although their executions have ended. Returns an
-    /// `Obstacle` for each of the CronJob's Jobs that is still running or stopping.
+    /// Deletes earlier Jobs of `job`'s CronJob that still run although their executions have ended. Returns an
+    /// `Obstacle` for each Job of that CronJob that is still running or stopping.
     pub(crate) async fn stop_predecessors(&self, job: &Job) -> Result<Vec<Obstacle>, Obstacle> {
         let selector = format!("{OPEN}={}", job.cronjob);
         let mut unfinished = Vec::new();

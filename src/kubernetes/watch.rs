@@ -105,7 +105,8 @@ impl JobRunner {
         }
     }
 
-    /// Deletes the Job, and waits for its pods to stop. If that fails, the sweep deletes it later.
+    /// Deletes the Job, and waits for its pods to stop. If the deletion fails, the periodic cleanup in `sweep` deletes
+    /// the Job later.
     pub(crate) async fn abort(&self, job: &mut Job, log: &Log<'_>) {
         let deletion = async {
             while !job.was_created && self.locate(job).await.is_err() {

@@ -55,7 +55,8 @@ impl BatchDelay {
         false
     }
 
-    /// How many more commands would end the current wait, given that `waiting` commands are queued.
+    /// How many more commands must arrive before the leader stops waiting to fill a log entry. `waiting` is the number
+    /// already queued. Returns `None` if the leader is not waiting.
     pub(crate) fn missing(&self, waiting: usize) -> Option<usize> {
         self.waits.map(|(wanted, _)| wanted.saturating_sub(waiting))
     }

@@ -14,14 +14,17 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::queue::Queue;
 use punctual_state::memory::MemoryState;
 
-/// At the limit on metric series, a series that has been unused for this long can be replaced by a new one.
+/// Once the limit on metric series is reached, a series that has been unused for this long can be replaced by a new
+/// one.
 const QUIET_AFTER: Millis = Millis::minutes(5);
 /// A metric series ends after it has been unused for this long. This is over a week, so a weekly job keeps its series.
 const IDLE_AFTER: Millis = Millis::days(8);
 
-/// Lists the queues that need temporary metric series: those that have unfinished executions and are not among the
-/// [`QUEUES_MAX`] oldest. Queues with due work come first, and the tenants that created the queues take turns. Every
-/// node computes the same list.
+/// Lists the queues that need temporary metric series. These are the queues with unfinished executions, except the
+/// [`QUEUES_MAX`] oldest queues, which have permanent series.
+///
+/// Queues with due work come first. For fairness, the list alternates between the tenants that created the queues.
+/// Every node computes the same list.
 #[must_use]
 pub fn queues_with_work(memory: &MemoryState) -> Vec<QueueNo> {
     let mut turns = BTreeMap::<_, usize>::new();
@@ -94,7 +97,7 @@ impl<K: Copy + Ord, V> BusySeries<K, V> {
     }
 
     /// Ends the metric series of deleted and idle keys, and returns their values. Then starts series in the free slots:
-    /// first for the keys in `wanted`, then for keys that were turned away earlier.
+    /// first for the keys in `wanted`, then for keys that earlier got no series because of the limit.
     pub(crate) fn review(
         &mut self,
         wanted: &[K],

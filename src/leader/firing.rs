@@ -49,8 +49,8 @@ pub const SCHEDULES_IN_FLIGHT: usize = 768;
 pub(crate) const JOB_SIZE: usize = 128;
 /// Number of schedules that a planning task fetches in one read, on a node with the smallest memory limit.
 const LIMITED_READ: usize = 8;
-/// A planning task fetches one schedule per read for every this many bytes of the node's memory limit. With more
-/// memory it thus needs fewer reads, each of which briefly blocks the state machine.
+/// A planning task reads schedules in batches. The batch size is the node's memory limit divided by this value, between
+/// `LIMITED_READ` and `JOB_SIZE`. Larger batches mean fewer reads, and each read briefly blocks the state machine.
 const MEMORY_PER_READ: usize = 32 << 20;
 /// Such a task stops reading, and plans what it has, once its rows have this size.
 const READ_BYTES: usize = 512 * 1024;
@@ -96,7 +96,8 @@ pub struct FiringQueue {
     schedules: FairQueue<FiringCheck>,
     settling: VecDeque<FiringCheck>,
     busy: foldhash::HashMap<ScheduleKey, ScheduleInFlight>,
-    /// Multiplies [`ITEMS_IN_FLIGHT`] and [`SCHEDULES_IN_FLIGHT`] when commits are slow. Zero counts as one.
+    /// The factor by which [`ITEMS_IN_FLIGHT`] and [`SCHEDULES_IN_FLIGHT`] are raised when commits are slow. A value of
+    /// 0 is treated as 1.
     scale: usize,
 }
 
@@ -211,7 +212,8 @@ impl FiringQueue {
         }
         let limit = SCHEDULES_IN_FLIGHT * self.scale.max(1);
         let free_slots = (limit + paced).saturating_sub(self.busy.len());
-        // Wait for enough slots to fill a task. Many small tasks would each get their own log entry.
+        // Wait until the in-flight limit has room for a full batch of schedules. Many small batches would each need
+        // their own log entry.
         if tasks.is_empty() && free_slots < max.min(self.schedules.len()) {
             return tasks;
         }
@@ -289,8 +291,8 @@ pub fn plan_tasks(
     Ok(planned)
 }
 
-/// Plans the next command for each schedule whose missed times the admin chose to skip after `restore`. Each schedule
-/// is planned as if the cluster had been paused until the restore. Blocks on the disk.
+/// Plans commands that skip the times that schedules missed before `restore`. It covers only the schedules that the
+/// admin chose to skip, and treats each as if the cluster had been paused until the restore. Blocks on the disk.
 pub(crate) fn plan_skips(
     replica: &Replica,
     rules: &RuleCache,
@@ -305,7 +307,8 @@ pub(crate) fn plan_skips(
         let rows = read_rows(replica, rest, LIMITED_READ)?;
         let (some, later) = rest.split_at(rows.len());
         let mut context = FiringContext::read(replica, restore.restored_at, some);
-        // Apply later clock corrections to the time of the restore, because the clock was already wrong then.
+        // If the clock was corrected after the restore, it was already wrong during the restore. So correct the
+        // restore's timestamp too.
         let corrections = &context.corrections;
         let until = corrections.logged(restore.restored_at.shifted(-corrections.offset()));
         context.paused.extend(some.iter().map(|it| it.owner.0));

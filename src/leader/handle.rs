@@ -84,8 +84,8 @@ pub struct LeaderSettings {
     pub purge_after: Option<Millis>,
     /// A queue, and the id of its only worker. Any other lease of that queue belongs to a process that has died.
     pub only_worker: Option<(&'static str, &'static str)>,
-    /// The job outcomes that dead processes of `only_worker` had saved. They are recorded before the remaining leases
-    /// of those processes are revoked.
+    /// Job outcomes that earlier, now dead processes of `only_worker` had saved. The leader records these outcomes
+    /// before it revokes the remaining leases of those processes.
     pub saved_outcomes: &'static [punctual_model::command::leases::ReportLeases],
 }
 
@@ -298,9 +298,10 @@ impl Leader {
         }
     }
 
-    /// Encodes one of a request's commands, and returns it with the weight of the stored rows that it names. A large
-    /// command sets `pacing`, which rate-limits it. The request's later commands get the same `pacing`, so that they
-    /// stay in order.
+    /// Encodes one command of a request. Also returns the weight (cost) of the stored rows that the command refers to.
+    ///
+    /// If the command or its rows are large, sets `pacing` so that the command is rate-limited. The request's later
+    /// commands are rate-limited under the same key, so that they stay in order.
     fn encode(
         &self,
         envelope: &Envelope,
@@ -342,7 +343,8 @@ impl Leader {
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         let mut encoded_commands = Vec::with_capacity(commands.len());
         let mut pacing = None;
-        // The closure frees each command while it is still in the CPU cache, and keeps it out of this future.
+        // Move each command into a closure. It is then freed right after encoding, while still in the CPU cache, and
+        // takes no space in this function's future.
         let encode = |envelope: Envelope| self.encode(&envelope, &mut pacing);
         for encoded in commands.into_iter().map(encode) {
             let (encoded, rows) = encoded?;
@@ -539,8 +541,8 @@ impl Leader {
         board.list(&self.shared.replica.memory(), now, wall, self.is_leading())
     }
 
-    /// Returns the queues that have temporary metric series while they have work, and those left out because of the
-    /// limit.
+    /// Returns the busy queues that have temporary series in `/metrics`, and those that have none because the limit on
+    /// such series is reached.
     #[must_use]
     pub fn busy_queues(&self) -> crate::outcome_metrics::BusyQueues {
         let (wall, memory) = (

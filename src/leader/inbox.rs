@@ -119,7 +119,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// How many commands or jobs a client's request can add to a log entry. `None` for other messages.
+    /// If this message is a client's request, returns how many commands or jobs it can add to a log entry.
     fn request_size(&self) -> Option<usize> {
         match self {
             Self::Submit { commands, .. } | Self::Report { commands, .. } => Some(commands.len()),
@@ -228,8 +228,9 @@ impl Inbox {
         Ok(())
     }
 
-    /// Queues requests without waking the event loop, until they add up to `commands` commands. Any other message still
-    /// wakes the loop. This mode lasts until the next [`Inbox::take`], so the caller must set a timer.
+    /// Makes the inbox queue client requests without waking the event loop, until they contain `commands` commands in
+    /// total. Any other message still wakes the loop. This mode lasts until the next [`Inbox::take`], so the caller
+    /// must set a timer in case too few requests arrive.
     pub fn collect(&self, commands: usize) {
         self.state.lock().missing = commands;
     }

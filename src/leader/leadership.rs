@@ -64,7 +64,7 @@ const STALL: Millis = Millis::secs(1);
 const QUORUM_LOST: Millis = Millis::secs(2);
 /// Replaces [`QUORUM_LOST`] once Raft has stopped this leader's heartbeats, so that clients soon try another node.
 const ISOLATED: Millis = Millis(500);
-/// How long the event loop leaves its thread to other tasks while a log entry is being applied.
+/// Maximum time for which the event loop yields its thread to other tasks while it waits for a log entry to be applied.
 const APPLY_WAIT: Duration = Duration::from_millis(10);
 /// Delay before the node tries to lead again in the same Raft term.
 const RETRY: Duration = Duration::from_millis(200);
@@ -231,15 +231,15 @@ impl Leadership {
                 shared.heavy_leases.include_all();
                 return ended;
             }
-            // While the next log entry waits for more commands, let requests collect in the inbox
-            // without waking this loop for each. The timer ends that wait.
+            // If the leader is waiting for more commands to fill a log entry, let requests collect in the inbox without
+            // waking this loop for each one. The timer wakes the loop if too few arrive.
             let commands = &self.term.commands;
             if let Some(missing) = commands.batch_delay.missing(commands.ready_len()) {
                 shared.inbox.collect(missing);
             }
             let wake = self.next_wake();
-            // Reset the timer only if needed, because that takes a lock that all threads share, and
-            // most iterations end before it fires.
+            // Reset the timer only if it has fired or its deadline has changed, because a reset takes a lock that all
+            // threads share. Most iterations end before the timer fires.
             if timer.is_elapsed() || timer.deadline() != wake {
                 timer.as_mut().reset(wake);
             }
@@ -254,7 +254,8 @@ impl Leadership {
                 () = shared.inbox.added() => tokio::task::yield_now().await,
                 () = &mut timer => {}
             }
-            // The next iteration needs the state's lock. Blocking on it would also hold up the requests on this thread.
+            // The next iteration locks the state, which is unavailable while a log entry is being applied. Wait for
+            // that asynchronously, because blocking on the lock would stall other requests on this thread.
             let applied = shared.inbox.applied.notified();
             if shared.replica.is_applying() {
                 let _blocks_after_all = tokio::time::timeout(APPLY_WAIT, applied).await;
@@ -281,8 +282,8 @@ impl Leadership {
         self.term.now = self.term.shared.clock.lock().timestamp();
         self.leases.renew_leadership(&mut self.term);
         self.maintenance.raise_level(&mut self.term);
-        // Recheck only while the cluster is held after a restore. Only a restore starts a hold, so none can begin
-        // during this term.
+        // After a restore, the cluster may be held, which means that it starts no jobs. Check whether that hold has
+        // ended. There is no need to check for a new hold, because none can begin during a term.
         self.term.is_held =
             self.term.is_held && self.term.shared.replica.memory().cluster.is_held();
         if !self.term.is_held {
@@ -405,8 +406,8 @@ impl Leadership {
         let others = [
             self.claims.next_deadline(),
             self.claims.next_load(),
-            // Wake for the next proposal only after the pipeline's hold or the batch delay. Nothing is proposed before
-            // then.
+            // Nothing is proposed while a full log has paused the pipeline, or during the batch delay. So wake at the
+            // end of that wait if there is one, and otherwise when the next proposal is due.
             self.pipeline
                 .hold_until()
                 .or(batch_delay)

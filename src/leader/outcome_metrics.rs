@@ -131,15 +131,17 @@ fn add_finals(total: &mut [u64; 4], more: [u64; 4]) {
 /// The queues that have temporary time series in `/metrics` while they have work, and those that did not fit.
 #[derive(Debug, Default)]
 pub struct BusyQueues {
-    /// The queues whose gauges are exported in addition to those of the oldest queues.
+    /// The busy queues whose gauges are exported. The oldest queues' gauges are always exported as well.
     pub named: BTreeSet<QueueNo>,
-    /// The queues that have work, but that at least one metric reports under the shared label [`OTHER`].
+    /// The busy queues that exceeded the limit on series. At least one metric counts them under the shared label
+    /// [`OTHER`].
     pub omitted: BTreeSet<QueueNo>,
     pub limit: usize,
 }
 
-/// The summed counters of the temporary metric series that have ended. Each time the sums grow, they are exported under
-/// a new label. Prometheus would otherwise read the increase as new events, and alert again.
+/// The totals of all temporary metric series that have ended. Whenever another series is added to the totals, they are
+/// exported under a new label value. Under the old label, Prometheus would read the increase as new events, and alert
+/// again.
 #[derive(Debug, Default)]
 struct EndedSeries {
     additions: u64,
@@ -164,8 +166,8 @@ pub struct OutcomeMetrics {
     /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
     busy_max: usize,
-    /// Outcome counters for each queue that appears in `/metrics` only while it has work. A queue with permanent
-    /// counters in `queues` is listed here only so that its gauges are still exported.
+    /// Outcome counters for the queues that appear in `/metrics` only while they have work. A queue can be both here
+    /// and in `queues`. Its counts are then in `queues`, and the entry here only keeps its gauges exported.
     busy_queues: BusySeries<QueueNo, OutcomeCounts>,
     busy_pairs: BusySeries<(QueueNo, TenantNo), [u64; 4]>,
     ended: EndedSeries,
@@ -238,8 +240,8 @@ impl OutcomeMetrics {
         *value = value.saturating_add(count);
     }
 
-    /// Counts executions that were removed from the history. A removal does not count as work, so
-    /// it neither starts nor prolongs the queue's metric series.
+    /// Counts executions that were removed from the history. A removal is not activity in the queue, so it neither
+    /// creates a temporary metric series for the queue nor keeps one alive.
     pub fn add_removed(&mut self, queue: QueueNo, state: ExecutionState, count: u64) {
         let value = self
             .of(queue, None)
@@ -248,8 +250,8 @@ impl OutcomeMetrics {
         *value = value.saturating_add(count);
     }
 
-    /// Returns the outcome counters of `queue`. If too many queues have their own, returns the counters that the rest
-    /// share.
+    /// Returns the outcome counters of `queue`. If the limit on metric series leaves the queue without its own
+    /// counters, returns the counters that all such queues share.
     fn of(&mut self, queue: QueueNo, worked_at: Option<Timestamp>) -> &mut OutcomeCounts {
         if self.queues.len() < QUEUES_MAX || self.queues.contains_key(&queue) {
             let earlier = || self.busy_queues.remove(queue).unwrap_or_else(zero_counts);

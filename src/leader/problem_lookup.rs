@@ -13,7 +13,7 @@ use punctual_state::replica::Replica;
 #[derive(Debug)]
 pub enum RerunItem {
     Repeat(OperationItem),
-    /// Resumes a schedule that paused itself. The leader must plan its next time.
+    /// Resumes a schedule that paused itself. The leader must compute when the schedule runs next.
     Resume(Box<(Schedule, ScheduleStatus)>),
 }
 

@@ -1,4 +1,5 @@
-//! Writes the permission for a damaged node's repair to the log. [`punctual_raft::repair`] describes the whole protocol.
+//! Records in the Raft log that a damaged node may repair itself. [`punctual_raft::repair`] describes the whole
+//! protocol.
 
 use std::sync::{Arc, Weak};
 
@@ -8,8 +9,8 @@ use punctual_model::command::Envelope;
 use punctual_model::repair::{PermitRepair, RepairObstacle};
 use punctual_raft::repair::{Permission, PermitWriter};
 
-/// Returns the callback that Raft calls when a damaged node asks to repair itself. It checks the
-/// permit and, unless the request is only a trial, commits it to the log.
+/// Returns the callback that Raft calls when a damaged node asks to repair itself. The callback checks whether the
+/// repair is allowed. If so, it commits the permission to the log, unless the request is a dry run.
 pub(crate) fn writer(leader: Weak<Leader>) -> PermitWriter {
     Arc::new(move |permit, is_trial| {
         let leader = leader.upgrade();

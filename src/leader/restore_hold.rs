@@ -1,7 +1,8 @@
 //! Ends the hold that keeps a restored cluster from starting jobs, once an admin has chosen to run or skip the restored
-//! work. It first skips the missed times of the schedules to be skipped, then proposes the steps for all other work.
+//! work. First, it skips the missed times of the schedules that the admin chose to skip. Then it proposes `StepRestore`
+//! commands, which apply the choice to all other work.
 //!
-//! Invariant: each part can be repeated, so a new leader simply starts again.
+//! Invariant: both phases are safe to repeat, so a new leader simply starts again.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,10 +23,12 @@ use punctual_store::{Direction, Family, KeyRange, keys};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of schedules per page.
 const PAGE: usize = 128;
-/// Maximum number of rounds for one page. A schedule may have to be retimed, replanned and resumed before it is skipped.
+/// Maximum number of rounds of commands for one page of schedules. A schedule can need several rounds: before its
+/// missed times are skipped, it may have to be adjusted to a clock correction, replanned and resumed.
 const ROUNDS_MAX: usize = 20;
 
-/// If the cluster is held after a restore, starts the background task that ends the hold once an admin continues.
+/// If the cluster is on hold after a restore, starts a background task. The task ends the hold once an admin has chosen
+/// to run or skip the restored work.
 pub(crate) fn start(shared: &Arc<SharedLeaderState>) -> Option<AbortOnDrop> {
     if !shared.replica.memory().cluster.is_held() {
         return None;
@@ -68,7 +71,8 @@ async fn end_hold(shared: &Arc<SharedLeaderState>, leadership: u64) -> Result<()
     Ok(())
 }
 
-/// Skips the times that schedules missed before the restore. Returns `false` if it must be repeated.
+/// Skips the times that schedules missed before the restore. Returns `false` if it did not finish and must be called
+/// again.
 async fn skip_missed_times(
     shared: &Arc<SharedLeaderState>,
     leadership: u64,

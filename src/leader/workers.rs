@@ -223,7 +223,8 @@ impl WorkerRegistry {
         oldest.is_some_and(|(_, key)| self.remove(&key).is_some())
     }
 
-    /// Removes the workers that died long ago, oldest first. No lease lasts that long without a request.
+    /// Removes the workers that have been silent for `FORGET_AFTER`, oldest first. Their leases have all expired by
+    /// then.
     pub(crate) fn forget_silent(&mut self, now: Timestamp) {
         if now.since(self.searched_at) < FORGET_EVERY {
             return;

@@ -1,7 +1,7 @@
 //! Handles the optional [`Setting`]s in manifests, and the kinds `ConcurrencyKey` and `JobKind`.
 //!
-//! Invariant: a setting is written only if the `spec` has its field. The canonical form therefore keeps the field, even
-//! with a default value.
+//! Invariant: a manifest changes a setting only if its `spec` contains the setting's field. The canonical form
+//! therefore keeps that field even if it has the default value.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,8 +33,8 @@ pub struct SettingValue {
     pub write: ObjectWrite,
 }
 
-/// The `spec` of a `JobKind`. Parsing it only rejects unknown fields, because [`split`] has already
-/// removed its one field, the circuit breaker.
+/// The `spec` of a `JobKind`. It is parsed only to reject unknown fields. Its one valid field, the circuit breaker, has
+/// already been removed by [`split`].
 #[derive(Deserialize)]
 struct JobKindSpec {
     #[serde(rename = "brake")]
@@ -60,7 +60,7 @@ fn brake_out(spec: Option<&BrakeSpec>) -> Result<Value, Error> {
     Ok(shown)
 }
 
-/// Validates the JSON `text` of a setting, with the limits of its own `PUT` request.
+/// Validates the JSON `text` of a setting, by the same rules as the API's `PUT` endpoint for that setting.
 fn validated(name: &ResourceName, setting: Setting, text: &str) -> Result<SettingValue, Error> {
     let root = FieldPath::Root;
     let (canonical, write) = match setting {
@@ -112,7 +112,8 @@ fn validated(name: &ResourceName, setting: Setting, text: &str) -> Result<Settin
     })
 }
 
-/// Separates the optional settings from a `spec`, whose own `PUT` request does not have their fields.
+/// Removes the optional settings, such as `brake`, from `spec`, and returns the remaining `spec` and the validated
+/// settings. They are handled separately because the resource's `PUT` request does not have these fields.
 pub fn split(name: &ResourceName, spec: String) -> Result<(String, Vec<SettingValue>), Error> {
     let possible = Setting::of(name.kind);
     let parsed = (!possible.is_empty()).then(|| serde_json::from_str(&spec));
@@ -177,9 +178,9 @@ pub fn current(state: &MemoryState, name: &ResourceName, setting: Setting) -> Re
     })
 }
 
-/// Prepares the older `spec` for rolling back a change from `before` to `after`. If the change altered a setting that
-/// `spec` does not manage, this adds the setting's value from `before`. The rollback would otherwise keep the new
-/// value.
+/// Prepares `spec`, an older version of a resource, to be applied as a rollback of the change from `before` to `after`.
+/// If that change altered a setting that `spec` omits, copies the setting from `before` into `spec`. Otherwise the
+/// rollback would leave the new value in place.
 pub fn restore_into(spec: &mut String, kind: ResourceKind, before: &str, after: &str) {
     let (known, mut taken) = (
         Setting::managed_by(kind, spec),
@@ -199,7 +200,7 @@ pub fn restore_into(spec: &mut String, kind: ResourceKind, before: &str, after: 
     *spec = restored.to_string();
 }
 
-/// Validates the `spec` of a `ConcurrencyKey`, without its breaker.
+/// Validates the `spec` of a `ConcurrencyKey`, apart from its circuit breaker, and returns the command that stores it.
 pub fn key_write(name: &ResourceName, spec: &str) -> Result<PutKey, Error> {
     let (tenant, key) = name.concurrency_key().ok_or_else(invalid_name)?;
     let (max_leased, rate) = converted(spec, |issues, body| key_limits(issues, &body, &key))?;
@@ -215,7 +216,7 @@ fn key_out(max_leased: Option<u32>, rate: Option<&RateLimit>) -> Value {
     json!({"max_leased": max_leased, "rate": rate.map(policy::rate_out)})
 }
 
-/// The canonical `spec` of a `ConcurrencyKey` or `JobKind`, without its breaker.
+/// The canonical `spec` of a `ConcurrencyKey` or `JobKind`, without its circuit breaker.
 pub(crate) fn canonical(name: &ResourceName, spec: &str) -> Result<Value, Error> {
     if name.kind == ResourceKind::JobKind {
         return converted(spec, |_, _: JobKindSpec| json!({}));
@@ -223,7 +224,7 @@ pub(crate) fn canonical(name: &ResourceName, spec: &str) -> Result<Value, Error>
     key_write(name, spec).map(|put| key_out(put.max_leased, put.rate.as_ref()))
 }
 
-/// The revision and current `spec` of a `ConcurrencyKey` or `JobKind`, without its breaker.
+/// The revision and current `spec` of a `ConcurrencyKey` or `JobKind`, without its circuit breaker.
 #[must_use]
 pub fn observe(state: &MemoryState, name: &ResourceName) -> Option<(Revision, Value)> {
     let row = name

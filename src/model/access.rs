@@ -10,11 +10,11 @@ use punctual_base::ids::{QueueId, Revision, TenantId, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::Role;
 
-/// A token's expiry is reported only if the token was last used at most this long before it. That
-/// is long enough to give a monthly job's token the full two weeks of warning.
+/// Users are warned of a token's expiry only if the token was used within this time before the expiry. The time is long
+/// enough that a token used once a month still gets the full two weeks of warning.
 const IN_USE_WITHIN: Millis = Millis::days(49);
-/// The warning about an expired token lasts as long as the token was valid, but at least this long and at most
-/// `REPORTED_MAX`.
+/// The minimum time for which a warning stays after a token has expired. The warning stays for as long as the token was
+/// valid, clamped between this and `REPORTED_MAX`.
 const REPORTED_MIN: Millis = Millis::hours(1);
 const REPORTED_MAX: Millis = Millis::days(14);
 
@@ -55,7 +55,8 @@ pub struct TokenSpec {
     pub grants: Vec<TokenGrant>,
     /// Set if this row is an invitation. It then has no roles and no `secrets`.
     pub invitation: Option<Box<Invitation>>,
-    /// The [holder](Token::holder) who created the token, or the invitation that it came from.
+    /// The [holder](Token::holder) who created this token. If the token came from an invitation, the invitation's
+    /// creator.
     pub created_by: Option<TokenId>,
     /// Whether this token stands for an invited person. It needs no secret, because the person uses tokens derived from it.
     pub is_person: bool,
@@ -89,7 +90,8 @@ pub struct Invitation {
     /// The `node_id` that was reserved for that machine.
     pub node: Option<u64>,
     pub has_issued_token: bool,
-    /// The token of the invited person. It is also the parent of the invitation's row, so they are revoked together.
+    /// If a person is invited, the token that represents that person. The invitation is stored as a child of that
+    /// token, so revoking the token revokes the invitation too.
     pub person: Option<TokenId>,
 }
 
@@ -146,7 +148,8 @@ impl Token {
         self.spec.parent.as_ref().unwrap_or(&self.id)
     }
 
-    /// The token's expiry, if a person must renew it. Sessions, derived tokens and invitations are meant to end.
+    /// The token's expiry, if somebody must renew the token by then. `None` for sessions, derived tokens and
+    /// invitations, which are meant to expire.
     #[must_use]
     pub fn manual_expiry(&self) -> Option<Timestamp> {
         let is_temporary =

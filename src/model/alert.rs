@@ -12,13 +12,14 @@ use punctual_base::time::Timestamp;
 pub const QUEUE: &str = "punctual.alerts";
 /// The source of an alert's notification is this prefix and the problem's id.
 pub const SOURCE_PREFIX: &str = "problem/";
-/// The alert id of the news message, which names the jobs and errors that a channel has not yet
-/// been told of. Other alerts use their problem's id.
+/// The alert id of the "news" message, which lists the affected jobs and errors that a channel has not yet been
+/// notified of. An alert about a single problem uses that problem's id.
 pub const NEWS: &str = "news";
 /// The alert id of the daily digest.
 pub const DIGEST: &str = "digest";
 
-/// Whether the alert `id` is a bulletin: a message about several problems, which no recovery follows.
+/// Whether the alert `id` is a bulletin, which is a message about several problems. No recovery message follows a
+/// bulletin.
 #[must_use]
 pub fn is_bulletin(id: &str) -> bool {
     id == NEWS || id == DIGEST

@@ -49,8 +49,8 @@ pub struct Links {
     /// For one host's job in a run on every host: until when a pause or limit held the job back, on the cluster's
     /// replicated clock. `timeouts.start` counts from this time.
     pub held_until: Option<Timestamp>,
-    /// When a run on every host is repeated to fix one problem, these hosts are left out because they belong to another
-    /// problem. They keep their outcomes from the original run.
+    /// The hosts to skip when a run on every host is repeated to fix a problem. Their failures belong to a different
+    /// problem, so they keep their outcomes from the original run.
     pub kept_hosts: std::collections::BTreeSet<String>,
 }
 

@@ -88,7 +88,7 @@ pub struct ClusterState {
     /// `Some(true)` once a backup has been uploaded, and `Some(false)` after an admin has confirmed that uploads are off.
     /// See [`ClusterState::expects_uploads`].
     pub uploads_expected: Option<bool>,
-    /// When an admin asked for a backup that has no result yet.
+    /// When an admin requested a backup that has not yet succeeded or failed. `None` if no request is pending.
     pub backup_requested_at: Option<Timestamp>,
     /// The latest repair of each node, oldest first.
     pub repairs: Vec<NodeRepair>,
@@ -157,15 +157,16 @@ impl ClusterState {
         self.restore.as_ref()?.hold.as_ref()
     }
 
-    /// Whether the cluster is held after a restore. It then answers requests, but does nothing by itself.
+    /// Whether the cluster is on hold after a restore. It then answers requests, but starts no jobs or other automatic
+    /// work.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold().is_some()
     }
 
-    /// The calendar time up to which a schedule's missed times are skipped if it is resumed at
-    /// `now`. If it was paused during the hold after a restore, none are skipped, because the admin
-    /// has yet to decide on them.
+    /// Resuming a schedule skips the times that it missed. This returns the calendar time up to which they are skipped,
+    /// which is normally `now`. Nothing is skipped for a schedule that was paused during the current hold after a
+    /// restore, because the admin has yet to choose whether its missed times run.
     #[must_use]
     pub fn skipped_until(&self, status: &ScheduleStatus, now: Timestamp) -> Timestamp {
         let held = self.restore.as_ref().filter(|it| it.hold.is_some());
@@ -177,7 +178,7 @@ impl ClusterState {
         }
     }
 
-    /// The hold or the pause that keeps the whole cluster from starting jobs.
+    /// Returns the reason why the whole cluster starts no jobs: the hold after a restore, or else a cluster-wide pause.
     #[must_use]
     pub fn hold_or_pause(&self) -> Option<&PauseInfo> {
         self.hold().map(|it| &it.pause).or(self.paused.as_ref())

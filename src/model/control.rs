@@ -85,7 +85,8 @@ impl ResourceName {
         Some((TenantId::new(tenant).ok()?, key.to_owned()))
     }
 
-    /// The jobs that the resource's circuit breaker monitors, if it can have one.
+    /// Identifies the jobs that this resource's circuit breaker monitors. `None` if the resource cannot have a circuit
+    /// breaker.
     #[must_use]
     pub fn brake_scope(&self) -> Option<BrakeScope> {
         match self.kind {
@@ -97,7 +98,7 @@ impl ResourceName {
         }
     }
 
-    /// The resource whose manifest can hold this circuit breaker.
+    /// Returns the resource whose manifest configures the circuit breaker for `scope`.
     #[must_use]
     pub fn of_brake(scope: &BrakeScope) -> Self {
         let kind = match scope {

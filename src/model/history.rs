@@ -121,8 +121,9 @@ pub struct UniqueHolder {
     pub execution: ExecutionId,
     /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
-    /// For debounced submissions with `max_wait`: the time of the first submission in the chain of
-    /// replacements that led to the newer execution, on the cluster's replicated clock.
+    /// When the current burst of debounced submissions began, on the cluster's replicated clock. Each submission in the
+    /// burst replaces the previous one, and `max_wait` counts from this time. It applies to `next` if that is set, and
+    /// otherwise to `execution`.
     pub series_began: Option<Timestamp>,
 }
 

@@ -56,7 +56,8 @@ pub struct Selection {
     pub jitter_below: Option<Millis>,
     /// Matches the schedules of this schedule group.
     pub schedule_group: Option<Kind>,
-    /// Matches the runs and jobs that failed or were missed because of a problem, instead of dead letters.
+    /// If set, the operation selects the runs and jobs that failed or were missed because of this problem. It then does
+    /// not select dead letters as usual.
     pub problem: Option<Box<ProblemWork>>,
 }
 
@@ -114,7 +115,8 @@ pub struct ScheduleChanges {
     pub timeouts: Option<Timeouts>,
     /// The new jitter of each rule that accepts jitter.
     pub jitter: Option<Millis>,
-    /// The schedule group to move the matched schedules to. Schedules that have a key keep their group.
+    /// The schedule group to move the matched schedules to. A schedule that has a `key` is not moved, because its id is
+    /// derived from its group.
     pub group: Option<Kind>,
 }
 
@@ -311,8 +313,8 @@ impl Operation {
     /// The cursor after an item of the current step, given that item's own cursor. A step covers only one tenant.
     #[must_use]
     pub fn cursor_after(&self, item: Vec<u8>) -> Vec<u8> {
-        // A rerun keeps its cursor and searches the same page again. Work that it has already
-        // repeated no longer matches, so nothing is repeated twice.
+        // An operation that reruns a problem's jobs does not advance its cursor here, and so searches the same page
+        // again. Jobs that it has already rerun no longer match, so none is rerun twice.
         if self.spec.selection.problem.is_some() {
             return self.cursor.clone();
         }

@@ -75,14 +75,15 @@ pub struct ScheduleEvidence {
     pub missed_hosts: BTreeMap<String, Timestamp>,
     /// Whether a run since the latest success did not succeed for a reason that is no problem, such as a planned pause.
     pub has_excused_run: bool,
-    /// For a schedule in a schedule group, the open runs that were retried or postponed.
+    /// The schedule's unfinished runs that were retried or postponed. They are tracked only if the schedule is in a
+    /// group.
     pub watched_runs: BTreeMap<ExecutionId, WatchedRun>,
-    /// For a schedule in a schedule group, its entry among the group's schedules that fail in the same way. If this is
-    /// set, `is_indexed` is false, because the problem index does not also list the schedule on its own.
+    /// Set if this schedule is counted together with other schedules of its group that fail in the same way.
+    /// `is_indexed` is then false, because the problem index lists the schedule only under its group.
     pub member: Option<Box<SetMember>>,
 }
 
-/// An open run whose latest attempt did not succeed.
+/// An unfinished run whose latest attempt did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchedRun {
     /// The number of failed attempts.
@@ -97,7 +98,7 @@ pub struct SetMember {
     pub group: Kind,
     /// The key of the `AffectedSet` in `GroupProblems::sets`.
     pub set: String,
-    /// The key of the shared error in `GroupProblems::errors`, if the jobs have failed.
+    /// If the schedule's jobs have failed, the key of their error in `GroupProblems::errors`.
     pub error: Option<u64>,
     /// When the schedule joined the set, on the replicated clock.
     pub since: Timestamp,
@@ -122,13 +123,14 @@ pub struct AffectedSet {
     pub grew_at: Timestamp,
 }
 
-/// The pattern of an error message that many schedules of a group share, apart from the ids and names in it.
+/// The pattern of an error message that many schedules of a group share. It ignores the ids and names that vary between
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorShape {
     /// A hash of each word of the message, or 0 for a word that varies between schedules. No text is stored, so the
     /// `purge_after` setting has nothing to remove here.
     pub words: Vec<u64>,
-    /// The lowest number of affected schedules since `surged_at`.
+    /// The lowest number of schedules that have had this error at once since `surged_at`.
     pub low_count: u64,
     /// When the number of schedules with this error last grew severalfold, on the replicated clock.
     pub surged_at: Option<Timestamp>,
@@ -150,8 +152,8 @@ pub struct FailedJobs {
     pub error: String,
     /// When `execution` ended, on the replicated clock, if that is known.
     pub last_at: Option<Timestamp>,
-    /// The kinds of the earlier one-off jobs in this count. A kind is added when the next job to
-    /// fail has a different kind.
+    /// The job kinds of the earlier failed one-off jobs that this row counts. A kind is added here when a job of a
+    /// different kind fails after it.
     pub earlier_kinds: BTreeSet<String>,
 }
 
@@ -228,8 +230,8 @@ pub enum EvidenceChange {
     StepsMadeGood {
         tenant: TenantNo,
         name: String,
-        /// The row's count when the leader read it. If another step has failed since, the row
-        /// stays.
+        /// The row's count when the leader read it. If the count has changed since, another call has failed, and the
+        /// row is not deleted.
         count: u64,
     },
 }

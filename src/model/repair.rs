@@ -1,4 +1,5 @@
-//! Defines the permission that a damaged node needs before it sets its data aside, and the rules for granting it.
+//! Defines the permission that a damaged node needs to repair itself, and the rules for granting it. In a repair, the
+//! node sets its damaged data aside and copies the state from the other nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ pub const REPAIRS_MAX: usize = 32;
 pub struct NodeRepair {
     /// The `node_id` in the node's configuration.
     pub name: u64,
-    /// The Raft id that the node gives up.
+    /// The node's Raft id before the repair. It rejoins under a new id.
     pub node: u64,
     /// When the repair was permitted, on the cluster's replicated clock.
     pub at: Timestamp,
@@ -26,7 +27,7 @@ pub struct NodeRepair {
 pub struct PermitRepair {
     /// The `node_id` in the node's configuration.
     pub name: u64,
-    /// The Raft id that the node gives up.
+    /// The node's Raft id before the repair. It rejoins under a new id.
     pub node: u64,
     /// The Raft ids of the voters that are damaged or do not respond.
     pub away: Vec<u64>,
@@ -37,7 +38,7 @@ pub struct PermitRepair {
 pub enum RepairObstacle {
     /// The node has repaired itself within [`REPAIR_INTERVAL`].
     TooSoon,
-    /// The node with this `node_id` has not finished its repair.
+    /// Another node, which has this `node_id`, has not finished its own repair.
     Unfinished(u64),
 }
 

@@ -14,28 +14,31 @@ use punctual_base::time::Timestamp;
 pub struct ProblemWork {
     /// The problem's id.
     pub id: String,
-    /// Where to search, in order. The first byte of the operation's cursor is a position in this list.
+    /// The lists to search for those runs and jobs, in order. The first byte of the bulk operation's cursor is an index
+    /// into `sources`.
     pub sources: Vec<WorkSource>,
-    /// Whether to resume the problem's schedules that paused themselves.
+    /// Whether to also resume the schedules that paused themselves because of the problem.
     pub resumes: bool,
 }
 
 /// A list of schedules or jobs that may belong to a problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkSource {
-    /// This schedule, and the schedules that run after it.
+    /// This schedule, and the downstream schedules that are chained to it.
     Chain(ScheduleId),
     /// The schedules that have their own entry in the problem index, instead of being listed under a schedule group.
     Schedules,
-    /// The schedules that the problem index lists with their schedule group.
+    /// The schedules that the problem index lists under their schedule group, instead of individually.
     Groups,
-    /// The schedules of all open executions. The problem index does not list runs that wait or hang.
+    /// The schedules of all unfinished executions. This finds runs that wait or hang, which the problem index does not
+    /// list.
     OpenRuns,
     /// The one-off jobs that a [`FailedJobs`](crate::problem::FailedJobs) row counts.
     FailedJobs {
         /// The name of the row.
         name: String,
-        /// Jobs that ended before this time, on the replicated clock, were acknowledged.
+        /// Jobs that ended before this time, on the replicated clock, are left out because somebody has acknowledged
+        /// them.
         since: Timestamp,
     },
     /// The dead letters that block the later jobs of their sequence.
@@ -60,7 +63,7 @@ pub enum LostRun {
     /// new run.
     Outdated {
         id: ExecutionId,
-        /// Whether to replace the run even if a worker has it, because it hangs.
+        /// Whether to replace the run even while a worker is running it. This is set for a run that hangs.
         may_interrupt: bool,
     },
 }
@@ -69,7 +72,8 @@ pub enum LostRun {
 pub struct MissedRun {
     /// The scheduled time; `None` for a triggered run.
     pub nominal_at: Option<Timestamp>,
-    /// The finished run; `None` if the time was skipped, or if the run has left the history.
+    /// The run that ended without success. `None` if the scheduled time was skipped, or if the run is no longer in the
+    /// history.
     pub execution: Option<ExecutionId>,
     /// The schedule's [`run_count`](crate::schedule::ScheduleStatus::run_count) when the leader chose the run. If the
     /// count has grown since, the outcome is `Superseded`, because a newer run may already have repeated this one.

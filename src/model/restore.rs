@@ -11,19 +11,20 @@ use punctual_base::ids::{QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_base::time::corrections::Corrections;
 
-/// The latest restore of the cluster. It is stored from feature level 8.
+/// Describes the cluster's latest restore from a backup. It is stored only at feature level 8 or later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     /// When the restore ran, on the cluster's replicated clock.
     pub restored_at: Timestamp,
-    /// The time of the backup's state, on the same clock.
+    /// The time at which the backup captured the cluster's state, on the cluster's replicated clock.
     pub state_at: Timestamp,
-    /// Writes between this time and `restored_at` are lost. It is earlier than `state_at` if the
-    /// backup contains an earlier restore that nobody had acknowledged.
+    /// Writes between this time and `restored_at` are lost. This is normally `state_at`. It is earlier if the backed-up
+    /// cluster had itself been restored, and nobody had acknowledged that earlier loss.
     pub lost_since: Timestamp,
-    /// Everything in the backup has a lower log index, and everything since the restore has a higher one.
+    /// The Raft log index of the restore. Everything in the backup has a lower index, and every later write has a
+    /// higher one.
     pub log_index: u64,
-    /// Number of jobs that were running in the backup.
+    /// Number of jobs that were running when the backup was taken.
     pub interrupted_jobs: u64,
     /// Number of restored jobs that were cancelled because an admin chose to skip them.
     pub skipped_jobs: u64,
@@ -62,15 +63,16 @@ impl Restore {
     }
 }
 
-/// Keeps a restored cluster from starting, expiring or skipping anything.
+/// The hold on a restored cluster. Until an admin chooses to run or skip the restored work, no job starts, expires or
+/// is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreHold {
     /// Presents the hold as a pause, so that it blocks leases and appears in explanations as other pauses do.
     pub pause: PauseInfo,
-    /// The admin's decision to run or skip the restored work, once made. The hold lasts until it is applied to all that
-    /// work.
+    /// The admin's choice to run or skip the restored work, or `None` before the admin has chosen. The hold ends once
+    /// the choice has been applied to all restored work.
     pub choice: Option<RestoreChoice>,
-    /// The key of the next row to apply the choice to. Empty before the first.
+    /// The key of the next stored row to apply `choice` to. Empty until the first row is processed.
     #[serde(with = "serde_bytes")]
     pub cursor: Vec<u8>,
 }
@@ -99,7 +101,7 @@ pub struct RestoreChoice {
     pub is_skip: bool,
     pub except_schedules: BTreeSet<(TenantNo, ScheduleId)>,
     pub except_queues: BTreeSet<QueueNo>,
-    /// Whether a job that was not yet due at the restore is kept in any case.
+    /// Whether jobs that were not yet due at the time of the restore are kept, even if the choice is to skip.
     pub keeps_future_jobs: bool,
 }
 
@@ -121,15 +123,17 @@ impl RestoreChoice {
     }
 }
 
-/// Decides what happens to the restored work. It changes nothing unless the cluster is held, and returns `Superseded` if
-/// another choice is being applied.
+/// Records an admin's choice to run or skip the restored work. The command does nothing unless the cluster is on hold.
+/// It returns `Superseded` if a different choice is already being applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContinueRestore {
     pub choice: RestoreChoice,
 }
 
 /// Applies the admin's choice (run or skip) to the next rows of restored work, and ends the hold after the last row.
-/// The leader itself skips the schedules' missed times before the first step, because that needs their rules.
+///
+/// This command does not skip schedules' missed times, because that requires evaluating their time rules. The leader
+/// does that before the first `StepRestore`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRestore {
     /// Maximum number of rows to read.

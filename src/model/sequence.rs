@@ -1,7 +1,7 @@
 //! Defines sequences: jobs with the same key, which run one at a time in the order of their submission.
 //!
-//! A sequence's row names its first member. The other members wait in a linked list of small rows, so that every change
-//! needs only point reads. A scan would slow down with each deleted row that the store has not compacted yet.
+//! A sequence's row stores the id of its first job. The other jobs wait in a linked list of small rows, so that every
+//! change needs only point reads. A scan would slow down with each deleted row that the store has not compacted yet.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +16,8 @@ pub struct SequenceSpec {
     /// Names the sequence in its tenant.
     pub key: String,
     pub on_failure: OnFailure,
-    /// The idempotency key of the request's previous job in this sequence. If that job was rejected, this one is too.
-    /// Otherwise a retry of the request would add the two jobs in the wrong order.
+    /// The idempotency key of the previous job that the same request submits to this sequence. If that job was
+    /// rejected, this one is rejected too. Otherwise a retry of the request would add the two jobs in the wrong order.
     pub previous: Option<Idempotency>,
 }
 
@@ -47,9 +47,9 @@ pub struct Sequence {
     pub hold: Option<Hold>,
     /// Number of members behind `first`.
     pub waiting: u64,
-    /// The position of the earliest waiting member, or `end` if none waits.
+    /// The position of the first waiting job. It equals `end` if no job is waiting.
     pub next: u64,
-    /// The position of the latest waiting member. It has no meaning if none waits.
+    /// The position of the last waiting job. The value is meaningless if no job is waiting.
     pub last: u64,
     /// The position that the next submission gets.
     pub end: u64,
@@ -70,7 +70,7 @@ pub struct Hold {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingMember {
     pub execution: ExecutionId,
-    /// The position of the waiting member before this one. It has no meaning for the earliest.
+    /// The position of the previous waiting job. The value is meaningless for the first waiting job.
     pub previous: u64,
     /// The position of the next waiting job. The last job points to [`Sequence::end`], where the next submission will
     /// go, so appending rewrites no other job's row.

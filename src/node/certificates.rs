@@ -14,7 +14,7 @@ use punctual_http::tls::{CertificateFiles, Tls};
 pub(super) struct Certificates {
     pub(super) clients: Option<Arc<Tls>>,
     pub(super) peers: Option<Arc<Tls>>,
-    /// The additional certificate that `clients` presents for the console's name.
+    /// An additional certificate that the API port presents when a client asks for the web console's host name.
     console: Option<Arc<Tls>>,
     /// The error from loading the console's certificate at startup, if that failed.
     pub(super) console_error: Option<String>,
@@ -64,7 +64,8 @@ impl Certificates {
         all.into_iter().flatten().cloned().collect()
     }
 
-    /// Returns a function that gives the validity of the current certificates, including reloaded ones.
+    /// Returns a function that lists the validity periods of the node's certificates. The function sees certificates
+    /// that are reloaded later.
     pub(super) fn expiry(&self) -> Box<dyn Fn() -> Vec<Validity> + Send + Sync> {
         let all = self.all();
         Box::new(move || all.iter().flat_map(|tls| tls.validities()).collect())

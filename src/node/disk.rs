@@ -93,7 +93,8 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
     (width::to_u64(RocksResourceLimits::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
 }
 
-/// Reports free disk space to Raft until dropped. When it is low, logs a warning and takes a snapshot to release old files.
+/// Reports free disk space to Raft until this future is dropped. When space is low, logs a warning and takes a
+/// snapshot, so that old files can be deleted.
 pub(super) async fn watch(
     path: PathBuf,
     reserve: u64,

@@ -36,15 +36,16 @@ pub struct Embedding {
 }
 
 impl Embedding {
-    /// Validates the saved outcomes like the reports in a claim, and converts the valid ones to commands.
+    /// Converts the saved job outcomes to `ReportLeases` commands. They are validated like outcomes that a worker sends
+    /// to the API, and invalid ones are dropped.
     pub(super) fn saved_reports(&self) -> Vec<ReportLeases> {
         let reports = self.saved_outcomes.iter().filter_map(|(worker, report)| {
             let mut claim = Claim::default();
             claim.worker_id.clone_from(worker);
             claim.queues = Some(vec![EVERY_QUEUE.into()]);
             claim.reports = vec![report.clone()];
-            // Pass the middle of the range in place of a random number, which gives a retry the
-            // average jitter.
+            // `claim` needs a random number for the jitter of retry delays. Pass the middle of the range, which gives
+            // the average jitter.
             let claim = leases::claim(&mut Default::default(), claim, None, &mut || u32::MAX / 2)?;
             Some(ReportLeases {
                 worker: claim.worker,

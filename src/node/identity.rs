@@ -25,9 +25,9 @@ use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::identity::NodeIdentity;
 
-/// How many of the leader's invitations to rejoin are ignored by a node that has `[[peers]]`. A node that merely starts
-/// late is invited too, but only briefly, and must keep its id. If the invitations continue, the node has lost its data
-/// and its `[[peers]]` are outdated.
+/// The leader invites a voter that has no data to rejoin under a new Raft id. A node with `[[peers]]` ignores this many
+/// invitations, because it may just be starting late in a new cluster, and must then keep its id. If the invitations
+/// continue, the node has lost its data and its `[[peers]]` are outdated.
 const INVITATIONS_IGNORED: u32 = 10;
 
 pub(super) const fn has_generated_id(config: &ServeConfig) -> bool {
@@ -142,8 +142,8 @@ pub(super) fn join_cluster(
             } else if config.join && is_authenticated {
                 join_by_invitation(&config, &node, draw).await;
             } else if !config.join {
-                // A node that has repaired itself has a generated Raft id, and must rejoin by
-                // invitation even without the setting `join`.
+                // A node that has repaired itself has a new, generated Raft id. It must wait for the leader's
+                // invitation to rejoin, even if the setting `join` is off.
                 if has_generated_id(&config) && is_authenticated {
                     let joining = join_by_invitation(&config, &node, draw);
                     futures::future::join(joining, warn_once_in_a_cluster(&node)).await;
@@ -190,9 +190,9 @@ async fn join_by_peers(config: &ServeConfig, node: &TokioNode) {
     futures::future::join(asking, founding).await;
 }
 
-/// Waits for the leader's invitations, so that a node that knows no members can replace the voter with the same
-/// `node_id`. On the first invitation, the node restarts with a generated Raft id. On the next, it asks to replace the
-/// voter.
+/// Rejoins the cluster after this node has lost its data, by waiting for the leader's invitations. On the first
+/// invitation, the node restarts with a generated Raft id. On the next, it asks to replace the old voter that has the
+/// same `node_id`.
 async fn join_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     loop {
         let invitation = node.invitation().await;

@@ -59,8 +59,8 @@ use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
 /// How long a graceful shutdown waits for another node to become leader.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
-/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open. `as_written` is
-/// `config` before it was fitted to this machine's disk and file limit.
+/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open. `as_written` is the
+/// user's configuration, and `config` is the same after adjustment to this machine's disk and open-file limit.
 pub(super) async fn serve(
     (config, as_written): (ServeConfig, ServeConfig),
     data: &DataDir,
@@ -377,8 +377,8 @@ struct RunningRaft {
 }
 
 pub(super) fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
-    // Fail if the log existed before and is now missing. Opening it would create an empty log,
-    // which the next start would take for a damaged one.
+    // Fail if the Raft log existed before and is now missing. Opening it would create an empty log, which the next
+    // start would mistake for a damaged one.
     let mut files = data.path().join("log").read_dir().into_iter().flatten();
     let is_empty = files.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"));
     let had_log = ["witness", MEMBERS_FILE].map(|name| data.path().join(name).exists());

@@ -42,7 +42,8 @@ fn is_local(ip: IpAddr) -> bool {
 }
 
 fn warning(stored: &str, ips: &[IpAddr], is_local: impl Fn(IpAddr) -> bool) -> Option<String> {
-    // Pick the lowest address, so that the warning is not repeated when DNS rotates its answers.
+    // Name the lowest IP address in the warning. The text then stays the same when DNS reorders its answers, so the
+    // warning is not logged again.
     let ip = ips.iter().min()?;
     (!ips.iter().copied().any(is_local)).then(|| {
         format!(

@@ -24,7 +24,8 @@ pub(crate) fn bytes_of(blocks: impl Into<u64>, disk: &Statvfs) -> u64 {
     blocks.into().saturating_mul(disk.fragment_size())
 }
 
-/// Whether a command that starts in `directory` would find this program.
+/// Whether `program` is found and executable for a process whose working directory is `directory`. A name without a
+/// slash is looked up in `PATH`.
 #[must_use]
 pub fn can_run(program: &str, directory: &Path) -> bool {
     let is_program = |path: PathBuf| path.is_file() && access(&path, AccessFlags::X_OK).is_ok();

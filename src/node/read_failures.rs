@@ -50,8 +50,8 @@ fn has_other_voters(consensus: &dyn Consensus) -> bool {
     status.members.voters.keys().any(|id| *id != status.id)
 }
 
-/// Returns the callback for a failed leader loop, which exits if the only voter's store is damaged. Otherwise the node would
-/// become leader and resign again forever.
+/// Returns the callback to run when the leader's event loop fails. It exits the process if this node is the only voter
+/// and its store is damaged. Otherwise the node would become leader and step down again forever.
 pub(super) fn stop_if_damaged(replica: Arc<Replica>, consensus: Arc<dyn Consensus>) -> impl Fn() {
     move || {
         if let Some(fault) = replica.store().damage()

@@ -1,9 +1,10 @@
 //! Runs a damaged member of a cluster until it repairs itself or stops. [`punctual_raft::repair`] makes the decisions.
 //!
 //! After a fatal fault, the process re-executes itself, which closes the damaged databases. The new process serves no
-//! requests. It votes if only the state is damaged, and otherwise just asks the other nodes what to do.
+//! requests. If only the state store is damaged, it still votes in Raft. Otherwise it just asks the other nodes what to
+//! do.
 //!
-//! Invariant: any start other than this re-execution tries to open the state again, so that fixing the disk or
+//! Invariant: any start other than this re-execution tries to open the state store again, so that fixing the disk or
 //! upgrading Punctual takes effect.
 
 use std::collections::BTreeSet;
@@ -37,22 +38,22 @@ use punctual_store::log::recovery_files::{Damage, DamagedPart, RecoveryFiles, Sa
 
 /// The environment variable that describes the damage to the re-executed process.
 pub(super) const DAMAGE_ENV_VAR: &str = "_PUNCTUAL_DAMAGE";
-/// The prefix in [`DAMAGE_ENV_VAR`] if the node was already running when it found the damage. That
-/// decides the exit status.
+/// The value of [`DAMAGE_ENV_VAR`] starts with this prefix if the damage was found after startup. The re-executed
+/// process uses the prefix to choose its exit status.
 const WAS_RUNNING: &str = "running ";
-/// How long a node that runs without its state waits for a working leader, before it restarts and
-/// tries the state again.
+/// How long a node with a damaged state store waits for a working leader. After that, it restarts and tries to open the
+/// store again.
 const RETRY_STATE_SECONDS: u32 = 30;
 
-/// The data directory, or `None` if the node must not restart itself.
+/// The data directory to use when damage is found. If this is `None`, the node does not re-execute itself on damage.
 static DIRECTORY: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 pub(super) fn set_directory(directory: Option<PathBuf>) {
     *DIRECTORY.lock() = directory;
 }
 
-/// The damage that the previous process passed on when it re-executed itself, and whether that node
-/// was already running.
+/// Returns the damage that this process reported before it re-executed itself, and whether it found the damage after
+/// startup.
 fn inherited() -> Option<(Damage, bool)> {
     let text = std::env::var_os(DAMAGE_ENV_VAR)?.into_string().ok()?;
     let rest = text.strip_prefix(WAS_RUNNING);
@@ -77,7 +78,7 @@ fn applied(saved: &SavedMembers) -> AppliedPosition {
 /// re-executed, returns an error message with recovery steps, or `None` if `fault` does not show damage.
 pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<String> {
     let damage = diagnose(fault)?;
-    // The lock makes other threads with the same fault wait for the restart.
+    // Hold the lock until the restart, so that other threads that hit the same fault block here.
     let directory = DIRECTORY.lock();
     let files = directory.as_deref().map(RecoveryFiles::open);
     let has_others = |files: &RecoveryFiles| {
@@ -91,8 +92,8 @@ pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<Stri
         && has_others(&files)
         && is_worse
     {
-        // Save the damage in a file if it is in the state, or if a running node found it in the
-        // log. A start checks only the end of the log, so it would not find that damage again.
+        // Record the damage in a file if the next start might not detect it. That applies to damage in the state store,
+        // and to log damage found after startup, because a start checks only the end of the log.
         let is_kept =
             damage.part == DamagedPart::State || (damage.part == DamagedPart::Log && is_running);
         if is_kept && let Err(fault) = files.note_damage(&damage) {
@@ -106,8 +107,7 @@ pub(super) fn restart_if_damaged(fault: &Fault, is_running: bool) -> Option<Stri
     Some(advice(&damage, false))
 }
 
-/// If a start failed because of damaged data, handles that as in a running node. Returns other
-/// errors unchanged.
+/// If startup failed because of damaged data, passes the fault to `restart_if_damaged`. Returns other errors unchanged.
 pub(super) fn after_failed_start(error: NodeError) -> NodeError {
     match &error {
         NodeError::Fault(fault) | NodeError::Claim(DirectoryClaimError::Fault(fault)) => {
@@ -124,7 +124,8 @@ fn obstacle(config: &ServeConfig, is_authenticated: bool) -> Option<String> {
     }
 }
 
-/// Restarts the process to repair the node with the Raft id `id`, or returns the error with which it must stop.
+/// Carries out `remedy` for the damaged node whose Raft id is `id`. A repair restarts the process. If the node must
+/// stop instead, or the restart fails, returns the error message to exit with.
 fn follow(remedy: Remedy, directory: &Path, id: u64, rt: &dyn Runtime) -> String {
     let error = match remedy {
         Remedy::Stop(why) => return why,
@@ -139,8 +140,8 @@ fn follow(remedy: Remedy, directory: &Path, id: u64, rt: &dyn Runtime) -> String
     )
 }
 
-/// Waits until a running node finds damage in its state and decides what to do, then restarts the
-/// process for a repair or stops it.
+/// Waits until the running node has found damage in its state store and has chosen a remedy. Then restarts the process
+/// for a repair, or exits.
 pub(super) async fn watch(
     config: ServeConfig,
     node: Arc<TokioNode>,
@@ -212,9 +213,9 @@ impl Rescue<'_> {
     async fn await_remedy(&self) -> Result<Remedy, NodeError> {
         let local = self.local_peer()?;
         let is_authenticated = crate::identity::is_authenticated(&local);
-        // A node with another cluster's data must not get permission to repair itself. Every handshake checks the
-        // cluster id and the data directory id, and either is enough for that. Accept either, because a node that has
-        // only just joined has not saved the cluster id yet.
+        // Allow a repair only if the node can prove that its data belongs to this cluster. Peer handshakes check both
+        // the cluster id and the data directory id, and either one is proof. Do not require the cluster id, because a
+        // node that has only just joined has not saved it yet.
         let ids = &local.directory_ids;
         let is_cluster_known = ids.cluster() != 0 || !ids.is_new();
         let obstacle = || match is_cluster_known {
@@ -235,8 +236,8 @@ impl Rescue<'_> {
         Ok(absentee.await_remedy(&obstacle).await)
     }
 
-    /// Returns the node's Raft id and the data directory ids. If the file that stores the directory ids (`births`) is
-    /// damaged, generates new values for both, and keeps them only in memory.
+    /// Returns the node's Raft id and the data directory ids. If the file `births`, which stores the directory ids, is
+    /// damaged, generates a new Raft id and new directory ids, and keeps them only in memory.
     fn ids(&self) -> Result<(u64, DirectoryIds), NodeError> {
         let (path, may_vote) = (self.data.path(), self.damage.part == DamagedPart::State);
         let own = NodeIdentity {

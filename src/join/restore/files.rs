@@ -31,7 +31,7 @@ pub(super) const OF_NODE: [&str; 7] = [
 ];
 const OF_HOST: [&str; 3] = [HOST_TOKEN, "cron.env", "command-secrets"];
 
-/// Paths on the old node, each with its new place.
+/// Maps file paths on the old node to the paths at which the files are restored.
 #[derive(Default)]
 pub(super) struct Moves(Vec<(String, String)>);
 
@@ -61,7 +61,7 @@ impl Moves {
                 _ => {
                     changed.push(next);
                     rest = rest.get(next.len_utf8()..).unwrap_or_default();
-                    // After a colon, a path is on another machine, as in `remote:/backups`.
+                    // Do not replace a path that follows a colon. It is on another machine, as in `remote:/backups`.
                     is_in_word = is_in_name(next) || "/:".contains(next);
                 }
             }
@@ -122,8 +122,8 @@ fn is_allowed(machine: &Machine, place: &Path) -> bool {
         && (!machine.is_packaged() || place.starts_with(&machine.directory))
 }
 
-/// Whether `entry` can be restored at `path` without replacing anything: the path is absent, or
-/// already matches.
+/// Whether `entry` can be restored at `path` without overwriting anything. That is so if nothing exists at `path`, or
+/// if the same directory or an identical file is already there.
 fn is_free(path: &Path, entry: &Entry) -> bool {
     match (fs::symlink_metadata(path), entry) {
         (Err(_), _) => true,

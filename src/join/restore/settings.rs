@@ -13,8 +13,8 @@ use punctual_config::keys::keys;
 use punctual_terminal::failure::Failure;
 use punctual_terminal::output::Output;
 
-/// Restores the files in `bundle`, and returns the new node's configuration as text and in parsed form. Only the parsed
-/// form includes `[backup]`, because that table is kept in a separate file, as on a node that has joined.
+/// Restores the files in `bundle`, and returns the new node's configuration both as text and parsed. The text omits the
+/// `[backup]` table, because that table is saved in a separate file.
 pub(crate) fn settings(
     machine: &Machine,
     bundle: &Bundle,
@@ -44,7 +44,8 @@ pub(crate) fn settings(
     };
     let backup = Table::from_iter(table.remove("backup").map(|it| ("backup".to_owned(), it)));
     let (own, _) = render_config(machine, endpoints, (1, &old.cluster_name), &http_calls)?;
-    // In TOML, all top-level keys precede the first section.
+    // Split the generated configuration before its first section, and insert the backup's settings there. TOML requires
+    // top-level keys to precede all sections.
     let (top, http_calls) = own.split_at(own.find("\n[").unwrap_or(own.len()));
     let text = format!("{top}\n# These settings come from the backup.\n{table}{http_calls}");
     let config = ServeConfig::parse(&format!("{text}\n{backup}")).map_err(|_| invalid())?;

@@ -129,8 +129,7 @@ impl<'a> BulkTargetSearch<'a> {
         }
     }
 
-    /// The number of executions matched so far that are in a sequence which continues when they fail, instead of
-    /// waiting.
+    /// How many of the executions matched so far belong to a sequence, and let its later jobs continue if they fail.
     #[must_use]
     pub fn continuing_members(&self) -> u64 {
         self.continuing.get()
@@ -274,9 +273,10 @@ impl<'a> BulkTargetSearch<'a> {
             && self.is_of_schedule_group(found.execution())
     }
 
-    /// Whether `run` passes the operation's schedule group filter, if it has one. The filter
-    /// selects the latest failed run of each schedule in the group, unless a later run has
-    /// succeeded, or a user has paused the schedule or changed its one-time rule.
+    /// Whether `run` passes the operation's schedule group filter. Without that filter, every run passes.
+    ///
+    /// The filter selects the latest failed run of each schedule in the group. It excludes a schedule if a later run
+    /// has succeeded, if a user has paused it, or if it is a one-time schedule that was moved to another time.
     fn is_of_schedule_group(&self, run: &Execution) -> bool {
         let Some(group) = &self.spec.selection.schedule_group else {
             return true;
@@ -313,7 +313,7 @@ impl<'a> BulkTargetSearch<'a> {
             OperationAction::ResumeSchedules => match &status.state {
                 ScheduleState::Paused(pause) => {
                     let is_old = |made: &Operation| pause.since <= made.created_at;
-                    // For a resume, a state filter can only be `dead_lettered`, which selects the
+                    // A bulk resume accepts only one state filter, `dead_lettered`. If it is set, match only the
                     // schedules that paused themselves.
                     self.operation.is_none_or(is_old)
                         && (self.spec.selection.states.is_empty() || pause.by == PAUSED_BY_ITSELF)

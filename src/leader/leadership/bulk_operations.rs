@@ -67,8 +67,8 @@ impl BulkOperations {
         // While a tenant is being deleted, its other operations wait, so that aborting the deletion leaves everything
         // unchanged.
         let deletion = |row: &Operation| memory.tenants.get(&row.tenant)?.deletion;
-        // While the cluster is held after a restore, stop only the operations that came from the backup. Newer
-        // operations run, so that an admin can clean up before ending the hold.
+        // While a restored cluster is on hold (starts no jobs), suspend the bulk operations that came from the backup.
+        // Operations created since the restore still run, so that an admin can clean up before ending the hold.
         let held = memory
             .cluster
             .restore

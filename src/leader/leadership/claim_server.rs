@@ -64,7 +64,7 @@ pub(super) struct ClaimServer {
     granting: BTreeMap<WorkerId, u32>,
     /// Queues that have changed since their waiting claims were served.
     dirty: BTreeSet<QueueNo>,
-    /// Workers that have had a lease end since the waiting claims were last served, and so may have a free slot.
+    /// Workers that may have a free slot, because one of their leases ended after the waiting claims were last served.
     freed_workers: Vec<WorkerId>,
     /// Queues for which more ready jobs must be read from the store.
     to_prefetch: BTreeSet<QueueNo>,

@@ -125,8 +125,8 @@ impl Leadership {
                 paced_endings,
                 reply,
             } => self.term.report(encoded_commands, paced_endings, reply),
-            // While the cluster is held, neither fire nor skip a schedule's missed times, even if a
-            // request pauses or deletes the schedule.
+            // Pausing or deleting a schedule normally fires or skips its missed times first. Leave them untouched while
+            // the cluster is on hold after a restore.
             Message::Settle { reply, .. }
                 if self.term.shared.replica.memory().cluster.is_held() =>
             {

@@ -17,11 +17,11 @@ use punctual_model::command::codec::{self, Frame};
 use punctual_raft::{CommittedProposal, ProposeError};
 use punctual_state::cost::rows::UNIT_BYTES;
 
-/// The [window](crate::window) allows extra log entries in flight only while those in flight total fewer bytes than
-/// this.
+/// When commits are slow, the [window](crate::window) lets more log entries be in flight than usual. It does so only
+/// while the entries in flight total less than this many bytes.
 const WIDE_BYTES_MAX: usize = 4 << 20;
-/// When slow commits have raised the in-flight limits, a command waits at most this long for others to share its log
-/// entry. It would otherwise wait for the previous entry to commit.
+/// When commits are slow, the leader proposes queued commands this long after the previous log entry, without waiting
+/// for that entry to commit. The short delay lets several commands share an entry.
 const WIDE_SPACING: Duration = Duration::from_millis(4);
 
 /// An entry that was proposed and is not applied yet.
@@ -31,7 +31,7 @@ pub(super) struct Proposal {
     since: Instant,
     /// Whether no other entry was in flight when this one was proposed.
     was_alone: bool,
-    /// The size of the entry, and of the large rows that its commands name.
+    /// The size of the log entry, plus the size of the large stored rows that its commands refer to.
     bytes: usize,
 }
 
@@ -110,8 +110,8 @@ impl ProposalPipeline {
             && !self.has_oversized_entry()
     }
 
-    /// The time at which to propose the queued commands without waiting for more, or for a commit. `None` unless slow
-    /// commits have raised the in-flight limits and another entry fits.
+    /// When commits are slow, returns the time at which to propose the queued commands even if the previous log entry
+    /// has not committed. Returns `None` if commits are fast, nothing is queued, or no further entry may be in flight.
     pub(super) fn next_proposal(&self, term: &TermContext) -> Option<Instant> {
         let is_waiting = self.scale() > 1 && term.commands.ready_len() > 0 && self.has_space(term);
         let newest = self.in_flight.back().filter(|_| is_waiting)?;

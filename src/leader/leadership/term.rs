@@ -90,7 +90,8 @@ pub(super) struct TermContext {
     /// The monotonic clock when `now` was read.
     pub(super) last_tick: Millis,
     pub(super) time_has_begun: bool,
-    /// Whether the cluster is held after a restore. The leader then handles no timer, and cleans nothing up.
+    /// Whether the cluster is on hold after a restore. During the hold, the leader fires no job or schedule timers, and
+    /// runs no cleanup.
     pub(super) is_held: bool,
     /// Any component of the leader can set this to make the node step down.
     pub(super) ended: Option<StepDownReason>,

@@ -104,7 +104,7 @@ pub enum AdminCommand {
     RecordBackup(RecordBackup),
     /// Records whether the cluster expects scheduled backups.
     ExpectBackups(ExpectBackups),
-    /// Decides whether a held cluster runs or skips its restored work.
+    /// Records an admin's choice to run or skip the work restored from a backup, while the cluster is on hold.
     ContinueRestore(crate::restore::ContinueRestore),
     /// Applies the decision of `ContinueRestore` to the next part of the restored work.
     StepRestore(crate::restore::StepRestore),
@@ -112,7 +112,7 @@ pub enum AdminCommand {
     AcknowledgeRestore(crate::restore::AcknowledgeRestore),
     /// Asks the leader for a backup now.
     RequestBackup(RequestBackup),
-    /// Records that backups are no longer uploaded, on purpose.
+    /// Records that an admin has switched off backup uploads on purpose.
     ConfirmUploadsOff(ConfirmUploadsOff),
     /// Sets the limits on the in-memory state.
     PutStateLimits(PutStateLimits),
@@ -389,11 +389,12 @@ pub struct ExpectBackups {
     pub is_expected: bool,
 }
 
-/// Asks for a backup that starts after this command, whichever node leads by then.
+/// Requests a new backup. The request is replicated, so it survives a change of leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestBackup {}
 
-/// Records that uploads of backups were switched off on purpose. The next upload makes them expected again.
+/// Records that backup uploads were switched off on purpose. If a later backup is uploaded, the cluster expects uploads
+/// again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmUploadsOff {}
 

@@ -46,8 +46,8 @@ pub struct UniqueKey {
     pub on_conflict: OnConflict,
     /// With [`OnConflict::BufferOne`]: the new execution replaces the one that has not started.
     pub keep_latest: bool,
-    /// Limits debouncing with `keep_latest`, where each submission replaces the previous one. The execution is due at
-    /// most this long after the first of those submissions.
+    /// The longest delay that debouncing with `keep_latest` may cause. Each submission replaces the previous one, but
+    /// the execution is due at most this long after the first submission.
     pub max_wait: Option<Millis>,
 }
 
@@ -79,7 +79,8 @@ pub struct SubmitExecution {
     pub due_offset: Option<i64>,
     /// The batch to add the execution to.
     pub batch: Option<AddToBatch>,
-    /// The sequence to add the execution to. The API rejects it together with `unique`, `after` or `batch`.
+    /// The sequence to add the execution to. The API rejects a submission that combines this with `unique`, `after` or
+    /// `batch`.
     pub sequence: Option<SequenceSpec>,
 }
 

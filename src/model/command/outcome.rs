@@ -288,9 +288,11 @@ pub enum Refusal {
     /// The caller has no right on the invited host with this queue. `is_unfiltered` means that a bulk operation reaches it
     /// only because it names no queue. The API decides this, not the state machine.
     InvitedHost { queue: QueueId, is_unfiltered: bool },
-    /// The execution waits for its turn in a sequence, whose first member is `blocker`.
+    /// Rejected because the execution is still waiting for its turn in a sequence. `blocker` is the job at the head of
+    /// the sequence.
     WaitsInSequence { blocker: ExecutionId },
-    /// Rejected to keep the jobs in order, because an earlier job of the same request and sequence was rejected.
+    /// Rejected because an earlier job in the same request and sequence was rejected. Accepting this job would break
+    /// their order.
     SequenceGap,
 }
 

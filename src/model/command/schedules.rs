@@ -66,7 +66,7 @@ pub struct Seen {
     pub basis: Revision,
 }
 
-/// Captures the schedule's current version and position, so that a command can detect that they have changed since.
+/// Captures the schedule's current version and how far it has fired, so that a command can detect later changes.
 #[must_use]
 pub const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     Seen {
@@ -122,11 +122,13 @@ impl CreateSchedules {
     }
 }
 
-/// Consecutive new schedules that differ only in their names, keys, payloads and times.
+/// A compact form for consecutive new schedules in a command, which differ only in their names, keys, payloads and
+/// times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SimilarSchedules {
     pub queue: QueueId,
-    /// The shared definition. Its payload and key are not used.
+    /// The definition that all these schedules share. Its payload and key are ignored, because each schedule has its
+    /// own.
     pub spec: ScheduleSpec,
     /// See [`PutSchedule::basis`].
     pub basis: Revision,
@@ -232,7 +234,7 @@ pub struct TriggerSchedule {
     pub requires: Option<crate::execution::Labels>,
     /// The queue for which the caller's rights were checked. The outcome is `Superseded` if the schedule has left it.
     pub seen_queue: Option<QueueNo>,
-    /// Open runs to cancel, oldest first. They are cancelled only if the new run is created.
+    /// The schedule's unfinished runs to cancel, oldest first. They are cancelled only if the new run is created.
     pub cancels: Vec<punctual_base::ids::ExecutionId>,
 }
 

@@ -10,8 +10,8 @@ const LIBRARY_PATH: &str = "--library-path";
 
 /// The arguments that make the loader start this program again, or none if the program was started directly.
 pub(super) fn arguments() -> Vec<OsString> {
-    // The loader was used only if the executable differs from the file that holds this code. Extra
-    // words in the command line prove nothing, because emulators such as Rosetta add some too.
+    // The loader was used only if the process's executable is not the file that contains this code. Extra arguments in
+    // the command line are no proof, because emulators such as Rosetta add some too.
     let maps = std::fs::read("/proc/self/maps").unwrap_or_default();
     let maps = String::from_utf8_lossy(&maps);
     let executable = std::env::current_exe().unwrap_or_default();
@@ -36,9 +36,10 @@ fn mapped_file(maps: &str, address: usize) -> Option<&str> {
     })
 }
 
-/// Extracts the loader's arguments from the whole command `line`, which ends with the program's
-/// `own` arguments. A child may have another directory and environment, so paths become absolute,
-/// and `library_path` becomes an option.
+/// Extracts the dynamic loader's arguments from the full command `line`, which ends with the program's `own` arguments.
+///
+/// The result is used to start a child process, whose working directory and environment may differ. So relative paths
+/// are resolved against `directory`, and `library_path` is passed as `--library-path`.
 fn from_command_line(
     line: &[u8],
     own: &[OsString],
@@ -53,8 +54,8 @@ fn from_command_line(
     let Some([_loader, options @ .., program]) = words.strip_suffix(own) else {
         return Vec::new();
     };
-    // Put the environment's library path first, so that an explicit option overrides it. The loader
-    // uses the last one.
+    // Put the value of `LD_LIBRARY_PATH` first, so that an explicit `--library-path` overrides it. The loader uses the
+    // last value that it is given.
     let inherited = library_path.filter(|it| !it.is_empty());
     let inherited = inherited.map(|path| [OsStr::new(LIBRARY_PATH), path]);
     let options = options.iter().map(OsString::as_os_str);
@@ -75,7 +76,8 @@ fn from_command_line(
     arguments
 }
 
-/// Resolves the paths in a list against `directory`. The loader itself expands entries such as `$ORIGIN/lib`.
+/// Makes the paths in `list` absolute, by resolving them against `directory`. Entries such as `$ORIGIN/lib` stay
+/// unchanged, because the loader expands them.
 fn absolute(
     list: &OsStr,
     separators: &[u8],

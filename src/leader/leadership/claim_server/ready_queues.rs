@@ -73,7 +73,8 @@ impl ClaimServer {
         }
     }
 
-    /// Marks workers' queues to be served again, because some of their limited slots are now free.
+    /// For each worker that has just freed a slot, marks the queues of its waiting claims to be served again. Claims
+    /// without a slot limit are skipped.
     pub(super) fn recheck_workers(&mut self, term: &TermContext) {
         let workers = std::mem::take(&mut self.freed_workers);
         for id in workers.iter().flat_map(|it| self.claims.of_worker(it)) {
