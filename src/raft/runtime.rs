@@ -5,7 +5,7 @@ use openraft::AsyncRuntime;
 
 /// An openraft runtime that also knows how to run work that may block on the disk.
 pub trait NodeRuntime: AsyncRuntime {
-    /// Whether work may move to another thread. The simulation has only one.
+    /// Whether this runtime can move work to another thread. The simulation cannot, because it has only one thread.
     const HAS_THREADS: bool = false;
 
     /// Runs `work` on this thread in a way that does not hold up other tasks.

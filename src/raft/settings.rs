@@ -49,7 +49,7 @@ pub struct RaftSettings {
     pub clock_skew_max_ms: u64,
     /// Whether a node with an empty disk automatically replaces the voter with the same `node_id`.
     pub auto_replace: bool,
-    /// Whether a damaged node asks to set its data aside and rejoin.
+    /// Whether a node with damaged data asks the leader for permission to set that data aside and rejoin the cluster.
     pub auto_repair: bool,
     /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
     pub auto_join: bool,

@@ -1,11 +1,13 @@
 //! Replaces an unusable state machine, so that a node with an intact log can still vote and store log entries.
 //!
-//! It tracks only the applied position and the membership. It starts from the [saved members](RecoveryFiles), which are
-//! written before every purge of the log, so the log holds all later changes.
+//! The stand-in tracks only the applied log position and the membership. It starts from the [saved
+//! members](RecoveryFiles). Those are written before every purge of the log, so the log holds all later membership
+//! changes.
 //!
 //! Invariants:
-//! 1. Nothing counts as durable, so the log is not purged to save space.
-//! 2. It sends no snapshot. It discards a received one, which holds only entries that were committed without this node.
+//! 1. The stand-in reports no entry as durably applied, so the log is not purged to save space.
+//! 2. The stand-in sends no snapshot, and discards the data of any that it receives. That is safe, because a received
+//!    snapshot holds only entries that were committed without this node.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -90,8 +92,8 @@ impl ReplicatedStateMachine for StandIn {
         Ok(Box::new(NoFiles))
     }
 
-    /// Discards a received snapshot, and adopts only its position and membership, which were saved
-    /// just before this call.
+    /// Discards a received snapshot's data. The snapshot's log position and membership were saved just before this
+    /// call, and become the applied position and membership.
     fn install(&self, _: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
         *self.applied.lock() = saved(&self.files);
         Ok(self.applied())

@@ -246,7 +246,8 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
                 applied.position, meta.last_log_id
             )));
         }
-        // A new node learns the cluster's id only from the installed state.
+        // Save the members again, now with the cluster's id. A new node learns that id only from the installed
+        // snapshot.
         self.save_members(applied)?;
         if self.machine.has_state() {
             self.gate.damage.files.forget_damaged_state()?;

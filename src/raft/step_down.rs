@@ -73,7 +73,7 @@ impl SendGate {
         }
     }
 
-    /// Why this node should not read and verify a snapshot for node `to`; `None` if it may.
+    /// Returns the reason why this node should not prepare a snapshot for node `to`, or `None` if it may prepare one.
     pub(super) fn withholds_snapshot(&self, to: u64) -> Option<&'static str> {
         if self.damage.was_met() || self.fitness.symptoms().lacks_state {
             return Some("this node's state is damaged");
@@ -238,7 +238,8 @@ impl LeaderCheck {
     }
 }
 
-/// Sends no entries to members whose disks are almost full, for as long as the other voters commit without them.
+/// Stops sending log entries to members whose disks are almost full, as long as the other voters form a working
+/// majority without them.
 fn pause_full_members<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     status: &ConsensusStatus,

@@ -61,9 +61,9 @@ impl RocksStore {
         Ok(next != Running)
     }
 
-    /// Scales the file and level sizes of the column family `live` with its total size. With the
-    /// full sizes, a million waiting jobs fit into one level, and every compaction of the
-    /// short-lived rows around them would rewrite them all.
+    /// Scales the file and level sizes of the column family `live` with the family's total size. If those sizes were
+    /// always at their maximum, a million waiting jobs would fit into one level. Every compaction of the short-lived
+    /// rows in that level would then rewrite all those jobs.
     pub(super) fn scale_levels(&self, live: &RocksInstance) -> Result<(), Fault> {
         let family = live.family(Family::Live)?;
         let size = (live.db()).property_int_value_cf(family, "rocksdb.live-sst-files-size");

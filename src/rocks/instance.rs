@@ -173,7 +173,8 @@ impl RocksInstance {
             .map_err(|e| fault(format!("read {}", family.name()), e))
     }
 
-    /// Reads the current values of several keys, which must be sorted. `copy` makes the only copy of each value.
+    /// Reads the current values of `keys`, which must be sorted. `copy` turns each value's borrowed bytes into the
+    /// returned type, so that each value is copied only once.
     fn read_many<T>(
         &self,
         family: Family,

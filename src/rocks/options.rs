@@ -16,7 +16,7 @@ use punctual_store::{Family, KeyRange};
 const MIB: usize = 1 << 20;
 /// A table file size at or below this indicates a tiny disk, of at most 1 GiB.
 const TINY_FILE_BYTES: usize = 8 * MIB;
-/// The size of the first level below the flushed files, in table files.
+/// The target size of RocksDB's base level (the first level below level 0), as a number of table files.
 pub(super) const BASE_LEVEL_FILES: u64 = 4;
 /// Minimum size of a shard of the block cache. A shard must hold the largest block even after the cache has shrunk, or
 /// every lookup near a large payload would read and decompress that payload again.

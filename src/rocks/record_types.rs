@@ -1,7 +1,8 @@
 //! Detects the one kind of corruption that makes RocksDB hang while it opens a database.
 //!
-//! If a flipped bit gives a record in a manifest or write-ahead log a type for recycled files, RocksDB's
-//! `ReadPhysicalRecord` rejects the record without moving past it, and is called again forever. We recycle no files.
+//! Each record in a manifest or write-ahead log has a type, and some types are only for recycled log files. If a
+//! flipped bit gives a record such a type, RocksDB's `ReadPhysicalRecord` rejects the record without moving past it,
+//! and is called again forever. We never recycle log files, so such a type always means corruption.
 
 use std::fs;
 use std::path::Path;

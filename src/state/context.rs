@@ -32,7 +32,7 @@ use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, WriteBatch, keys};
 
-/// The most items of work for which an entry reserves memory in advance.
+/// Memory is reserved in advance for at most this many work items (such as jobs) of one log entry.
 const EXPECTED_ITEMS_MAX: usize = 2_048;
 
 /// Identifies the sender and request of the current command.
@@ -97,7 +97,7 @@ impl<'a> Context<'a> {
             log_index: token,
             caller: Caller::default(),
             operation: None,
-            // Reserve two effects for each item, which is what a finishing job produces.
+            // Reserve two effects for each work item, because a job that finishes produces two.
             effects: Vec::with_capacity(2 * items),
             granted: foldhash::HashSet::default(),
             events: Vec::new(),

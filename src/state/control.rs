@@ -140,8 +140,9 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<(ResourceName, Edit
     })
 }
 
-/// Applies `command`, or rejects it if it edits something that a manifest manages, which only a plan may change. No
-/// feature level check is needed for pauses and optional settings: at a lower level, no manifest can restrict them.
+/// Applies `command`, unless it edits something that a manifest manages. Such a command is rejected, because only a
+/// plan may make that change. Pauses and optional settings need no feature level check here, because manifests cannot
+/// restrict them at the feature levels that predate this rule.
 pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
     edited: Option<(ResourceName, Edit)>,

@@ -211,7 +211,7 @@ pub(super) fn place_again(
 ) -> Result<(), Fault> {
     execution.retime(&context.state.cluster.corrections);
     if execution.dependency_status() == dependency::DependencyStatus::Met {
-        // Lateness and `timeouts.start` count from the time at which the execution was free to run.
+        // Move `due_at` up to now, so that lateness and `timeouts.start` exclude the wait for other executions.
         execution.due_at = execution.due_at.max(context.now);
     }
     finishing::remove_from_indexes(context, execution)?;
@@ -355,7 +355,7 @@ pub(super) fn erase_final(
 }
 
 /// Deletes a finished execution and frees its client-chosen id. Its row in the schedule's occurrence history stays. If
-/// the execution holds a sequence, that sequence continues.
+/// the execution is a dead letter that blocks a sequence, the sequence continues with its next job.
 impl Apply for DeleteExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -374,8 +374,8 @@ impl Apply for DeleteExecution {
                 let held = sequences::held_by(context, &done.execution)?;
                 (self.dead_only, held)
             }
-            // Retention may have removed the dead letter while it still holds a sequence. Deleting
-            // its id must release that sequence anyway.
+            // A dead letter can still block its sequence after retention has removed it from the history. Deleting it
+            // by id must unblock the sequence in that case too.
             Err(refusal) => {
                 let held = sequences::held_by_id(&context.txn, tenant, &self.id)?;
                 (true, Some(held.ok_or(refusal)?))

@@ -254,8 +254,8 @@ fn release_keys(
             true => None,
             false => context.get(Family::Keys, &key)?,
         };
-        // `series_began` belongs to the newer of the key's two executions, so keep it only if the
-        // older one is finishing.
+        // Two executions can share a unique key. `series_began`, the time from which `max_wait` counts, belongs to the
+        // newer one, so keep it only if the older one is finishing.
         let series_began = holder
             .as_ref()
             .filter(|row| row.execution == execution.id)
@@ -388,7 +388,8 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
             .ok_or_else(|| Fault::invariant(format!("status of {id} without a schedule")))?;
         advance_schedule(context, &schedule, &mut status)?;
     }
-    // Encoding the row now frees its memory while that is still in the CPU's cache.
+    // If the status will not be needed soon, encode it now. That frees the decoded value while its memory is still in
+    // the CPU's cache.
     match status.open.is_empty() && schedules::rests(context, &status) {
         true => context.put(Family::Live, key, &status),
         false => context.put_hot(key, status),

@@ -132,8 +132,9 @@ impl Apply for TriggerSchedule {
     }
 }
 
-/// Cancels the runs that `trigger` replaces, unless the trigger would be rejected even without them. Returns whether
-/// the new run must wait for another run. That can be a cancelled run whose worker has not stopped yet.
+/// Cancels the runs that `trigger` replaces. If the trigger would be rejected even after those cancellations, cancels
+/// nothing and returns the rejection. Otherwise returns whether the new run must wait for another run, such as a
+/// cancelled run whose worker has not stopped yet.
 fn cancel_for_trigger(
     context: &mut Context<'_>,
     trigger: &TriggerSchedule,

@@ -23,7 +23,8 @@ pub struct LeaseTable {
     /// The leases by execution id alone, because workers' requests do not name the tenant. The
     /// hasher is randomly seeded.
     first: foldhash::HashMap<ExecutionId, Arc<Lease>>,
-    /// The other leases, in the rare case that several tenants have chosen the same id.
+    /// The leases that do not fit into `first`, because another tenant has a lease on the same execution id. This is
+    /// rare.
     namesakes: BTreeMap<LeaseKey, Arc<Lease>>,
 }
 

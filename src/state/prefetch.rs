@@ -32,8 +32,8 @@ pub(super) fn fetch(
     }
 }
 
-/// Prefetches the rows that are needed to start the next job in the sequence of each execution in
-/// `ending`. Each row names the next one, so this takes three batched reads for the whole log
+/// For each execution in `ending`, prefetches the rows that are needed to start the next job in its sequence. Three
+/// rows are needed, and each holds the key of the next. Fetching them here takes three batched reads for the whole log
 /// entry, instead of three reads for each job.
 fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault> {
     let mut sequences = LiveKeys::new();
@@ -130,8 +130,8 @@ impl PrefetchKeys<'_> {
     /// Notes that the execution under `lease` will end, so that the next job in its sequence is
     /// prefetched. The caller must also add the execution's own row.
     pub(super) fn ending(&mut self, lease: &Lease) {
-        // The next job of a sequence usually waits in the same queue. Skip the lookup if nothing
-        // waits there, so that it costs ordinary jobs nothing.
+        // The next job of a sequence usually waits in the same queue as this job. Skip the prefetch if no job waits in
+        // that queue, so that jobs without a sequence pay nothing for it.
         let counts = self.state.counts.get(&(lease.queue, lease.tenant));
         if counts.is_some_and(|counts| counts.waiting > 0) {
             let key = keys::inline::execution(lease.tenant, &lease.execution);

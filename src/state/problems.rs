@@ -370,8 +370,8 @@ fn needs_watching(context: &Context<'_>, execution: &Execution, is_delayed: bool
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let is_wanted = match execution.occurrence {
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
-        // Index a one-off job that is often given back only if its tenant uses the recommended
-        // alert rules. Jobs that poll in this way could otherwise fill the index.
+        // Workers can give a one-off job back again and again in order to poll. Index such a job only if its tenant
+        // uses the recommended alert rules, because polling jobs could otherwise fill the index.
         None => {
             failures >= REPEATED
                 || (given_back::given_back_since(execution).is_some()

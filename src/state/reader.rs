@@ -234,7 +234,7 @@ impl<'a> StateReader<'a> {
         Ok(found.into_iter().flat_map(both).collect())
     }
 
-    /// Reads a sequence. Returns `None` if it has no open member and is not held.
+    /// Reads a sequence. Returns `None` if it has no unfinished job and no dead letter blocks it.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -322,8 +322,8 @@ impl<'a> StateReader<'a> {
                     })?;
                 let Some((priority, at, _)) = head else { break };
                 oldest = Some(oldest.map_or(at, |oldest| oldest.min(at)));
-                // Seek to the next lower priority. Keys store `9 - priority`, so its byte is
-                // `10 - priority`.
+                // Seek to the next lower priority, `priority - 1`. Keys store a priority `p` as the byte `9 - p`, so
+                // the byte to seek to is `10 - priority`.
                 range.from = [prefix.as_slice(), &[10 - priority]].concat();
             }
         }

@@ -143,8 +143,8 @@ impl Replica {
         MemoryReadGuard::take(&self.memory)
     }
 
-    /// Whether [`Self::memory`] would block now. If it is blocked by a batch of commands being applied, the
-    /// [`EffectSink`] is called when that batch is done.
+    /// Whether a call to [`Self::memory`] would block now. If the cause is a batch of commands that is being applied,
+    /// the [`EffectSink`] is called when that batch is done.
     #[must_use]
     pub fn is_applying(&self) -> bool {
         self.memory.is_locked_exclusive()

@@ -1,8 +1,9 @@
-//! Ends the hold of a restored cluster. It records an admin's choice to run or skip the restored
-//! work, and applies that choice in steps of limited size.
+//! Ends the hold during which a restored cluster starts no jobs. It records an admin's choice to run or skip the
+//! restored work, and applies that choice in steps of limited size.
 //!
 //! Invariants:
-//! 1. The hold lasts until the last step, so no skipped job can start. The position is stored, so a new leader continues.
+//! 1. The hold lasts until the last step, so a job that is to be skipped cannot start. The progress is stored, so a new
+//!    leader continues where the old one stopped.
 //! 2. Work that was submitted after the restore is never skipped.
 
 use std::collections::BTreeSet;
@@ -35,15 +36,16 @@ use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 /// Maximum number of rows in one step.
 pub const STEP_ROWS: u32 = 200;
-/// Maximum number of direct and indirect dependencies that are read for one job. A step ends once it has read as many.
+/// Maximum number of direct and indirect dependencies that are read for one job. A step of ending the hold also stops
+/// once it has read this many dependencies in total.
 const DEPENDENCIES_MAX: usize = 1_000;
 /// The reason that skipped jobs and operations show.
 const SKIPPED: &str = "skipped after a restore";
-/// The key tags of the rows that are visited, in order. Executions come first, because a batch or
-/// chained run is skipped only if none of its jobs is left.
+/// The first key bytes of the kinds of rows that are scanned when the hold ends, in scan order. Executions come first,
+/// because a batch or chained run is skipped only if none of its jobs is left.
 const TAGS: [u8; 3] = [keys::EXECUTION, keys::BATCH, keys::JOIN];
 
-/// Whether a bulk operation is from before the log index `restored_index`, and would continue by itself.
+/// Whether a bulk operation predates the restore at log index `restored_index`, and is still running.
 #[must_use]
 pub fn is_unfinished_operation(operation: &Operation, restored_index: u64) -> bool {
     operation.state == OperationState::Running && Restore::precedes(operation.id.0, restored_index)
@@ -84,7 +86,7 @@ impl Apply for ContinueRestore {
     }
 }
 
-/// The choice as one line for the audit log, such as `skip except_queue=mail`.
+/// Formats the admin's choice to run or skip restored work for the audit log, as in `skip except_queue=mail`.
 fn summary(state: &MemoryState, choice: &RestoreChoice) -> String {
     let mut line = String::from(if choice.is_skip { "skip" } else { "run" });
     for (tenant, id) in &choice.except_schedules {
@@ -204,7 +206,8 @@ impl Pass<'_> {
                     false => ControlFlow::Continue(()),
                 }
             })?;
-        // Each row is read only now, because ending a job changes the jobs that wait for it.
+        // The scan collected only keys. Read each row when it is visited, because skipping one job changes the rows of
+        // the jobs that wait for it.
         for (done, key) in page.into_iter().enumerate() {
             let is_full = context.is_entry_full() || self.dependencies_read >= DEPENDENCIES_MAX;
             if done == max || (done > 0 && is_full) {
@@ -220,14 +223,14 @@ impl Pass<'_> {
         Ok(later.nth(1).map(|tag| vec![tag]))
     }
 
-    /// Whether a generated id is from the backup.
+    /// Whether the server-generated execution id `id` was generated before the restore.
     fn is_restored_id(&self, tenant: TenantNo, id: &ExecutionId) -> bool {
         id.as_str() < ExecutionId::mint(self.restore.log_index, 0, tenant).as_str()
     }
 
     fn is_restored(&self, job: &Execution) -> bool {
-        // Recognise a scheduled run by its id too, because its revision changes if its schedule
-        // moves to another queue.
+        // A job's revision normally shows whether it predates the restore. For a scheduled run, check the id too,
+        // because the run gets a new revision if its schedule moves to another queue.
         let is_old_run =
             job.occurrence.is_some() && !job.chosen_id && self.is_restored_id(job.tenant, &job.id);
         is_old_run || Restore::precedes(job.revision, self.restore.log_index)
@@ -237,15 +240,15 @@ impl Pass<'_> {
         job.state == ExecutionState::Waiting && job.due_at > self.restore.restored_at
     }
 
-    /// Whether `job` depends, directly or indirectly, on a job that is kept and was not yet due at
-    /// the restore. If so, `job` cannot have run before the restore.
+    /// Whether `job` depends, directly or indirectly, on a job that is not being skipped and was not yet due at the
+    /// time of the restore. If so, `job` cannot have run before the restore.
     fn waits_for_kept_job(
         &mut self,
         context: &Context<'_>,
         job: &Execution,
     ) -> Result<bool, Fault> {
-        // With the action `run`, only the jobs that the admin listed as exceptions are skipped, so
-        // their dependencies do not matter.
+        // If the admin chose `run`, only the jobs listed as exceptions are skipped. They are skipped whatever they
+        // depend on.
         if !self.choice.is_skip && !self.choice.keeps_future_jobs {
             return Ok(false);
         }
@@ -273,8 +276,8 @@ impl Pass<'_> {
     }
 
     fn skips(&self, context: &Context<'_>, job: &Execution) -> Result<bool, Fault> {
-        // Never skip a provider's step: its change is already committed, and it checks the external
-        // job's state itself.
+        // Never skip a job that writes to an external scheduler. The change that it carries out is already committed,
+        // and the job checks the external scheduler's state itself.
         if !self.is_restored(job)
             || job.template.kind.as_str() == system::STEP
             || (self.is_future(job) && self.choice.keeps_future_jobs)
@@ -378,7 +381,8 @@ fn restart_start_timeout(context: &mut Context<'_>, mut job: Execution) -> Resul
     context.put(Family::Live, keys::execution(job.tenant, &job.id), &job)
 }
 
-/// Keeps a restored job from being skipped, because a submission during the hold was merged into it.
+/// Marks the restored job `id` as new work, so that it is not skipped when the hold after a restore ends. Call this
+/// when a new submission is merged into that job.
 pub(crate) fn note_resubmitted(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -9,7 +9,8 @@ use punctual_base::ids::TenantNo;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::restore::AcknowledgeRestore;
 
-/// Audits the latest restore and its admin token, unless an earlier leader has.
+/// Writes audit records for the latest restore and for the admin token that it created. Does nothing if an earlier
+/// leader has already written them.
 pub(crate) fn audit(context: &mut Context<'_>) -> Result<(), Fault> {
     let cluster = &context.state.cluster;
     let Some(restore) = cluster.restore.as_ref().filter(|it| !it.is_audited) else {

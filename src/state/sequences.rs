@@ -2,10 +2,11 @@
 //! created, and through [`leave`] when it ends for any reason.
 //!
 //! Invariants:
-//! 1. Only the first member has a timer, a place in a queue or a lease. The command that ends it gives the next member
-//!    its turn.
-//! 2. A dead letter that holds a sequence stays its first member. Only a replay or a discard ends the hold. Retention
-//!    can remove that dead letter, but its id stays taken. A queue's dead letter limit does not remove it.
+//! 1. Only the first member has a timer, a place in a queue or a lease. The command that ends the first member also
+//!    lets the next member run.
+//! 2. A dead letter that blocks (*holds*) a sequence stays its first member until it is replayed or discarded. If
+//!    retention removes the dead letter, the sequence stays blocked and the id stays taken. A queue's limit on dead
+//!    letters never removes such a dead letter.
 //! 3. Joining and leaving read and write a fixed number of rows, and never scan.
 //! 4. A sequence that has no open member and is not held has no row.
 
@@ -29,7 +30,7 @@ use punctual_store::{Family, KeyRange, View, keys};
 pub(super) struct NewMember {
     key: String,
     on_failure: OnFailure,
-    /// Whether the execution replays the dead letter that holds the sequence, and so takes its place.
+    /// Whether the execution replays the dead letter that blocks the sequence, and so takes that dead letter's place.
     pub(super) ends_hold: bool,
 }
 
@@ -59,8 +60,8 @@ impl NewMember {
     }
 }
 
-/// Whether the previous item of the same request and sequence was rejected. This item must then be
-/// rejected too, or it would overtake that one.
+/// Whether the job before this one in the same request and sequence was rejected. This job must then be rejected too,
+/// or it would run before the rejected job when the client retries.
 pub(super) fn follows_gap(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -197,7 +198,7 @@ fn end_hold(context: &mut Context<'_>, tenant: TenantNo, row: &mut Sequence) {
     context.delete(Family::Live, listed);
 }
 
-/// Gives the next member its turn, or deletes the sequence if no member waits.
+/// Lets the sequence's next waiting job run, or deletes the sequence if no job waits.
 fn advance(context: &mut Context<'_>, tenant: TenantNo, mut row: Sequence) -> Result<(), Fault> {
     let key = keys::sequence(tenant, &row.key);
     if row.waiting == 0 {
@@ -224,7 +225,7 @@ fn advance(context: &mut Context<'_>, tenant: TenantNo, mut row: Sequence) -> Re
     context.put(Family::Live, key, &row)
 }
 
-/// Adds a member at the end of the waiting list, and returns its position. The caller writes `row`.
+/// Adds the job `id` at the end of the sequence's waiting list, and returns its position. The caller must store `row`.
 fn append(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -244,7 +245,7 @@ fn append(
     Ok(position)
 }
 
-/// Removes a member from the waiting list, and returns its id. The caller writes `row`.
+/// Removes the job at `position` from the sequence's waiting list, and returns its id. The caller must store `row`.
 fn unlink(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -266,7 +266,7 @@ fn remove_group(
         cursor.clone_from(&key);
         match tag {
             keys::BATCH => batches::remove(context, value::decode(&bytes)?, 1)?,
-            // No member is left, so this deletes the sequence.
+            // The tenant's jobs are already gone, so releasing the sequence deletes it.
             keys::SEQUENCE => sequences::release(context, tenant, value::decode(&bytes)?)?,
             keys::JOIN => chains::joins::remove(context, value::decode(&bytes)?),
             _ => context.delete(Family::Live, key),

@@ -127,8 +127,8 @@ struct StateVerifier<'a> {
     parked: BTreeMap<(TenantNo, String), u64>,
     /// For each dead letter group's key, the number of dead letters found minus the stored count.
     dead_groups: BTreeMap<Vec<u8>, i64>,
-    /// For each row that counts a group's schedules in one queue: the number of schedules found, minus the stored
-    /// count.
+    /// For each schedule group and queue, the number of schedules found minus the stored count. The map's key is the
+    /// key of the row that stores the count.
     group_counts: BTreeMap<Vec<u8>, i128>,
 }
 

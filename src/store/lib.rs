@@ -262,7 +262,7 @@ pub trait StagingArea: Send + Sync {
     fn into_any(self: Box<Self>) -> Box<dyn std::any::Any>;
 }
 
-/// A put, or a delete if it has no row.
+/// One write to a key of a column family. `Some(row)` stores the row, and `None` deletes the key.
 pub type Change<'a> = (Family, &'a InlineKey, Option<&'a Row>);
 
 /// See [`StateStore::write_then`].

@@ -28,8 +28,8 @@ use punctual_base::fault::Fault;
 /// A row of this size is never kept decoded, so every node measures it alike. Part of the replicated behaviour.
 const LARGE_ROW_BYTES: usize = 32 * 1024;
 
-/// [`TxnBuffers`] drops a buffer whose capacity exceeds this many rows, which limits it to 3 MiB in total. A log entry
-/// of ordinary jobs needs less.
+/// [`TxnBuffers`] keeps a buffer for reuse only if its capacity is at most this many rows. That limits the kept buffers
+/// to 3 MiB in total, which is enough for a log entry of ordinary jobs.
 const KEPT_ROWS_MAX: usize = 8_192;
 
 /// The prefetched and written rows of one family.
@@ -54,8 +54,8 @@ enum Origin {
     Inserted,
 }
 
-/// The emptied buffers of an earlier transaction, kept for reuse. New buffers would have to grow repeatedly, in memory
-/// that the allocator has just returned to the operating system.
+/// The emptied buffers of an earlier transaction, kept for reuse. Without them, each transaction would grow new buffers
+/// step by step, using memory that the allocator has just returned to the operating system.
 #[derive(Default)]
 pub struct TxnBuffers {
     rows: Option<PerColumnFamily<KnownRows>>,
@@ -280,7 +280,7 @@ impl<'a> Txn<'a> {
             origin: Origin::Prefetched,
         });
         row.value = value;
-        // Only the first write of a key shows whether the base has the key.
+        // Set `origin` only on a key's first write. A later write cannot tell whether the underlying store has the key.
         if row.origin == Origin::Prefetched {
             row.origin = origin;
             self.touched_count += 1;

@@ -164,13 +164,15 @@ impl Output {
         self.write_line(&self.err, &replace_controls(text));
     }
 
-    /// Prints a warning to standard error. Scripts parse that as JSON after a failure, so with `--output json` the warning
-    /// waits for [`Output::release_warnings`], or becomes part of the error object.
+    /// Prints a warning to standard error. With `--output json`, scripts parse standard error as JSON after a failure,
+    /// so the warning is held back. It becomes part of the error object if the command fails, and otherwise
+    /// [`Output::release_warnings`] prints it.
     pub fn warning(&self, warning: &Warning) {
         self.warn_or_hold(warning, true);
     }
 
-    /// Like [`Output::warning`], for a warning that the JSON result of a successful command already shows.
+    /// Like [`Output::warning`], for a warning that is also part of the command's JSON result. With `--output json`, it
+    /// is not printed again if the command succeeds.
     pub fn warning_in_result(&self, warning: &Warning) {
         self.warn_or_hold(warning, false);
     }
@@ -320,7 +322,8 @@ impl Output {
     }
 
     fn write_line(&self, sink: &OutputSink, line: &str) {
-        // Escape the direction controls in JSON output. Other text has already had them replaced.
+        // Escape Unicode's text direction controls, which can reorder the displayed text. Only JSON output still has
+        // them here, because other text has already had them replaced.
         let line = escape_direction_controls(line);
         if writeln!(sink.lock(), "{line}").is_err() {
             self.is_closed.store(true, Ordering::Relaxed);
@@ -355,7 +358,7 @@ impl Output {
 /// Prints clap's message, and returns the exit code. Help and version go to standard output, and usage errors to
 /// standard error.
 pub fn usage(error: &clap::Error) -> ExitCode {
-    // Escape direction controls, because clap's message can quote an argument.
+    // Escape Unicode's text direction controls, because clap's message can quote an argument that contains them.
     let text = error.to_string();
     // A closed pipe is not an error here.
     let _closed = match text.contains(is_direction_control) {

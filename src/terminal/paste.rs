@@ -6,8 +6,9 @@ use std::process::{Command, Stdio};
 use crate::output::Output;
 use punctual_base::text;
 
-/// Prints `prompt`, and waits for a line. Returns that line and whatever follows it at once, such as the other lines of a
-/// wrapped secret, which the shell would otherwise run and keep in its history. Returns nothing at the end of the input.
+/// Prints `prompt`, and waits for a line. Returns that line and any input that arrives right after it, such as the
+/// other lines of a pasted secret. If those lines stayed unread, the shell would run them and keep them in its history.
+/// Returns an empty vector at the end of the input.
 ///
 /// # Errors
 /// Standard input cannot be read, or the text is larger than an input file may be.

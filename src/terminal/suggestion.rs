@@ -1,17 +1,18 @@
-//! Writes the commands that hints and errors suggest.
+//! Builds the `punctual` command lines that are suggested in hints and error messages.
 //!
 //! Invariant: a suggested command reaches the same cluster and tenant as the command that printed it.
 
 /// The options that select a cluster.
 const CONNECTION_OPTIONS: [&str; 4] = ["--server", "--ca-file", "--token-file", "--jwt-file"];
 
-/// Returns `punctual WORDS` for an object of `tenant`.
+/// Returns the command line `punctual WORDS`, followed by the options that select this cluster and `tenant`.
 #[must_use]
 pub fn in_tenant(words: &str, tenant: &str) -> String {
     format!("punctual {words}{}", tenant_options(tenant))
 }
 
-/// Returns `punctual WORDS` for a command that ignores `--tenant`, such as `token revoke`.
+/// Returns the command line `punctual WORDS`, followed by the options that select this cluster. Use it for a command
+/// that ignores `--tenant`, such as `token revoke`.
 #[must_use]
 pub fn in_cluster(words: &str) -> String {
     format!("punctual {words}{}", connection_options())
@@ -23,7 +24,8 @@ pub fn connection_options() -> String {
     given_options(command_line(), &CONNECTION_OPTIONS)
 }
 
-/// Like [`connection_options`], with `--tenant` unless the user has left it at its default.
+/// Like [`connection_options`], but also includes `--tenant`. That option is omitted if `tenant` is `default` and the
+/// user did not pass it.
 #[must_use]
 pub fn tenant_options(tenant: &str) -> String {
     let tenant = match tenant {

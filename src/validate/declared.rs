@@ -209,8 +209,9 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<St
             source == "kubernetes" && differs("/overlap/policy"),
             "/overlap",
         ),
-        // Importing with or without `--by-name` also changes `retry`. With the flag, attempts only
-        // attach to a Kubernetes Job. Without it, they replace the Job's own retries.
+        // Switching an import to or from `--by-name` also replaces `retry`, because attempts mean something else. With
+        // the flag, a new attempt only reconnects to the running Kubernetes Job. Without the flag, attempts take the
+        // place of the Job's own retries.
         (
             source == "kubernetes" && differs("/payload/cronjob"),
             "/retry",

@@ -1,7 +1,8 @@
 //! Decides what happens to the fields that an older client drops when it reads an object and writes it back.
 //!
-//! Such a write-back is recognised by the `revision` in its body. A field that is `null` was removed on purpose.
-//! A client that moves the revision to `If-Match` may be replacing the object on purpose, so it only gets a warning.
+//! Such a write-back is recognised by the `revision` in its body. A field that is set to `null` was removed on purpose,
+//! and does not count as dropped. A client that sends the revision in `If-Match` instead may be replacing the object on
+//! purpose, so the dropped fields are removed and the client gets a warning.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +48,7 @@ pub const NEWER_FIELDS: &[NewerFields] = &[
         pointers: &["/response_body"],
         if_missing: IfMissing::Keep,
     },
-    // `schedule_key` needs no rule, because no write removes it.
+    // The field `schedule_key` is not listed here, because no write removes it.
     NewerFields {
         route: "putSchedule",
         pointers: &["/schedule_group"],
@@ -60,8 +61,8 @@ pub const NEWER_FIELDS: &[NewerFields] = &[
     },
 ];
 
-/// Returns the JSON pointers of the newer fields of `route` that are missing from the body `json`. Only fields whose
-/// rule is `if_missing` are considered.
+/// Returns the JSON pointers of the `NEWER_FIELDS` of `route` that the request body `json` lacks. Only fields with the
+/// given `if_missing` rule are considered.
 #[must_use]
 pub fn missing(route: &str, if_missing: IfMissing, json: &[u8]) -> Vec<&'static str> {
     let rows = NEWER_FIELDS.iter();
@@ -77,8 +78,9 @@ pub fn is_write_back(json: &[u8]) -> bool {
     body::member(json, "revision").is_some()
 }
 
-/// The JSON pointers of the newer fields that this request removes because its body `json` lacks
-/// them. Empty unless the request is a write-back, with a revision in its body or in `If-Match`.
+/// Returns the JSON pointers of the `NEWER_FIELDS` that this request would remove, because its body `json` lacks them.
+/// The list is empty unless the client is writing back an object that it has read. A revision in the body or in
+/// `If-Match` shows that.
 #[must_use]
 pub fn lost_by_write_back(
     route: &str,
@@ -125,9 +127,9 @@ fn lacks(mut json: &[u8], pointer: &str) -> Option<bool> {
     Some(!members(json)?.contains_key(name))
 }
 
-/// If `json` is a write-back, copies the [`IfMissing::Keep`] fields that it lacks from the stored
-/// object into `parsed`. A concurrent change cannot be lost, because the request's revision would
-/// then no longer match.
+/// If a client is writing back an object that it has read, copies the [`IfMissing::Keep`] fields that its body `json`
+/// lacks from the stored object into `parsed`. This cannot overwrite a concurrent change, because such a change makes
+/// the request's revision check fail.
 ///
 /// # Errors
 /// Those of [`body::read`].

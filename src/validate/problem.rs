@@ -185,8 +185,8 @@ pub struct ReachedLimit {
     pub scope: &'static str,
 }
 
-/// Shortens a field error's pointer and message to the length limit, in case they quote input without
-/// [`excerpt`](punctual_base::excerpt::excerpt).
+/// Shortens a field error's pointer and message to the length limit. This is a safeguard for messages that quote input
+/// without first shortening it with [`excerpt`](punctual_base::excerpt::excerpt).
 fn short_field_error(error: FieldError) -> FieldError {
     FieldError {
         pointer: short_message(error.pointer),

@@ -300,7 +300,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for StrictVisitor<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Keep a type's own description, but replace serde's default, which is only a Rust name.
+        // Keep a type's custom description of what it expects. Replace serde's default, such as `struct Queue`, with a
+        // list of the fields.
         let own = format!("{}", &self.inner as &dyn serde::de::Expected);
         match own.starts_with("struct ") && !self.known.is_empty() {
             true => write!(f, "an object with the fields {}", self.known.join(", ")),

@@ -1,4 +1,4 @@
-//! Grants a damaged node's request to repair itself, on the leader.
+//! Decides, on the leader, whether a damaged node may repair itself.
 //!
 //! Invariant: the response is [`Permission::Granted`] only if a new entry is stored on a majority of the voters, not
 //! counting the damaged node.
@@ -15,7 +15,8 @@ use crate::{ConsensusStatus, configured_id};
 use punctual_base::canary::planted;
 use punctual_model::repair::PermitRepair;
 
-/// Timeout for committing the permit. It is shorter than the deadline of the request.
+/// Timeout for committing the log entry that permits a repair. It is shorter than the deadline of the damaged node's
+/// request.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const NO_MAJORITY: &str = "the other voters are no majority without it";
 
@@ -53,8 +54,8 @@ pub(crate) async fn respond<R: NodeRuntime>(
         return write(permit, true).await;
     }
     let committing = async {
-        // Note the end of the log. The damaged node stopped taking part in Raft before it sent the
-        // request, so it has acknowledged no later entry.
+        // Record the log's last index. The damaged node stopped taking part in Raft before it asked for the repair, so
+        // it has acknowledged no entry after that index.
         let Ok(log) = shared.log.status() else {
             return wait("the leader is stopping");
         };
@@ -76,11 +77,12 @@ fn obstacle<R: NodeRuntime>(
 ) -> Option<Permission> {
     let refused = |why: &str| Some(Permission::Refused(why.to_owned()));
     let (members, node) = (&status.members, request.node);
-    // A learner may repair itself only if it replaces a voter. Any other learner would not be added
-    // to the cluster again.
+    // A learner may repair itself only if it is the replacement for a voter. Any other learner would not be added to
+    // the cluster again after its repair.
     let is_replacement = members.learners.contains_key(&node)
         && with_same_node_id(&members.voters, node).next().is_some();
-    // A voter that is still catching up cannot commit the permit, and writes would stall while the node waits for it.
+    // Do not count a voter that is still catching up towards the majority. It cannot help to commit the permit, and
+    // writes would stall until it has caught up.
     let replicated = shared.status().replicated;
     let works = |id: u64| {
         let can_write =

@@ -103,8 +103,8 @@ impl Apply for RecordBackup {
         if cluster.expects_uploads() || (is_upload && cluster.has(feature::EXPECTED_UPLOADS)) {
             cluster.uploads_expected = Some(true);
         }
-        // Only a backup that started after the request fulfils it. An earlier one may lack writes
-        // from before the request.
+        // Clear a pending request for a backup only if this backup started after the request. A backup that started
+        // earlier may lack writes that were made before the request.
         (cluster.backup_requested_at).take_if(|at| *at <= self.attempt.started_at);
         match self.attempt.error {
             Some(_) => cluster.failed_backup = Some(self.attempt.clone()),

@@ -108,8 +108,8 @@ fn check_token(
     within(Quota::Tokens, TOKENS_MAX as u64, live().count() as u64)
 }
 
-/// Deletes expired tokens. A token whose expiry is still being reported stays, unless the number of
-/// tokens has reached its limit.
+/// Deletes expired tokens. A token is kept while its expiry is still reported as a problem, unless the number of tokens
+/// has reached its limit.
 fn forget_expired(context: &mut Context<'_>) {
     let now = context.now;
     let may_keep = context.has(feature::TOKEN_RECORDS) && context.state.tokens.len() < TOKENS_MAX;

@@ -40,8 +40,8 @@ pub struct NewClusterParams {
     pub members: Bytes,
     /// The current wall-clock time.
     pub wall: Timestamp,
-    /// Whether the restored cluster starts no jobs until an admin continues it. If the backup's feature level is too
-    /// low for such a hold, the level is raised.
+    /// Whether the restored cluster is put on hold, so that it starts no jobs until an admin ends the hold. If the
+    /// backup's feature level is too low to support a hold, the level is raised.
     pub is_held: bool,
     /// The peer addresses of the nodes in the backup.
     pub old_peers: Vec<String>,

@@ -236,8 +236,9 @@ impl ResourceRegistry<'_> {
     }
 }
 
-/// The revision of a concurrency key or job kind; `None` unless it has limits or a circuit breaker. Only the breaker
-/// stores a revision.
+/// Returns the revision of the settings of a concurrency key or job kind, which is the revision of its circuit breaker.
+/// A key with limits but no breaker gets the default revision. Returns `None` if there are neither limits nor a
+/// breaker.
 #[must_use]
 pub fn settings_revision(state: &MemoryState, name: &ResourceName) -> Option<Revision> {
     let limits = name.concurrency_key().and_then(|(tenant, key)| {

@@ -351,7 +351,8 @@ fn deletion(name: &ResourceName) -> Option<Command> {
     }
 }
 
-/// Removes the managed circuit breaker of a concurrency key or job kind. A queue's breaker goes with the queue.
+/// Builds the command that removes the circuit breaker that a manifest set on a concurrency key or job kind. Returns
+/// `None` for a queue, because deleting a queue also deletes its breaker.
 fn brake_deletion(row: &ResourceSpec) -> Option<Command> {
     let is_managed = row.name.kind != ResourceKind::Queue
         && Setting::managed_by(row.name.kind, &row.desired.spec).contains(&Setting::Brake);

@@ -133,7 +133,7 @@ pub fn plan(
         .sort_by_key(|change| match (change.name.kind, &change.after) {
             (ResourceKind::Policy, _) => (2, 0),
             (ResourceKind::Provider, Some(_)) => (0, 0),
-            // A key's limits must be in place before the schedules that use it fire.
+            // A concurrency key's limits must be in place before the schedules that use the key fire.
             (ResourceKind::ConcurrencyKey, Some(_)) => (0, ResourceKind::Calendar as u8),
             (kind, None) => (1, u8::MAX - kind as u8),
             (kind, Some(_)) => (0, kind as u8),

@@ -106,9 +106,9 @@ pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
         .unwrap_or(0)
 }
 
-/// Whether the external `job` has a write from this owner that is newer than the one recorded in `row`. This happens
-/// after a restore from an older backup. Returns `false` if the current operation began after that write, because the
-/// operation is then meant to replace it.
+/// Whether this cluster has made a later write to the external scheduler's `job` than `row` records. That happens after
+/// a restore from an older backup. Returns `false` if the operation in `row` began after that write, because the
+/// operation is then meant to overwrite it.
 #[must_use]
 pub fn is_newer(row: &Reconciliation, job: &ObservedJob) -> bool {
     let (site, operation) = (row.subject(), &row.operation);

@@ -23,9 +23,9 @@ use punctual_model::policy::{Overlap, OverlapPolicy};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Creates an execution with the dead letter's payload, settings, unique key, sequence and occurrence. It may run
-/// alongside its schedule's open executions, and later runs see it as an overlap. With `force`, any finished execution
-/// can be replayed.
+/// Replays a dead letter by creating an execution with the same payload, settings, unique key, sequence and occurrence.
+/// The new execution may run alongside its schedule's unfinished runs, but the overlap policy counts it when later runs
+/// are due. With `force`, any finished execution can be replayed.
 impl Apply for ReplayExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -172,8 +172,8 @@ fn may_run_again(
         return Ok(Err(Refusal::QueueNotFound));
     };
     let allowed = context.check_queue_use(queue, dead.tenant);
-    // Skip the quota check for a replay that releases a held sequence. The waiting members may have
-    // filled the quota, and they cannot run without this replay.
+    // Skip the quota check if this replay unblocks a sequence. The jobs that wait in the sequence may have filled the
+    // quota, and they cannot run without this replay.
     if ends_hold {
         return Ok(allowed);
     }

@@ -1,8 +1,10 @@
 //! Repeats a schedule's failed or missed run, or replaces an outdated run, using the schedule's current definition.
 //!
 //! Invariants:
-//! 1. The new run has the scheduled time, the parents and the unfinished hosts of the run that it repeats.
-//! 2. It obeys the overlap policy by waiting for the schedule's other runs. It is never skipped, and cancels none of them.
+//! 1. The new run has the same scheduled time and parent runs as the run that it repeats. For a job that runs on every
+//!    host, it covers the hosts that the original run did not finish.
+//! 2. The new run obeys the overlap policy by waiting for the schedule's other runs. It is never skipped, and cancels
+//!    no other run because of that policy.
 //! 3. An outdated run is cancelled only after its replacement has been created.
 
 use std::collections::BTreeSet;
@@ -132,7 +134,7 @@ fn replace(
     if let Some((links, own)) = links.as_mut().zip(old.links.as_ref()) {
         links.kept_hosts.clone_from(&own.kept_hosts);
     }
-    // The replacement takes the old run's place in the order, and starts only after the old run has ended.
+    // The replacement takes the old run's place among the waiting runs, and starts only after the old run has ended.
     let place = status.buffered.iter().position(|it| it == id);
     new.buffered = place.is_some()
         || is_leased
@@ -220,9 +222,10 @@ fn keep_overrides(
     Ok(())
 }
 
-/// Applies a trigger's environment overrides to the schedule's `present` command, so that a rerun gets both the
-/// overrides and any fix to the command line. The overrides are the differences between `triggered` and the schedule's
-/// `former` command. Returns `None` if those two differ in more than their environment.
+/// Returns the schedule's `present` command with a manual trigger's environment overrides applied. A rerun thus gets
+/// both the overrides and any fix to the command line. The overrides are found by comparing `triggered`, the command
+/// that ran, with `former`, the schedule's command at that time. Returns `None` if those two differ in more than their
+/// environment.
 fn with_variables(present: &[u8], former: &[u8], triggered: &[u8]) -> Option<Vec<u8>> {
     let split = |payload| {
         let mut command: Map<String, Value> = serde_json::from_slice(payload).ok()?;
@@ -268,9 +271,9 @@ fn open(
     Ok(id)
 }
 
-/// Makes the downstream schedules that skipped the time `at` because of a parent wait for their
-/// parents again, so that they follow the rerun. By themselves, they wait only for a limited time
-/// after a parent fails, and not at all after a parent is skipped.
+/// Lets the schedules downstream of `parent` follow its rerun for the time `at`. Each one that skipped `at` because of
+/// a parent starts to wait for its parents again. This is needed because a downstream schedule stops waiting some time
+/// after a parent fails, and at once after a parent is skipped.
 fn continue_chain(
     context: &mut Context<'_>,
     parent: &Schedule,

@@ -143,7 +143,8 @@ fn series_began(
     Ok(Some(stored.unwrap_or(replaced.created_at)))
 }
 
-/// Returns the new execution's `due_at` and `due_offset`. The end of `max_wait` is not a calendar time, so it has no offset.
+/// Returns the new execution's `due_at` and `due_offset`, with `due_at` limited to `max_wait` after `began`. If that
+/// limit applies, the offset (a clock correction) is `None`, because only times that the user gave have one.
 fn within_max_wait(command: &SubmitExecution, began: Timestamp) -> (Timestamp, Option<i64>) {
     let max_wait = command.unique.as_ref().and_then(|unique| unique.max_wait);
     match max_wait.map(|wait| began.plus(wait)) {

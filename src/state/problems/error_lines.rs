@@ -1,7 +1,7 @@
 //! Writes a job's error as one line, and finds the parts of such a line that tell one error from another. Schedules,
 //! schedule groups and one-off jobs all compare their errors with these functions.
 //!
-//! Invariant: hashes of these results are stored, so a change needs a new feature level.
+//! Invariant: hashes of these functions' results are stored, so changing a result needs a new feature level.
 
 use serde::Deserialize;
 
@@ -21,7 +21,7 @@ pub(crate) struct ReportedError {
 }
 
 impl ReportedError {
-    /// Both fields are `None` if `json` has another form.
+    /// Parses a worker's JSON error. If `json` does not have the expected form, `kind` and `message` are both `None`.
     pub(crate) fn read(json: &[u8]) -> Self {
         serde_json::from_slice(json).unwrap_or_default()
     }
@@ -65,7 +65,8 @@ pub fn statuses(line: &str, level: u16) -> String {
         let is_introduced = INTRODUCTIONS
             .iter()
             .any(|it| it.eq_ignore_ascii_case(before));
-        // curl, wget and Python's libraries write `error: 403`. Other numbers in that place are usually keys or ids.
+        // curl, wget and Python's libraries write an HTTP status as `error: 403`. Accept only 400 to 599 after `error`,
+        // because other numbers there are usually keys or ids.
         let is_http_error = ERROR_STATUSES.is_in(level)
             && before.to_ascii_lowercase().ends_with("error")
             && matches!(word.parse(), Ok(400..600_u16));

@@ -15,8 +15,8 @@ use punctual_store::{Family, keys};
 
 /// The messages that found no channel are counted under this prefix and the channel's name.
 const MISSING_CHANNEL: &str = "channel:";
-/// Maximum number of job kinds that `FailedJobs::earlier_kinds` remembers. A further kind is forgotten as soon as a job
-/// of another kind fails.
+/// Maximum number of job kinds that `FailedJobs::earlier_kinds` remembers. Once that list is full, a new kind is
+/// remembered only until a job of another kind fails.
 const EARLIER_KINDS_MAX: usize = 64;
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
@@ -167,9 +167,9 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
-/// Whether somebody has acknowledged the problem of a completed schedule. This check overlooks problems with a shared
-/// cause, such as a queue without workers. So from feature level 8, the leader checks instead and puts the result into
-/// the command.
+/// Whether a user has acknowledged the problem of a completed schedule. This function overlooks problems that several
+/// schedules share, such as a queue without workers. So from feature level 8 on, the leader does the check instead, and
+/// puts the result into the `RemoveSchedule` command.
 pub(crate) fn is_acknowledged(
     context: &Context<'_>,
     schedule: &Schedule,

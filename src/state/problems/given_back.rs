@@ -9,7 +9,8 @@ use punctual_model::execution::{Attempt, Execution};
 /// generous, because some applications poll in this way.
 pub const GIVEN_BACK_MAX: Millis = Millis::days(1);
 
-/// When workers began to give the job back, if that has delayed it by [`GIVEN_BACK_MAX`] or is going to.
+/// Returns the time at which workers began to give `job` back. Returns `None` unless the job's next due time is at
+/// least [`GIVEN_BACK_MAX`] after that time.
 #[must_use]
 pub fn given_back_since(job: &Execution) -> Option<Timestamp> {
     let due_again = |it: &Attempt| it.ended_at.plus(it.delay.unwrap_or(Millis::ZERO));

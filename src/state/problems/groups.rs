@@ -4,8 +4,10 @@
 //!
 //! Invariants:
 //! 1. The problem index lists a schedule either on its own or in one set, never both.
-//! 2. A set's count is the number of its index rows. A set without schedules, and an error without sets, are deleted.
-//! 3. A watched run has either its own index row or an entry in its schedule's `watched_runs`.
+//! 2. A set's count equals its number of rows in the problem index. A set is deleted when it has no schedules left, and
+//!    an error is deleted when no set has it.
+//! 3. A retried or postponed run that may become a problem has either its own row in the problem index, or an entry in
+//!    its schedule's `watched_runs`.
 
 mod error_shapes;
 
@@ -37,8 +39,8 @@ const SETS_MAX: usize = 100;
 const WATCHED_RUNS_MAX: usize = 20;
 /// The condition of a schedule whose run has been retried or postponed, but not yet often enough to be a problem.
 const WATCHED: &str = "watched";
-/// An error counts as a new outage when the number of schedules that it affects reaches this multiple of its lowest
-/// value, and is at least [`SURGE_MIN`].
+/// An error counts as a new outage when it affects at least [`SURGE_MIN`] schedules, and this many times as many
+/// schedules as at its low point since the last outage.
 const SURGE_FACTOR: u64 = 20;
 const SURGE_MIN: u64 = 100;
 
@@ -49,8 +51,8 @@ pub fn is_surge(low_count: u64, count: u64) -> bool {
     count >= low_count.saturating_mul(SURGE_FACTOR).max(SURGE_MIN)
 }
 
-/// Whether a one-time schedule has been moved to a time other than `nominal_at`. Its current job is
-/// then meant for the new time, and not for a repeat of the old run.
+/// Whether a one-time schedule has been moved to a time other than `nominal_at`, the time of an earlier run. If so, the
+/// schedule's current job definition is meant for the new time, and must not be used to repeat that run.
 #[must_use]
 pub fn is_moved(schedule: &Schedule, nominal_at: Option<Timestamp>) -> bool {
     matches!(schedule.spec.rule.when, When::At(at) if nominal_at.is_some_and(|own| own != at))
@@ -155,8 +157,8 @@ fn store(
         return Ok(());
     }
     let (sets, now) = (&row.sets, context.now);
-    // Merged errors have the same words. Keep them all while a set uses any of them, so that the id
-    // of their problem does not change.
+    // Errors that were merged have equal `words`, and their problem's id comes from the lowest of their ids. Keep all
+    // of them while a set of schedules uses any of them, so that the problem's id does not change.
     let used = sets.values().filter_map(|set| row.errors.get(&set.error?));
     let used = Vec::from_iter(used.map(|it| it.words.clone()));
     row.errors.retain(|id, error| {
@@ -210,8 +212,8 @@ pub(super) fn release_runs(
     }
 }
 
-/// Counts a schedule that may have a problem together with the schedules of its group that fail in the same way, and
-/// removes it from its previous count. A schedule without a group is not counted.
+/// Moves a schedule that may have a problem into the set of its group's schedules that fail in the same way, and
+/// updates the counts of the old and the new set. A schedule without a group joins no set.
 pub(super) fn assign(
     context: &mut Context<'_>,
     schedule: &Schedule,

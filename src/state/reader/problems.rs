@@ -70,8 +70,8 @@ impl StateReader<'_> {
         read(self.store, Family::Live, &keys::problem(tenant, kind, name))
     }
 
-    /// Like [`Self::execution`], for a job that ended at `at`. With that time, a job that has left the history costs a few
-    /// reads instead of hundreds.
+    /// Like [`Self::execution`], for a job that ended at `at`. The end time narrows the search of the history, so a job
+    /// that retention has removed costs a few reads instead of hundreds.
     pub fn execution_ended_at(
         &self,
         tenant: TenantNo,
@@ -179,8 +179,8 @@ impl StateReader<'_> {
         Ok(has(ProblemRow::Paused)? || has(ProblemRow::PausedInGroup)?)
     }
 
-    /// Returns the first `max` schedules of `group` that were added to `set`, which names schedules that fail in the
-    /// same way.
+    /// Returns up to `max` schedules from `set`, in the order in which they were added. A set holds the schedules of
+    /// `group` that fail in the same way.
     pub fn set_members(
         &self,
         tenant: TenantNo,

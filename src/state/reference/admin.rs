@@ -95,7 +95,7 @@ impl Model {
             AdminCommand::RequestBackup(_) => Ok(self.request_backup()),
             AdminCommand::ConfirmUploadsOff(_) => Ok(self.confirm_uploads_off()),
             AdminCommand::ExpectBackups(c) => Ok(self.expect_backups(c.is_expected)),
-            // Only a restore creates a hold, and the model is never restored.
+            // Only a restore puts a cluster on hold, and the model is never restored, so there is no hold to end.
             AdminCommand::ContinueRestore(_) => Ok(Outcome::Written {
                 written: Written::Unchanged,
                 revision: self.cluster.revision,

@@ -381,7 +381,8 @@ impl Model {
         if matches!(outcome, Failed | AttemptTimeout | LeaseExpired | Revoked)
             && row.host().is_none()
         {
-            // Between its lease and its next state, the execution does not count towards `max_pending`.
+            // The execution's lease has ended, but its next state is not yet set. It does not count towards
+            // `max_pending` at this point, so mark it as backing off while the notification is created.
             let name = (row.tenant.0, row.id.to_string());
             let stored = &mut self.open.get_mut(&name).expect("open").row;
             let state = std::mem::replace(&mut stored.state, ExecutionState::BackingOff);

@@ -65,7 +65,8 @@ pub(super) struct ComparableState {
     queued: BTreeMap<QueueEntryKey, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: ByTenantAndName<ClientChosenIdRecord>,
-    /// For each unique key, the ids of its executions, and the time from which the newer one's `max_wait` counts.
+    /// For each unique key, the ids of the executions that have it (at most two), and the time from which the newer
+    /// execution's `max_wait` counts.
     unique: ByTenantAndName<(Vec<String>, Option<Timestamp>)>,
     sequences: Sequences,
     control: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -488,8 +489,8 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 };
                 seen.sequences.insert(named(&key), sequence);
             }
-            // A sequence's waiting jobs. They sort after the sequence rows, in order of position. `verify` checks their
-            // links.
+            // The row of a job that waits in a sequence. These rows sort after the sequences' own rows, in order of
+            // position. The links between them are ignored here, because `verify` checks those.
             b'o' => {
                 let member: WaitingMember = value::decode(&bytes).expect("a member");
                 let (name, position) = key.split_at(key.len() - 8);

@@ -446,8 +446,8 @@ fn the_generators_produce_every_command() {
                 seen.insert(number(&envelope.command));
             }
         }
-        // Generate extra cluster events. They are rare in a batch and have many kinds, so these few
-        // seeds would otherwise miss some.
+        // Generate extra cluster events. Random batches rarely contain one, so the few seeds of this test would
+        // otherwise miss some kinds of event.
         let event = |_| generate::cluster_events::command(&model, &mut dice);
         seen.extend((0..100).map(event).map(|it| number(&it)));
     }

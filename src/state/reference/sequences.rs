@@ -1,4 +1,4 @@
-//! Models sequences as plain lists, and the longest wait of debounced submissions.
+//! Models sequences as plain lists. Also models `max_wait`, the limit on how long debouncing can postpone a job.
 
 use super::executions::TenantAndId;
 use super::{ByTenantAndName, Model};
@@ -8,10 +8,11 @@ use punctual_model::command::executions::SubmitExecution;
 use punctual_model::execution::{Execution, ExecutionState, FinalExecution};
 use punctual_model::sequence::{Hold, OnFailure, SequencePlace};
 
-/// A sequence with an open member or a hold.
+/// A sequence that has an unfinished job, or that a dead letter blocks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ModelSequence {
-    /// Positions and ids, in order. The first has its turn, or is the dead letter that holds the sequence.
+    /// The position and id of each job, in order. The first job is either free to run, or a dead letter that blocks the
+    /// sequence.
     pub(super) members: Vec<(u64, ExecutionId)>,
     pub(super) hold: Option<Hold>,
     /// Number of positions given out.
@@ -24,7 +25,7 @@ pub(super) type Sequences = ByTenantAndName<ModelSequence>;
 pub(super) struct NewMember {
     pub(super) key: String,
     pub(super) on_failure: OnFailure,
-    /// Whether it replaces the dead letter that holds the sequence.
+    /// Whether the new execution replaces the dead letter that blocks the sequence.
     pub(super) takes_front: bool,
 }
 
@@ -73,7 +74,8 @@ impl Model {
         }
     }
 
-    /// Removes the first member, with its hold, and gives the next one its turn.
+    /// Removes the sequence's first job, and lets the next job run. If the first job was a dead letter, this unblocks
+    /// the sequence.
     pub(super) fn continue_sequence(&mut self, name: &(u32, String)) {
         let mut sequence = self.sequences.remove(name).expect("there");
         let (_, first) = sequence.members.remove(0);
@@ -93,7 +95,7 @@ impl Model {
         self.open.get_mut(&next).expect("open").row = row;
     }
 
-    /// Returns the sequence that this finished execution holds.
+    /// Returns the sequence that `ended` blocks as a dead letter, if any.
     pub(super) fn sequence_held_by(&self, ended: &Execution) -> Option<(u32, String)> {
         let place = ended.sequence.as_ref()?;
         let name = (ended.tenant.0, place.key.clone());
@@ -110,14 +112,14 @@ impl Model {
         found.map(|(name, _)| name.clone())
     }
 
-    /// Returns the member that `row` waits for, if it waits for its turn.
+    /// If `row` waits in a sequence, returns the job at the front of that sequence.
     pub(super) fn blocker_in_sequence(&self, row: &Execution) -> Option<ExecutionId> {
         let place = row.sequence.as_ref()?;
         let (position, id) = &self.sequences[&(row.tenant.0, place.key.clone())].members[0];
         (*position != place.position).then(|| id.clone())
     }
 
-    /// Whether the submission names a previous item of its request that was not stored.
+    /// Whether the previous job of the same request and sequence was rejected, so that `command` must be rejected too.
     pub(super) fn follows_gap(&self, tenant: u32, command: &SubmitExecution) -> bool {
         let previous = command.sequence.as_ref().and_then(|it| it.previous);
         previous.is_some_and(|key| {

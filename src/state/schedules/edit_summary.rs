@@ -2,7 +2,8 @@
 
 use punctual_model::schedule::Schedule;
 
-/// Names the new generation and the fields that differ. It quotes no values; the schedule's generations have them.
+/// Describes a schedule edit by its new generation number and the names of the changed fields. It omits the fields'
+/// values, because the schedule's stored generations have them.
 pub(crate) fn edit_summary(before: &Schedule, after: &Schedule) -> String {
     let (old, new) = (&before.spec, &after.spec);
     let (old_job, new_job) = (&old.template, &new.template);

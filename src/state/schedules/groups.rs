@@ -1,6 +1,7 @@
-//! Maintains the index and the counts of schedule groups.
+//! Maintains the index of the schedules in each schedule group, and their counts for each queue.
 //!
-//! Invariant: a schedule with a group has one entry in that group, and is counted once, under its queue.
+//! Invariant: a schedule in a group has one entry in that group's index, and is counted once, under the schedule's
+//! queue.
 
 use crate::context::{Context, adjust_count};
 use punctual_base::fault::Fault;

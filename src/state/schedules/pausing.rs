@@ -21,8 +21,8 @@ use punctual_model::notification::NoticeEvent;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
-/// Pauses a schedule. If it is already paused, only `until` changes. If a bulk operation had paused it, undoing that
-/// operation no longer resumes it.
+/// Pauses a schedule. If the schedule is already paused, this updates `until`, and detaches the pause from any bulk
+/// operation that made it. Undoing that operation then no longer resumes the schedule.
 impl Apply for PauseSchedule {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()

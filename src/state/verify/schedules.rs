@@ -121,7 +121,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Checks that an entry of a schedule group belongs to a schedule of that group.
+    /// Checks that the entry `key` in a schedule group's index refers to a schedule that is in that group.
     pub(super) fn group_member(&mut self, key: &[u8]) -> Result<(), Fault> {
         if let Some((tenant, group, name)) = keys::split_group_key(key) {
             let row = [&keys::of_tenant(keys::SCHEDULE, tenant), name].concat();
@@ -142,7 +142,8 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Compares the counts of schedule groups with the recount, once all schedules have been read.
+    /// Reports each schedule group whose stored count differs from the number of schedules found. Call this after all
+    /// schedules have been read.
     pub(super) fn recount_groups(&mut self) {
         for (key, more) in std::mem::take(&mut self.group_counts) {
             if more != 0 {

@@ -13,7 +13,8 @@ fn tenant_in(key: &[u8]) -> TenantNo {
 }
 
 impl StateVerifier<'_> {
-    /// Checks that an open member either has its sequence's turn, or is listed as waiting and cannot start.
+    /// Checks that an unfinished job in a sequence is either first in that sequence, or is in the sequence's waiting
+    /// list and cannot start.
     pub(super) fn is_in_its_sequence(&mut self, execution: &Execution) -> Result<(), Fault> {
         let Some(place) = &execution.sequence else {
             return Ok(());
@@ -99,7 +100,8 @@ impl StateVerifier<'_> {
         Ok(count == row.waiting && row.end > before && (count == 0 || row.last == before))
     }
 
-    /// Checks that a waiting member's row belongs to an execution, and that its sequence's list leads to it.
+    /// Checks one entry of a sequence's waiting list. The entry must belong to a waiting execution, and either the
+    /// sequence's row or the previous entry must link to it.
     pub(super) fn sequence_member(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
         let Some(member) = self.decode::<WaitingMember>(Family::Live, key, bytes)? else {
             return Ok(());
@@ -121,7 +123,8 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Whether the problem index entry `name` matches a sequence that the same dead letter really blocks.
+    /// Whether the problem index entry `name` is correct. The entry names a dead letter and a sequence, and that dead
+    /// letter must be blocking that sequence as `hold` describes.
     pub(super) fn is_held(
         &mut self,
         tenant: TenantNo,

@@ -16,7 +16,7 @@ pub enum ProblemRow {
     FailedJobs = b'd',
     /// An open execution without a schedule.
     Job = b'e',
-    /// The counts of a schedule group's schedules that may have a problem.
+    /// For one schedule group, the counts of its schedules that may have a problem.
     Group = b'g',
     /// See [`missed_host`].
     MissedHost = b'h',
@@ -50,8 +50,9 @@ pub fn problem_in(key: &[u8], kind: ProblemRow) -> Option<(TenantNo, &str)> {
     Some((TenantNo(u32::from_be_bytes(*tenant)), name))
 }
 
-/// Key that lists a schedule under `set`, which names the schedules of `group` that fail in the same way. Keys sort by
-/// the time at which the schedule was added. If `schedule` is `None`, returns the prefix of all the set's keys.
+/// Key that records a schedule as a member of `set`. A set holds the schedules of `group` that fail in the same way.
+/// Keys sort by the time at which the schedule was added. If `schedule` is `None`, returns the prefix of all the set's
+/// keys.
 #[must_use]
 pub fn set_member(
     tenant: TenantNo,

@@ -32,7 +32,8 @@ pub fn group_count(tenant: TenantNo, group: &Kind, queue: QueueNo) -> Vec<u8> {
     key
 }
 
-/// Splits a key of either type into its tenant, its group, and the schedule's name or the queue's number.
+/// Splits a `GROUP_MEMBER` or `GROUP_COUNT` key into the tenant, the group and the remaining bytes. Those bytes are the
+/// schedule's name in a member key, and the queue's number in a count key.
 #[must_use]
 pub fn split_group_key(key: &[u8]) -> Option<(TenantNo, Kind, &[u8])> {
     let (tenant, rest) = key.get(1..)?.split_first_chunk()?;

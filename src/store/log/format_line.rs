@@ -9,7 +9,8 @@ pub fn is_newer_format(text: &str, head: &str) -> bool {
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
     let number = first.strip_prefix(head.trim_end_matches('1'));
     let number = number.and_then(|it| it.parse::<u32>().ok());
-    // One flipped bit can turn the digit 1 into 3, 5 or 9. That is damage if the checksum matches with the 1 put back.
+    // One flipped bit can turn the format number 1 into 3, 5 or 9. If the checksum matches once the 1 is put back, the
+    // file is damaged and not newer.
     let is_flipped = matches!(number, Some(3 | 5 | 9)) && is_intact(&format!("{head}\n{rest}"));
     number > Some(1) && !is_flipped
 }

@@ -139,7 +139,7 @@ fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
     Ok(record)
 }
 
-/// Reads the mark, and repairs `witness` from the spare if it is damaged.
+/// Reads the high-water mark from the file `witness`. If that file is damaged, restores it from `witness-spare`.
 fn load(directory: &Path) -> Result<Witnessed, Fault> {
     let path = directory.join(FILE);
     let Some(bytes) = atomic_file::read(&path)? else {
@@ -276,7 +276,8 @@ impl LogHighWaterMark {
 
     fn write(&self, record: Witnessed, length: &mut Option<usize>) -> Result<(), Fault> {
         let bytes = encode(&record);
-        // The first write makes new files, because a backup of the stopped node may have hard links to the old ones.
+        // This process's first write replaces the files instead of overwriting them, because a backup of the stopped
+        // node may have hard links to them.
         let is_in_place = length.take() == Some(bytes.len());
         for name in [SPARE, FILE] {
             let path = self.directory.join(name);

@@ -21,13 +21,13 @@ const VERSION: u8 = 1;
 /// The part of a data directory that is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagedPart {
-    /// Only the state. The node has forgotten no vote and no entry, so it may still vote.
+    /// Only the state machine's data is damaged. The node still has its vote and all its log entries, so it may vote.
     State,
     /// The Raft log, the vote, the `witness` file (the log's high-water mark) or the node's identity. The node must not
     /// vote.
     Log,
-    /// The data cannot be used, but the cause may be outside it, such as a wrong mount. The node must neither vote nor
-    /// repair itself.
+    /// The data cannot be used, but it may be intact: the cause could be a wrong mount, for example. The node must
+    /// neither vote nor repair itself.
     Unproven,
 }
 
@@ -67,13 +67,13 @@ impl Damage {
 /// The cluster's members at one log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedMembers {
-    /// The Raft id of the node that saved them.
+    /// The Raft id of the node that saved this list of members.
     pub node: u64,
-    /// The cluster's id, or 0 if the node did not know it yet. It is used if the file `births`, which also has it, is
-    /// damaged.
+    /// The cluster's id, or 0 if the node did not know it yet. The id is normally read from the file `births`, and this
+    /// copy is used if that file is damaged.
     pub cluster: u64,
     pub position: Position,
-    /// The encoded membership, with the position of its entry.
+    /// The position of the log entry that set the membership, and the encoded membership.
     pub membership: (Position, Bytes),
 }
 
@@ -111,17 +111,20 @@ impl SavedMembers {
     }
 }
 
-/// A node's record of its damage and of its cluster's members. The default keeps both only in memory.
+/// A node's record of any damage to its data, and of its cluster's members. `RecoveryFiles::default()` keeps both in
+/// memory and writes no files.
 #[derive(Default)]
 pub struct RecoveryFiles {
-    /// Locked while a file is written, so that readers never wait for the disk.
+    /// The directory of the files. This lock is held during each write. It is separate from the locks on the cached
+    /// values, so that readers never wait for the disk.
     directory: Mutex<Option<PathBuf>>,
     damage: Mutex<Option<Damage>>,
     members: Mutex<Option<SavedMembers>>,
 }
 
 impl RecoveryFiles {
-    /// Reads the files in `directory`. A damaged list of members counts as missing, because the state has it too. Blocks.
+    /// Reads the files `damaged` and `members` in `directory`. A corrupt `members` file is treated as missing, because
+    /// the state machine also stores the membership. Blocks on the disk.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -140,8 +143,8 @@ impl RecoveryFiles {
         self.damage.lock().clone()
     }
 
-    /// Records `damage`, unless damage is already recorded. As an exception, damage to the state is replaced by any
-    /// other kind, which is more serious. Blocks on the disk.
+    /// Records `damage` if no damage is recorded yet, or if the recorded damage affects only the state and `damage` is
+    /// of a more serious kind. Blocks on the disk.
     ///
     /// # Errors
     /// [`Fault::Storage`]. This process remembers the damage anyway.
@@ -157,7 +160,8 @@ impl RecoveryFiles {
         })
     }
 
-    /// Forgets damage to the state, because a snapshot has replaced it. Blocks.
+    /// Clears the record of damage to the state machine's data, after a snapshot has replaced that data. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// [`Fault::Storage`].
@@ -178,7 +182,7 @@ impl RecoveryFiles {
         self.members.lock().clone()
     }
 
-    /// Saves `members`, unless this node has saved later ones, or the same ones already. Blocks.
+    /// Saves `members`, unless this node has already saved the same or a later membership. Blocks on the disk.
     ///
     /// # Errors
     /// [`Fault::Storage`].

@@ -101,7 +101,7 @@ impl RowBuffer {
         changed.map(|(key, slot)| (key, slot.row.as_ref()))
     }
 
-    /// All rows that may differ from the store's, by family and key.
+    /// All buffered rows that may differ from the rows in the store, ordered by column family and key.
     pub(super) fn all_changes(&self) -> impl Iterator<Item = Change<'_>> {
         static ALL: KeyRange = KeyRange {
             from: Vec::new(),

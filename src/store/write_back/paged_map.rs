@@ -1,11 +1,12 @@
 //! Provides a sorted copy-on-write map for the rows in memory. It is a list of small pages.
 //!
-//! Jobs use runs of adjacent keys, because generated ids ascend and a burst's schedules are sorted. So a search first
-//! tries the page that had the previous key of the same kind, and a page adds and removes rows at either end without
-//! moving the others.
+//! Jobs tend to access adjacent keys one after another, because generated ids ascend and schedules that are due
+//! together are sorted. The map is built for that pattern. A search first tries the page on which the previous search
+//! for the same kind of row ended. A page adds and removes rows at either end without moving its other rows.
 //!
 //! Invariants:
-//! 1. No page is empty. A page has the keys from its own `from` up to the next page's. The first page has no lower limit.
+//! 1. No page is empty. A page holds the keys from its own `from` up to the next page's `from`. The first page has no
+//!    lower limit.
 //! 2. A clone copies nothing. The next write copies the list of pages, and each page is copied when it changes.
 
 use std::collections::VecDeque;
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use crate::{InlineKey, KeyRange};
 
 const PAGE_ROWS: usize = 64;
-/// A page may keep this many unused slots however few rows it has.
+/// A page may always keep this many unused slots, even if it has very few rows.
 const SLOTS_MIN: usize = 4;
 /// The number of slots in `PagedMap::recent`. With 17, each kind of row that a job uses gets its own slot.
 const HINTS: usize = 17;
@@ -128,7 +129,8 @@ impl<V: Clone> PagedMap<V> {
     }
 }
 
-/// Finds the position of `key`, or where it belongs. It tries the ends first.
+/// Returns `Ok` with the index of `key` in `rows`, or `Err` with the index at which to insert it. It checks the first
+/// and last rows before it searches.
 fn search<V>(rows: &Rows<V>, key: &InlineKey) -> Result<usize, usize> {
     if rows.back().is_none_or(|(last, _)| last < key) {
         return Err(rows.len());
@@ -148,7 +150,8 @@ fn insert<V>(rows: &mut Rows<V>, at: usize, row: (InlineKey, V)) -> Option<Page<
     if rows.len() < PAGE_ROWS {
         return None;
     }
-    // Split just after the new row. Further ascending keys are then appended to a page, which leaves pages nearly full.
+    // Split just after the new row. If keys keep arriving in ascending order, they are then added at the end of a page,
+    // so pages end up nearly full.
     let rest = rows.split_off((at + 1).clamp(PAGE_ROWS / 2, PAGE_ROWS - 2 * SLOTS_MIN));
     Some(Page {
         from: rest.front()?.0.clone(),

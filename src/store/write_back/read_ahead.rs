@@ -23,7 +23,7 @@ const DECODED_ROW_BYTES: usize = 2_560;
 #[derive(Clone)]
 struct AheadRow {
     row: Row,
-    /// The number of the flush that drops this row.
+    /// When this row is dropped from the cache, as a count of the write buffer's flushes.
     expires_at: u64,
 }
 
@@ -34,12 +34,12 @@ pub(super) struct ReadAheadCache {
     /// would cause a CPU cache miss on every lookup.
     rows: PerColumnFamily<PagedMap<AheadRow>>,
     count: usize,
-    /// A bit set of the first bytes of all keys cached since the cache was last empty. If a key's bit is clear, its
-    /// lookup skips the search, which is the case for most jobs.
+    /// A bit set that records the first byte of every key cached since the cache was last empty. If the bit for a key's
+    /// first byte is clear, the key is not cached and the search is skipped. That is the case for most jobs.
     first_bytes: u64,
     pub(super) bytes: usize,
     flushes: u64,
-    /// No row expires before the flush with this number.
+    /// No cached row expires until the write buffer has been flushed this many times.
     next_expiry: u64,
 }
 

@@ -55,8 +55,9 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     }
 }
 
-/// Converts `due_from` and `due_to` in a bulk operation's filter text from log time to calendar
-/// time. A label's value cannot be mistaken for one of them, because quotes in values are escaped.
+/// Converts `due_from` and `due_to` in a bulk operation's filter text from the cluster's replicated clock to the time
+/// that users see. Text inside a label's value cannot be mistaken for these fields, because quotes in values are
+/// escaped.
 fn filter_out(filter: &str) -> String {
     let mut filter = filter.to_owned();
     for start in [" due_from=\"", " due_to=\""] {

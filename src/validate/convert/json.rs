@@ -40,8 +40,8 @@ pub fn stored_json(
     text.as_bytes().to_vec()
 }
 
-/// Whether `json` is small enough to parse before its limit is checked. Parsing, or the error of a parser, takes many
-/// times the memory of the text. The exact limits apply later, to a form without whitespace.
+/// Whether `json` is small enough to be parsed safely. Parsing it, or reporting a parse error, takes many times the
+/// memory of the text. This is only a rough check: the exact size limits apply after parsing, with whitespace removed.
 #[must_use]
 pub fn is_small_enough_to_parse(json: &Json) -> bool {
     json.text().len() <= 2 * limits::PAYLOAD_BYTES.longest()

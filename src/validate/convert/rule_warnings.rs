@@ -21,14 +21,14 @@ const NAMED_MAX: usize = 5;
 /// The warnings that recommend something that standard cron lacks.
 const NATIVE_ADVICE: [&str; 4] = ["day_rule_and", "day_rule_or", "short_months", "uneven_step"];
 
-/// Whether a warning belongs in a plan's `warnings`, and not in its `schedule_warnings`. Released
-/// CLIs know only these codes. They would print any other one ahead of their JSON error output.
+/// Whether released CLIs know this warning's code. If so, the warning goes into a plan's `warnings`, and otherwise into
+/// its `schedule_warnings`. Those CLIs would print an unknown code in `warnings` ahead of their JSON error output.
 #[must_use]
 pub fn is_known_to_released_plans(warning: &Warning) -> bool {
     warning.code == "short_history" || punctual_calendar::WARNINGS.contains(&warning.code.as_str())
 }
 
-/// How long the queue or tenant with this manifest keeps successful runs, if it sets that.
+/// Returns the retention period for successful runs in the manifest `spec` of a queue or tenant, if `spec` sets one.
 #[must_use]
 pub fn retention_in(spec: &str) -> Option<Millis> {
     #[derive(Deserialize)]
@@ -77,7 +77,8 @@ pub fn of_external(
     Some(warnings)
 }
 
-/// Merges the warnings of several schedules. Each entry starts with the name of the first schedule that has it.
+/// Merges the warnings of several schedules, so that identical warnings appear once. Each merged warning starts with
+/// the name of the first schedule that has it.
 pub fn grouped<N: Borrow<str> + Clone + Display>(
     schedules: impl Iterator<Item = (N, Vec<Warning>)>,
 ) -> Vec<Warning> {

@@ -14,7 +14,7 @@ pub fn split(reference: &str) -> Option<(&str, &str)> {
 /// Parses a reference to a schedule: its id, or `GROUP=KEY`.
 ///
 /// # Errors
-/// The reason, as the end of a sentence about the name.
+/// Why `reference` is invalid, worded to follow the name in a sentence, such as "has the form GROUP=KEY, but ...".
 pub fn parse(reference: &str) -> Result<ScheduleId, InvalidName> {
     let Some((group, key)) = split(reference) else {
         return ScheduleId::new(reference);

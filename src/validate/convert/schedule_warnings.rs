@@ -1,5 +1,5 @@
-//! Computes the warnings about saving a schedule. Single writes, batches and plans all call [`of_change`], and the console
-//! sends single writes.
+//! Computes the warnings that a user gets when saving a schedule. Single writes (including the console's), batches and
+//! plans all get them from [`of_change`].
 
 use crate::convert::rule;
 use crate::convert::short_history::{self, RetentionOf};
@@ -137,8 +137,8 @@ fn zone_change(
     })
 }
 
-/// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
-/// that the job needs, the schedule would then not run for up to a whole backoff period.
+/// Returns a warning if the retries of one run could block the schedule's runs after `next`. If a service that the job
+/// needs recovers from an outage, the schedule would then stay idle until the next retry, up to a whole backoff later.
 #[must_use]
 pub fn long_retries(spec: &ScheduleSpec, rule: &CompiledRule, next: Timestamp) -> Option<Warning> {
     if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)

@@ -16,7 +16,8 @@ use crate::declared::Owner;
 /// holidays can move a run.
 const MONTHLY: Millis = Millis::days(22);
 
-/// Returns how long a queue or a tenant keeps successful runs, if it sets that.
+/// A function that returns how long the named queue or tenant keeps successful runs, or `None` if it has no such
+/// setting.
 pub type RetentionOf<'a> = &'a dyn Fn(&ResourceName) -> Option<Millis>;
 
 /// Looks up how long the stored queue or tenant `name` keeps successful runs. See [`RetentionOf`].

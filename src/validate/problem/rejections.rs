@@ -18,8 +18,8 @@ const CHAIN_UNDER_WAY: &str = "the chain is still running this scheduled time; t
 const HOSTS_UNKNOWN: &str = "it is no longer known on which hosts the run succeeded; replay it with force to run it on every host";
 const NOT_FINAL: &str = "the execution has not finished; cancel it first";
 const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
-/// This message does not name the earlier member, which may be in a queue that the caller cannot
-/// access.
+/// The error for rescheduling a job that waits in a sequence. It does not name the job ahead, because that job may be
+/// in a queue that the caller cannot access.
 const WAITS_IN_SEQUENCE: &str = "the execution waits for an earlier member of its sequence, so its time cannot be changed yet; \
     `punctual execution explain` names that member";
 const SEQUENCE_GAP: &str = "an earlier item of this request with the same sequence key was rejected, so this item would have \

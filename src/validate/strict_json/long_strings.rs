@@ -1,9 +1,10 @@
-//! Shortens a string that has the wrong type or names no enum variant, before serde formats its error.
+//! Keeps error messages short when a request has a long string where another type or an enum variant's name is
+//! expected.
 //!
 //! `serde_json` quotes and escapes such a string in full, without showing it to the visitor. So a value that must not be
 //! a string is read with `deserialize_any`, through one of the visitors here.
 //!
-//! Invariant: for a string within the limit on quoted input, the error is the same as that of `serde_json`.
+//! Invariant: if a string is short enough to be quoted in full, the error is the same as the one from `serde_json`.
 
 use std::cell::Cell;
 use std::fmt;
@@ -75,8 +76,8 @@ only! {
     }
 }
 
-/// Wraps serde's `EnumAccess` to shorten an overlong variant name before an error quotes it. Valid
-/// names are all shorter than that limit.
+/// Wraps serde's `EnumAccess` to shorten an overlong variant name before an error quotes it. No valid name is long
+/// enough to be shortened.
 pub(super) struct ShortVariant<A> {
     pub(super) inner: A,
     /// Whether to check for a long string given as the value of a unit variant, as in `{"variant": "..."}`. The check
@@ -113,8 +114,8 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for ShortVariant<A> {
         if !self.checks_value {
             return self.inner.unit_variant();
         }
-        // The usual form, `"variant"`, has no value. For that form, this read fails without setting `has_value`, and
-        // the error is ignored.
+        // A unit variant is usually written as `"variant"`, without a value. The read below then fails without setting
+        // `has_value`, and its error is ignored.
         let has_value = Cell::new(false);
         let read = self.inner.newtype_variant_seed(Null(&has_value));
         if has_value.get() { read } else { Ok(()) }
@@ -137,7 +138,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for ShortVariant<A> {
     }
 }
 
-/// Reads `null`, and records that there was a value to read.
+/// Deserialises the value in `{"variant": null}`, and sets the flag to show that a value was present.
 struct Null<'a>(&'a Cell<bool>);
 
 impl<'de> DeserializeSeed<'de> for Null<'_> {

@@ -1,7 +1,8 @@
 //! Decides which errors in a schedule group are the same, although each may name a different user.
 //! An error's *shape* is the list of its word hashes, with wildcards for the words that vary.
 //!
-//! Invariant: shapes are stored, so the same line must give the same words on every node and, for one feature level, in every version.
+//! Invariant: shapes are stored, so at a given feature level, an error line must give the same word hashes on every
+//! node and in every release.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,13 @@ use crate::problems::fingerprint;
 use punctual_base::feature::ERROR_STATUSES;
 use punctual_model::problem::ErrorShape;
 
-/// The error id that all further errors share once a group has [`ERRORS_MAX`] different ones.
+/// A schedule group tracks at most [`ERRORS_MAX`] different errors. All further errors share this id.
 const OTHER_ERRORS: u64 = 0;
 const ERRORS_MAX: usize = 10;
 const WORDS_MAX: usize = 16;
-/// The wildcard for one word that differs between users.
+/// In an error pattern, the wildcard for one word that varies, such as a user's name.
 const ANY: u64 = 0;
-/// The wildcard for any number of words that differ between users. A shape has at most one gap.
+/// In an error pattern, the wildcard for any number of words that vary. A pattern has at most one such wildcard.
 const GAP: u64 = 1;
 /// An error pattern matches other error lines only if at least this many of its words are not wildcards.
 const FIXED_MIN: usize = 2;
@@ -43,7 +44,7 @@ fn words(line: &str, level: u16) -> Vec<u64> {
         true => statuses(line, level).replace(' ', ""),
         false => statuses_before_level_8(line),
     });
-    // A line that was cut short ends in a part of a word.
+    // If the line was truncated, drop its last word, which may be incomplete.
     let whole = message.strip_suffix('…').and_then(|it| it.rsplit_once(' '));
     let message = normalize(whole.map_or(message, |it| it.0));
     // Email addresses, URLs, paths and host names differ between users, so they become wildcards.
@@ -109,8 +110,8 @@ pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str, level
     if let Some((known, _)) = errors.iter().find(|(_, it)| fits(&it.words, &words)) {
         return *known;
     }
-    // Two similar lines may still be different errors, so merge only when a third appears. The
-    // words in which they differ are then taken to be a name.
+    // Two similar lines may still be different errors, so merge them only when a third similar line appears. The words
+    // in which the lines differ are then assumed to be a name, and become a wildcard.
     let similar = errors
         .iter()
         .filter_map(|(id, it)| Some((*id, &it.words, common_shape(&it.words, &words)?)));

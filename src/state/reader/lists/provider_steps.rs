@@ -1,4 +1,4 @@
-//! Checks whether the failed steps of a provider (an external scheduler) still matter.
+//! Checks whether failed writes to a provider (an external scheduler) have been resolved since. Each write is a *step*.
 
 use super::{ExecutionSearch, ListReader, PageLimits};
 use crate::control::ResourceRegistry;
@@ -31,8 +31,8 @@ fn has_succeeded_since(row: &Reconciliation, step: &FinalExecution) -> bool {
 }
 
 impl ListReader {
-    /// Whether every failed step that `failed` counts is resolved: its job at `provider` has since
-    /// been written successfully, or is no longer managed.
+    /// Whether all the failed writes to `provider` (an external scheduler) that `failed` counts are resolved. A write
+    /// is resolved if its external job has since been written successfully, or is no longer managed.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -73,8 +73,8 @@ impl ListReader {
                 break;
             }
         }
-        // If retention has removed some of the dead letters, their jobs are unknown. Treat them as
-        // resolved only if no job at the provider has a failed operation.
+        // If retention has removed some of the dead letters, we cannot tell which external jobs they were for. Treat
+        // those failures as resolved only if no job at the provider has a failed operation.
         Ok(made_good >= failed.count || !self.has_failed_operation(provider)?)
     }
 
@@ -84,7 +84,8 @@ impl ListReader {
         let Some(name) = payload.get("name").and_then(|it| it.as_str()) else {
             return Ok(false);
         };
-        // A resource can be renamed, but its name at the provider cannot.
+        // Look the resource up by its name at the provider, because that name stays the same if the resource is
+        // renamed.
         let key = keys::external(provider, name);
         let row = self.reconciliation_of(read(self.view.as_ref(), Family::Live, &key)?)?;
         Ok(row.is_none_or(|row| has_succeeded_since(&row, step)))

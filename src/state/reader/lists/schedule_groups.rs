@@ -18,7 +18,8 @@ pub enum ScheduleScope<'a> {
     All,
     Group(&'a Kind),
     Ungrouped,
-    /// The schedule with this key in the given group, or in each group.
+    /// The schedule with this key in the given group. If the group is `None`, the schedules with this key in all
+    /// groups.
     Key(Option<&'a Kind>, &'a str),
 }
 
@@ -80,8 +81,8 @@ impl ListReader {
                         .as_ref()
                         .filter(|_| matches!(scope, ScheduleScope::Ungrouped));
                     if let Some(group) = hidden.filter(|_| row.spec.key.is_some()) {
-                        // An id that is derived from a key is the group's prefix plus hex digits, so all such ids sort
-                        // before prefix + `g`.
+                        // Skip the rest of this group's keyed schedules. Their ids are the group's prefix plus hex
+                        // digits, so they all sort before the prefix plus `g`.
                         let end = ScheduleId::group_prefix(group) + "g";
                         let Some(end) = end.strip_prefix(beginning) else {
                             return Ok(page.ends_at(None));
@@ -104,8 +105,9 @@ impl ListReader {
         }
     }
 
-    /// Reads the schedule with `key` in the group and queue that the count row `counter` names. A
-    /// group has one count row for each queue, so each schedule is found only once.
+    /// Reads the schedule with `key`, if it is in the group and queue of `counter`. `counter` identifies the row that
+    /// counts one group's schedules in one queue. Checking the queue ensures that a scan of those rows finds each
+    /// schedule once.
     fn with_key(
         &self,
         counter: &[u8],

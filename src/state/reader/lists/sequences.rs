@@ -29,14 +29,15 @@ pub struct SequenceBacklog {
     pub key: String,
     /// The number of members behind the first.
     pub waiting: u64,
-    /// The next job to run. `queue` is its queue, and `since` is its due time.
+    /// The next job to run in the sequence. The fields `queue` and `since` are that job's queue and due time.
     pub next: ExecutionId,
     pub queue: QueueNo,
     pub since: Timestamp,
 }
 
 impl ListReader {
-    /// Finds a tenant's longest sequences whose next member is due at `now`. Held sequences are left out.
+    /// Finds a tenant's longest sequences whose next job is due at `now`. Sequences that a dead letter blocks are left
+    /// out.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -87,8 +88,8 @@ impl ListReader {
         Ok(found)
     }
 
-    /// Lists a sequence from position `after`: its first member, and then the waiting members. The first member of a held
-    /// sequence is a dead letter, and is left out once it has left the history.
+    /// Lists the jobs of a sequence in running order, resuming after the position `after`. If a dead letter blocks the
+    /// sequence, it is listed first, unless retention has removed it from the history.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -116,12 +117,13 @@ impl ListReader {
         if row.waiting == 0 {
             return Ok(page.ends_at(None));
         }
-        // Start just before the earliest waiting member, so that the scan passes none of the members that have run.
+        // Start just before the earliest waiting job, so that the scan need not step over the deleted rows of finished
+        // jobs.
         let earliest = row.next.saturating_sub(1).to_be_bytes();
         let from = ScanStart::after(after.max(Some(earliest.as_slice())));
         self.filtered(&keys::sequence_members(tenant, key), from, page, |rows| {
             let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
-            // Stop reading once the page will be full. The remaining members are never reached.
+            // Stop reading once there are enough jobs to fill the page, because any further ones would not be returned.
             for (_, member) in rows {
                 if count >= size.items || bytes > size.bytes {
                     break;

@@ -117,7 +117,7 @@ pub(super) fn ended(model: &Model) -> Vec<&Execution> {
         HistoryRow::Final(done) => Some(&done.execution),
         _ => None,
     })
-    // The deletion of a tenant leaves its expired rows to the cleanup.
+    // Skip the rows of deleted tenants. Deleting a tenant leaves its expired rows for the later cleanup.
     .filter(|row| model.tenants.contains_key(&row.tenant.0))
     .collect()
 }

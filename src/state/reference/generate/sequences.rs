@@ -69,7 +69,8 @@ fn permanent_failure(model: &Model, dice: &mut TestRng) -> Command {
     Command::Lease(LeaseCommand::Report(ReportLeases { worker, items }))
 }
 
-/// Replays or deletes a dead letter that holds a sequence. It may have left the history.
+/// Generates a command that replays or deletes a dead letter that blocks a sequence. Retention may already have removed
+/// that dead letter from the history.
 fn end_hold(model: &Model, dice: &mut TestRng) -> Option<ExecutionCommand> {
     let all = model.sequences.iter();
     let held: Vec<_> = all.filter(|(_, it)| it.hold.is_some()).collect();
@@ -101,12 +102,13 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
     })
 }
 
-/// Generates the next log entry for a test focused on sequences. In ordinary tests, few members get their turn.
+/// Generates the next log entry for a test focused on sequences. The general generator is not enough, because with it
+/// few jobs reach the front of their sequence.
 pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);
     }
-    // A hundred days outlast the retention of dead letters.
+    // Sometimes jump ahead by 100 days, so that retention removes the dead letters.
     let passed = match dice.once_in(40) {
         true => Millis::days(100),
         false => Millis(700),

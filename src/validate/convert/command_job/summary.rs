@@ -170,8 +170,8 @@ fn simple_commands(line: &str) -> Vec<Vec<String>> {
     }
     let is_report = program(&words).is_some_and(|name| REPORTS.contains(&name));
     commands.push(words);
-    // If reading stopped at a command such as `echo` and more commands follow, they may do the real
-    // work. Add `sh` to stand for them.
+    // If parsing stopped at a command such as `echo`, the unparsed commands after it may do the real work. Add `sh` to
+    // the list as a placeholder for them.
     let rest: String = chars.collect();
     if is_report && rest.trim_end().contains([';', '\n', '&', '|']) {
         commands.push(vec!["sh".to_owned()]);
