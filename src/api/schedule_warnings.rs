@@ -1,5 +1,5 @@
-//! Computes the warnings about a saved schedule: reads the stored state, and passes it to
-//! [`of_change`].
+//! Collects the warnings about a saved schedule. This module reads the stored state, and [`of_change`] derives the
+//! warnings from it.
 //!
 //! A warning is only advice, so a failed read here never fails the request.
 

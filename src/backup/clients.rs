@@ -1,4 +1,5 @@
-//! Lists the hosts and applications in a backup, which must reconnect if a restore changes the cluster's identity.
+//! Lists the hosts and applications that have tokens in a backup. They must reconnect if a restore changes the
+//! cluster's identity.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,12 +12,12 @@ use punctual_rocks::{RocksResourceLimits, read_image};
 use punctual_state::backup::manifest::FOLDER;
 use punctual_state::memory::MemoryState;
 
-/// The holders of valid tokens, apart from nodes.
+/// The hosts, applications and people that have a valid token in a backup. The cluster's own nodes are not listed.
 #[derive(Debug, Default)]
 pub struct Clients {
     /// The invited hosts, each with its tenant.
     pub hosts: BTreeMap<String, String>,
-    /// The names of the tokens of applications, people and other workers.
+    /// The names of the tokens that belong to applications, people, and workers other than invited hosts.
     pub tokens: Vec<String>,
 }
 

@@ -72,8 +72,8 @@ impl Source {
         })
     }
 
-    /// Opens a backup whose signature will be checked. A directory is copied too, without the files that its manifest
-    /// does not list, so that nobody can change or add a file after the check.
+    /// Copies a backup to a private temporary directory, so that nobody can change or add a file after its signature is
+    /// checked. If the backup is a directory, only the manifest and the files that it lists are copied.
     pub(crate) fn private_copy(path: &Path) -> Result<Self, RestoreError> {
         if !path.is_dir() {
             return Self::open(path);
@@ -98,9 +98,9 @@ pub(crate) fn is_data_directory(path: &Path) -> bool {
     path.is_dir() && !path.join(NAME).exists() && matches!(NodeIdentity::read(path), Ok(Some(_)))
 }
 
-/// Fails if a data directory contains a symbolic link. Opening the directory writes to its files,
-/// often as root, so a link could overwrite any file. A link to a directory is allowed at the top
-/// level, because the state or the log can be on another disk.
+/// Fails if a data directory contains a symbolic link, unless the link is at the top level and points to a directory.
+/// Opening a data directory writes to its files, often as root, so a link could overwrite any file. The exception lets
+/// the state or the log be on another disk.
 fn reject_links(directory: &Path, is_top: bool) -> Result<(), Fault> {
     // Skip an unreadable directory, such as `lost+found`: the node cannot open files in it either.
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -142,8 +142,8 @@ fn temporary_directory() -> Result<Temporary, Fault> {
         .tempdir();
     let directory = created.map_err(failed)?;
     let lock = File::open(directory.path()).map_err(failed)?;
-    // If the file system has no locks, `remove_abandoned` cannot lock a directory either, and
-    // deletes none.
+    // Locking can fail if the file system does not support it. That is safe, because `remove_abandoned` deletes only
+    // the directories that it can lock.
     let _may_be_unsupported = lock.lock();
     Ok(Temporary {
         directory,

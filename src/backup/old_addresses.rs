@@ -1,4 +1,4 @@
-//! Checks whether the nodes of a restored backup's cluster still respond.
+//! Checks, after a restore, whether the nodes of the original cluster still accept connections.
 
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::mpsc;

@@ -1,12 +1,12 @@
-//! Makes and opens complete backups, which also hold the certificate authority and a node's settings.
+//! Makes and opens complete backups. Besides the data, they hold the certificate authority and a node's settings.
 //!
-//! Such a backup lists two more files in its manifest, so a release that does not know them still restores its data.
+//! These additions are two ordinary files in the backup's manifest, so an older release can still restore the data.
 //!
 //! Invariants:
 //! 1. A node never has the secret half of the recovery key.
 //! 2. Anyone can encrypt to the public half. So a backup is trusted only if it is signed by the certificate authority
 //!    whose fingerprint is in the recovery key.
-//! 3. The signature also covers the data, because hosts run the commands in it without further confirmation.
+//! 3. The signature also covers the data, because hosts run the restored jobs' commands without further confirmation.
 
 mod bundle;
 mod files;
@@ -131,9 +131,9 @@ pub fn belongs_to(path: &Path, authority: &Authority) -> bool {
     manifest(path).is_ok_and(|it| is_signed_by(path, &it, authority).unwrap_or(false))
 }
 
-/// Opens the backup in `path` for a restore without the recovery key, which keeps the node's own
-/// certificate authority in `authority_file`. If that authority signs its backups, it must have
-/// signed this one, because hosts will run the backup's commands.
+/// Opens the backup in `path` for a restore without the recovery key. Such a restore keeps the node's own certificate
+/// authority, which is in `authority_file`. If that authority is set up to sign backups, this backup is rejected unless
+/// the authority signed it, because hosts will run the commands that it contains.
 ///
 /// # Errors
 /// A message with the cause and the fix.

@@ -27,7 +27,8 @@ use punctual_state::verify::verify;
 use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::{StateStore, View};
 
-/// Maximum length of each list of the work that will start.
+/// A restore reports the work that the restored cluster will start. Each list in that report has at most this many
+/// items.
 const WORK_LISTED: usize = 100;
 
 /// The reason why a restore failed. The message says what to do.
@@ -53,7 +54,7 @@ pub enum RestoreError {
         /// The cluster's time when the backup was taken.
         log_time: Timestamp,
     },
-    /// The restore was asked to hold the cluster, but `feature_level_max` is too low for that.
+    /// The restore was run with `--hold`, which needs a higher feature level than `feature_level_max` allows.
     #[error(
         "--hold needs feature level {needed}, but feature_level_max is {0}; remove that setting, or restore without --hold",
         needed = RESTORE_RECORDS.level()
@@ -73,7 +74,8 @@ pub struct Restored {
     pub manifest: Manifest,
     /// The changes that turned the restored state into a new cluster.
     pub renewed: RestorePlan,
-    /// The work that the restored cluster will start, either at once or, if it is held, when an admin lets it continue.
+    /// The work that the restored cluster will start. After a restore with `--hold`, it starts only when an admin ends
+    /// the hold.
     pub work: RestoredWork,
     pub is_held: bool,
     /// The addresses of the nodes in the backup.
@@ -100,8 +102,7 @@ pub fn check_holdable(config: &ServeConfig) -> Result<(), RestoreError> {
     }
 }
 
-/// Reads a backup's manifest. Fails if the backup's log time is later than `wall`, this machine's
-/// current time.
+/// Reads a backup's manifest. Fails if the backup was taken later than `wall`, this machine's current time.
 fn manifest_before(path: &Path, wall: Timestamp) -> Result<Manifest, RestoreError> {
     let manifest = manifest(path)?;
     if wall < manifest.log_time {
@@ -216,7 +217,7 @@ pub fn restore_unfinished(
 
 fn old_nodes(view: &dyn View) -> Result<Vec<NodeAddress>, Fault> {
     let membership = MemoryState::load(view)?.membership;
-    // These addresses only serve warnings, so an unreadable list must not stop a restore.
+    // The old nodes' addresses are used only in warnings, so an unreadable member list must not stop a restore.
     let found = membership.and_then(|(_, members)| member_addresses(members).ok());
     Ok(found.unwrap_or_default())
 }

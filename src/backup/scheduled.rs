@@ -97,8 +97,8 @@ struct BackupScheduler {
     /// When this leader noticed that the newest backup is on a node that was removed from the
     /// cluster.
     lost_since: Option<Timestamp>,
-    /// When this node got its recovery key. The key may not open earlier backups, so a new backup
-    /// is due. `None` after the node's first attempt at a backup.
+    /// When this node got its recovery key. A new backup is due if the last one is older, because the key may not open
+    /// it. Reset to `None` once this node has attempted a backup.
     key_written_at: Option<Timestamp>,
 }
 
@@ -152,13 +152,13 @@ impl BackupScheduler {
         self.api.leader.submit(envelopes).await.is_ok()
     }
 
-    /// Returns whether to take a backup now. It first records in the cluster that backups are
-    /// expected, so that a cluster restored from even the first backup expects them too.
+    /// Returns whether to take a backup now. It also stores a flag in the cluster's state that says that backups are
+    /// expected. The flag is stored before the first backup, so that a cluster restored from any backup has it.
     async fn prepare(&mut self, now: Timestamp) -> bool {
         let (is_wanted, is_news) = {
             let cluster = &self.api.replica.memory().cluster;
-            // Take no backups while the cluster is held after a restore. It may be a drill, which
-            // must not replace or prune the original cluster's backups.
+            // Take no backups while a restored cluster is on hold. The restore may be only a test, which must not
+            // replace or prune the original cluster's backups.
             if cluster.is_held() {
                 return false;
             }
@@ -173,15 +173,16 @@ impl BackupScheduler {
             (is_wanted, is_news && cluster.has(feature::EXPECTED_BACKUPS))
         };
         if is_news {
-            // If this write fails, take the backup anyway. The next round repeats the write.
+            // If storing the flag fails, take the backup anyway. The next call of `prepare` tries to store it again.
             self.record(ExpectBackups { is_expected: true }.into())
                 .await;
         }
         is_wanted || self.must_replace_lost(now).await
     }
 
-    /// Whether to take a new backup because the newest one is on a removed node. It waits as long
-    /// as after a failed backup, to spare a new node that is still copying the state.
+    /// Whether to take a new backup because the newest one is on a node that was removed from the cluster. Returns
+    /// `true` only once that has lasted for `RETRY`, so that the backup does not slow a new node that is still copying
+    /// the state.
     async fn must_replace_lost(&mut self, now: Timestamp) -> bool {
         let Some(MissingBackup::OnRemovedNode { name, .. }) = missing(&self.api) else {
             self.lost_since = None;

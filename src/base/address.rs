@@ -24,7 +24,8 @@ pub fn after_http_scheme(url: &str) -> Option<&str> {
     url.strip_prefix("http://").or(url.strip_prefix("https://"))
 }
 
-/// The text before the last colon. An IPv6 address must have a port, or it loses its last group.
+/// Removes the port from `host:port` by cutting at the last colon. Do not pass an IPv6 address without a port, because
+/// the end of the address would be cut off instead.
 #[must_use]
 pub fn without_port(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
@@ -43,7 +44,7 @@ pub fn is_host_and_port(address: &str) -> bool {
     split_port(address).is_some_and(|(host, port)| !host.is_empty() && port > 0)
 }
 
-/// The host in `host` or `host:port`, which may have a scheme. The result has no brackets and no final dot.
+/// Extracts the host from `host`, `host:port` or `scheme://host:port`, without IPv6 brackets or a trailing dot.
 #[must_use]
 pub fn host_in(address: &str) -> &str {
     let address = without_scheme(address);
@@ -72,7 +73,7 @@ pub fn host_in_header(host: &str) -> Option<&str> {
     (is_port && !name.is_empty() && name.bytes().all(is_plain)).then_some(name)
 }
 
-/// The IP address in `host:port` or in a base URL, unless the host is a name.
+/// Extracts the IP address from `host:port` or from a base URL. Returns `None` if the host is a DNS name.
 #[must_use]
 pub fn ip_in(address: &str) -> Option<IpAddr> {
     let host = without_port(address.rsplit("://").next()?);

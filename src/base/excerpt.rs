@@ -1,5 +1,5 @@
-//! Shortens the input that an error quotes, and the error's message. Escaping makes text up to six times as long, so
-//! callers shorten it before they format it.
+//! Shortens error messages, and the user input that they quote. Callers shorten the input before they format it,
+//! because escaping can make it up to six times as long.
 //!
 //! Invariants:
 //! 1. Text within its limit is returned unchanged.

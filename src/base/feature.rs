@@ -176,23 +176,23 @@ pub const HIDDEN_RESPONSES: Feature = Feature(6);
 /// Paused schedules, missing channels and restarted hung jobs are indexed. Alerts have a first line, and tenants can choose
 /// the recommended rules for them.
 pub const RECOMMENDED_ALERTS: Feature = Feature(6);
-/// The leader deletes the count of failed calls to an external scheduler (provider) once later operations on the same
-/// jobs have succeeded.
+/// The leader deletes its count of failed calls to an external scheduler (provider) once later calls for the same jobs
+/// have succeeded.
 pub const STEPS_MADE_GOOD: Feature = Feature(7);
 /// Manifests can hold concurrency keys, circuit breakers, limits on logs and dead letters, and indexed labels.
 pub const MANAGED_SETTINGS: Feature = Feature(7);
-/// The audit record of a schedule's edit names the new generation and the changed fields.
+/// When a schedule is edited, the audit record includes its new generation (version number) and the changed fields.
 pub const AUDITED_EDITS: Feature = Feature(7);
 /// The cluster remembers that it expects scheduled backups, and whether each backup was uploaded.
 pub const EXPECTED_BACKUPS: Feature = Feature(7);
-/// The cluster stores what each channel was already notified of, so that it can send only what is new. For that, a
-/// count of failed jobs also stores their kinds, and when the latest job ended.
+/// The cluster stores which problems each channel has been notified of, so that later messages report only what is new.
+/// To recognise what is new, each counter of failed jobs also stores the jobs' kinds and when the latest one ended.
 pub const ALERT_NEWS: Feature = Feature(7);
 /// A token records who created it. A token that expired while in use is kept for a while, so that it can be reported.
 pub const TOKEN_RECORDS: Feature = Feature(7);
-/// A job without a schedule is added to the problem index if workers keep postponing it.
+/// A one-off job that workers keep postponing is added to the index from which problems are reported.
 pub const POSTPONED_JOBS: Feature = Feature(7);
-/// A schedule can belong to a schedule group, and have a key in it.
+/// A schedule can belong to a schedule group, and can have a key that identifies it within that group.
 pub const SCHEDULE_GROUPS: Feature = Feature(7);
 /// Jobs with the same sequence key run in strict order. A debounced submission can limit its delay with `max_wait`.
 pub const SEQUENCES: Feature = Feature(7);
@@ -210,9 +210,10 @@ pub const ERROR_STATUSES: Feature = Feature(8);
 /// If a job in an external scheduler is newer than the cluster's record of it, as after a restore, the job is
 /// quarantined instead of overwritten.
 pub const NEWER_EXTERNAL_JOBS: Feature = Feature(8);
-/// Followers tell the leader when they meet another copy of the cluster.
+/// A follower reports to the leader when it detects a second copy of this cluster.
 pub const OTHER_COPIES: Feature = Feature(8);
-/// The command that removes a completed schedule says whether the schedule's problem is acknowledged.
+/// The command that removes a completed schedule carries a flag: whether a user has acknowledged the problem, such as a
+/// failed run, that the schedule still has.
 pub const ACKNOWLEDGED_REMOVALS: Feature = Feature(8);
 /// The cluster records its latest restore from a backup. A restore can hold the cluster, so that no job starts until an
 /// admin continues it.

@@ -194,8 +194,8 @@ impl ScheduleId {
         Self(SmolStr::new(format!("{prefix}{hash:032x}")))
     }
 
-    /// The prefix of every id that [`Self::of_key`] derives for `group`. Lists use it to skip all those schedules at
-    /// once.
+    /// The prefix of every id that [`Self::of_key`] derives for `group`. When listing schedule groups, the server uses
+    /// it to jump past all those ids at once.
     #[must_use]
     pub fn group_prefix(group: &Kind) -> String {
         let readable = |c: char| match c.is_ascii_alphanumeric() {

@@ -53,7 +53,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Runs `work`, which may block on the disk, away from the async threads (inline in the simulation).
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Like [`Self::spawn_blocking`], but on `thread` if this runtime has threads.
+    /// Like [`Self::spawn_blocking`], but runs `work` on the given dedicated thread. This default implementation, for
+    /// runtimes without threads, ignores that argument.
     fn spawn_on(&self, _thread: &mut WorkThread, work: Box<dyn FnOnce() + Send>) {
         self.spawn_blocking(work);
     }
@@ -153,7 +154,8 @@ where
 /// Runs blocking tasks in order on one dedicated thread. The thread starts with the first task, and ends after this
 /// value is dropped.
 ///
-/// A thread from the pool would be a different one each time. Its CPU cache and its allocator's free lists would be cold.
+/// This is faster than the blocking pool, which would run each task on a different thread, with a cold CPU cache and
+/// cold allocator free lists.
 #[derive(Default)]
 pub struct WorkThread(Option<mpsc::Sender<Box<dyn FnOnce() + Send>>>);
 

@@ -62,9 +62,11 @@ pub fn plain(bytes: &[u8]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Whether a character is one of Unicode's bidirectional embeddings, overrides or isolates, or ends one. They reorder the
-/// text after them, so they can disguise a line. Arabic and Hebrew are readable without them. [`clean`] and [`plain`]
-/// keep these characters, because their results are replicated state.
+/// Whether `character` is a Unicode control that starts or ends a bidirectional embedding, override or isolate.
+///
+/// These controls reorder the text after them, so they can disguise a line. Arabic and Hebrew are readable without
+/// them. [`clean`] and [`plain`] do not remove them, because the output of those functions is part of the replicated
+/// state and must not change.
 #[must_use]
 pub const fn is_direction_control(character: char) -> bool {
     matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -190,7 +190,7 @@ fn days(rule: &CronRule, e: &CronExpr, out: &mut Vec<Warning>) {
         }
     }
     let bits = rule.matcher.month_day_bits();
-    // `1/1` and `1-31` cover the whole month, like `*`.
+    // Whether an item selects particular days of the month. `1/1` and `1-31` do not: like `*`, they cover every day.
     let names_days = |item: &CronItem| matches!(item, CronItem::Range { from, to, .. } if (*from, *to) != (1, 31));
     let plain = e.day_of_month.items.iter().any(names_days);
     let last = 63 - bits.leading_zeros().min(63);

@@ -429,7 +429,8 @@ fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
     outcome
 }
 
-/// Resolves the channel's host, and returns a warning if this node may connect to none of its addresses. It sends nothing.
+/// Resolves the channel's host, and returns a warning if this node is not allowed to connect to any of the host's
+/// addresses. Nothing is sent to the channel.
 pub async fn check_address(
     handler: &HttpHandler,
     tenant: &str,

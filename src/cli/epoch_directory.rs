@@ -1,8 +1,8 @@
 //! Finds the directory in which a user's CLI processes share their write epoch. The epoch is the number in
 //! `X-Write-Epoch`, which lets the server reject a delayed write that a later one has overtaken.
 //!
-//! The directory is temporary, because an epoch matters only while a request is in flight, and because services and
-//! containers often have no writable home.
+//! The directory is under the system's temporary directory, because an epoch matters only while a request is in flight,
+//! and because services and containers often have no writable home.
 
 use std::fs::{self, DirBuilder};
 use std::io;

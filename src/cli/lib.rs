@@ -273,8 +273,8 @@ async fn run_with_client(
         CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
         CliCommand::Restore(verb) => restore::run(verb, &client, output).await,
-        // Do not share the write epoch with other processes here. That costs file operations, which
-        // would distort the measurement.
+        // Give the benchmark a write epoch (`X-Write-Epoch`) of its own. Other commands share theirs through files, and
+        // those file operations would distort the measurement.
         CliCommand::Bench(bench) => {
             bench::run(&bench, &client.with_epoch_directory(None), output).await
         }

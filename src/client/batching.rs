@@ -56,8 +56,8 @@ enum Progress {
     Abandoned,
 }
 
-/// A guard that a caller holds while it waits for its queued submission. Another task sends the
-/// submission, and must learn when the caller gives up.
+/// A guard that a caller holds while it waits for its queued submission. Dropping it tells the task that sends the
+/// submission that the caller has given up.
 struct Waiter(Arc<Mutex<Progress>>);
 
 impl Drop for Waiter {

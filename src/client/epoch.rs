@@ -1,10 +1,12 @@
-//! Chooses the `X-Write-Epoch` of each attempt at a write. Once a write of a later epoch has arrived, the server rejects
-//! those of earlier ones. `docs/reference/http-api.md` has the protocol.
+//! Chooses the `X-Write-Epoch` header of each attempt at a write, so that a delayed request cannot undo a later one.
+//! The epoch is a counter that the client raises when it gives up on a write. Once the server has seen an epoch, it
+//! rejects the client's writes from earlier epochs. `docs/reference/http-api.md` has the protocol.
 //!
 //! Invariants:
 //! 1. An [`Attempt`] ends its epoch when it is dropped, unless it got a response with a definite outcome.
-//! 2. A write that was rejected for its epoch is repeated with priority: writes of later epochs wait for the repeat, for a
-//!    limited time. Otherwise, callers that keep giving up could overtake it for ever.
+//! 2. A write that was rejected for its epoch is resent with priority: writes of later epochs wait for it, for a
+//!    limited time. Otherwise, other callers that keep giving up could keep raising the epoch, and the write would
+//!    never succeed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,8 +25,8 @@ mod directory;
 pub(super) use directory::FindDirectory;
 use directory::Marker;
 
-/// When a rejected write is sent again, writes of later epochs wait for it for at most this long, plus twice the time
-/// that the rejected attempt took.
+/// The base of the time limit for which newer writes wait while a write that was rejected with `stale_epoch` is resent.
+/// The limit is this duration plus twice the duration of the rejected attempt.
 const PRIORITY_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +61,8 @@ impl Epoch {
         }
     }
 
-    /// Switches to a new client id if the server rejected the current epoch. That means that
-    /// another client uses the same id, such as a copy restored from the same snapshot.
+    /// Switches to a new client id if the server rejected the current epoch as stale. That happens only if another
+    /// client uses the same id and has a later epoch, for example because both were restored from one machine snapshot.
     fn replace_if_rejected(&mut self, rejection: Option<&Rejection>) {
         if rejection.is_some_and(|it| it.epoch == *self) {
             *self = Self::of_new_client();
@@ -81,11 +83,12 @@ pub(super) struct Rejection {
     priority: Duration,
 }
 
-/// The rejected writes that were sent again in one epoch. Writes of later epochs wait for them.
+/// Tracks the writes that are being resent in one epoch after a `stale_epoch` rejection. Writes of later epochs wait
+/// for them to end.
 struct Repeats {
     epoch: Epoch,
     until: Instant,
-    /// Closes when all these writes have ended, because each holds a receiver.
+    /// Each resent write holds a receiver of this channel, so the channel closes when all of them have ended.
     in_flight: watch::Sender<()>,
 }
 
@@ -191,7 +194,8 @@ pub(super) struct Attempt {
     client: Arc<WriteEpoch>,
     epoch: Epoch,
     began: Instant,
-    /// Whether the request can no longer arrive late.
+    /// True once the request has a definite response or is known not to have been sent, so that it cannot reach the
+    /// server later.
     is_settled: AtomicBool,
     _priority: Option<watch::Receiver<()>>,
     marker: Option<Marker>,
@@ -202,9 +206,9 @@ impl Attempt {
         self.epoch.to_string()
     }
 
-    /// Handles the result of this attempt's request. Without a definite response, it ends the
-    /// epoch, because the request may still arrive. Returns a rejection if the write must be sent
-    /// again.
+    /// Handles the result of this attempt's request. After a transport error, a 408 or a 5xx, it starts a new epoch,
+    /// because the request may still reach the server. Returns a `Rejection` if the server rejected the epoch as stale,
+    /// in which case the write must be sent again.
     pub(super) fn observe(&self, result: &Result<Response, TransportError>) -> Option<Rejection> {
         let is_definite = |it: &&Response| it.status < 500 && it.status != 408;
         let Some(response) = result.as_ref().ok().filter(is_definite) else {
@@ -218,8 +222,8 @@ impl Attempt {
         })
     }
 
-    /// Marks the request as unable to arrive late, because it got its response or was never sent.
-    /// The epoch then continues.
+    /// Records that the request got its response or was never sent, so it cannot reach the server later. Dropping the
+    /// attempt then does not start a new epoch.
     pub(super) fn settle(&self) {
         if let Some(marker) = &self.marker {
             marker.remove();

@@ -148,7 +148,8 @@ impl V1<'_> {
     }
 
     /// Like [`V1::submit_latest`], in which each submission replaces the waiting job and restarts the `delay`.
-    /// `max_wait` limits that postponement: the job is due at most this long after the first replaced submission.
+    /// `max_wait` limits that postponement: the job is due at most `max_wait` after the first submission that was
+    /// replaced.
     ///
     /// # Errors
     /// As [`V1::submit_execution`].
@@ -226,8 +227,8 @@ impl V1<'_> {
         self.client.call(self.list_call(filter, contains)).await
     }
 
-    /// [`V1::search_executions`], limited to one sequence: first the dead letter that holds it, if there is one, and then its
-    /// unfinished jobs in the order in which they will run.
+    /// Like [`V1::search_executions`], but lists only the sequence `key`. The dead letter that blocks the sequence
+    /// comes first, if there is one. The unfinished jobs follow in the order in which they will run.
     ///
     /// # Errors
     /// As [`V1::list_executions`].

@@ -278,8 +278,9 @@ impl Client {
         }
     }
 
-    /// For the CLI: returns a clone whose write epoch is shared by all processes that use the directory that `find`
-    /// returns. Only the current user may have access to it. With `None`, the clone has an epoch of its own.
+    /// For the CLI: returns a clone that shares its write epoch (`X-Write-Epoch`) with other processes, through files
+    /// in the directory that `find` returns. That directory must be accessible only to the current user. With `None`,
+    /// the clone has an epoch of its own.
     #[doc(hidden)]
     #[must_use]
     pub fn with_epoch_directory(&self, find: Option<epoch::FindDirectory>) -> Self {
@@ -426,7 +427,8 @@ impl Client {
         Some(Box::new(client))
     }
 
-    /// Sends a request, and repeats it once if a write of a later epoch has overtaken it.
+    /// Sends a request. If the server rejects it with `stale_epoch`, because a newer write from this client arrived
+    /// first, sends it once more.
     async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, RequestOutcome) {
         let mut rejection = None;
         loop {
@@ -499,7 +501,7 @@ impl Client {
         Call::new(method, path).json(body)
     }
 
-    /// For the CLI: the path of a route below this client's tenant.
+    /// For the CLI: returns the path `/v1/tenants/TENANT/{rest}` for this client's tenant.
     #[doc(hidden)]
     #[must_use]
     pub fn tenant_path(&self, rest: &str) -> String {

@@ -54,13 +54,14 @@ fn matches(pattern: &str, path: &str) -> bool {
     pattern.split('/').all(fits) && parts.next().is_none()
 }
 
-/// Whether a write was rejected because a later epoch has begun. The server rejects all of its copies too.
+/// Whether the server rejected a write because it has already seen a later `X-Write-Epoch` from this client. It will
+/// also reject any delayed duplicate of that request.
 pub(super) fn is_stale(response: &Response) -> bool {
     response.status == 409 && mentions(response, "\"stale_epoch\"")
 }
 
-/// Whether the server rejected a write, or one of its items, in a way that is not final. The server does not store
-/// errors, so a delayed copy of the same request could still succeed.
+/// Whether the server rejected a write, or one of its items, for a reason other than `stale_epoch`. The server does not
+/// remember such errors, so a delayed duplicate of the request could still succeed.
 pub(super) fn is_rejection(response: &Response) -> bool {
     !is_stale(response) && (response.status >= 300 || mentions(response, "\"problem\":{"))
 }

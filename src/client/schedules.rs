@@ -256,7 +256,8 @@ impl V1<'_> {
             .await
     }
 
-    /// [`V1::search_commands`], limited to schedules that use the queue of `host`, or require it as the label `host`.
+    /// Like [`V1::search_commands`], but lists only the schedules that target `host`: those that use the host's own
+    /// queue, and those that require a worker whose `host` label has that value.
     ///
     /// # Errors
     /// As [`V1::search_commands`].

@@ -1,14 +1,15 @@
-//! Sends the submissions to a sequence in the order in which they started, although the client batches and retries.
+//! Keeps the jobs of a sequence in the order in which the application submitted them, although the client batches and
+//! retries requests. Each sequence has a queue, in which a submitting call waits for the earlier calls to end.
 //!
 //! Invariants:
-//! 1. A call takes its place when its future is first polled. Taking it when the future is created would block a caller
+//! 1. A call joins the queue when its future is first polled. Joining when the future is created would block a caller
 //!    that awaits its futures in another order.
-//! 2. Only the first call of a sequence is sent, and it keeps its place through all retries. Calls of different
+//! 2. Only the call at the front of a queue is sent, and it stays there through all retries. Calls of different
 //!    sequences do not wait for each other, so they still share batch requests.
-//! 3. A call that fails or is dropped ends its write epoch before it gives up its place. The server therefore stores
-//!    its job before the next one, or never.
-//! 4. A call takes its places in all its sequences at once, so two calls never wait for each other.
-//! 5. With strict sequences, a place that is given up without success takes all places behind it along.
+//! 3. A call that fails or is dropped ends its write epoch before it leaves the queue. The server therefore stores its
+//!    job before the next call's job, or never.
+//! 4. A call that submits to several sequences joins all their queues at once, so two calls cannot deadlock.
+//! 5. With `with_strict_sequences`, a call that leaves the queue without success also fails all calls behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,11 +32,13 @@ pub(super) struct Sequences(Mutex<State>);
 #[derive(Default)]
 struct State {
     next_number: u64,
-    /// The calls of each sequence by number, each with the sender that wakes it. A sequence without calls has no entry.
+    /// Maps each sequence key to its unfinished calls, in order of arrival. A waiting call has a sender that wakes it.
+    /// A sequence without calls has no entry.
     calls: BTreeMap<String, BTreeMap<u64, Option<oneshot::Sender<()>>>>,
 }
 
-/// A call's place in its sequences. Dropping it lets the next calls proceed.
+/// A submission's position in the waiting queue of each sequence that it submits to. Dropping it lets the next
+/// submissions proceed.
 pub(super) struct Place {
     sequences: Arc<Sequences>,
     keys: BTreeSet<String>,
@@ -45,19 +48,19 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Gives up the place after the call has ended.
+    /// Leaves the waiting queues after the submission has ended. With strict sequences, a failed submission also fails
+    /// those that wait behind it.
     pub(super) async fn leave(mut self, has_succeeded: bool) {
         self.leaves_gap &= !has_succeeded;
         if self.leaves_gap {
-            // Let calls that started together with this one, as in `join_all`, queue behind it, so
-            // that they fail too. A call with invalid arguments fails at its first poll, before
-            // they have run.
+            // Yield, so that the other calls of the same `join_all` can queue behind this failed call and fail too.
+            // They may not have been polled yet, because a call with invalid arguments fails at its first poll.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Queues a call in the sequences `keys`. Returns its place, and a receiver to wait on for each
-    /// sequence that has earlier calls.
+    /// Adds a submission to the waiting queue of each sequence in `keys`. Returns its `Place`, and a receiver for each
+    /// sequence in which it must wait for earlier submissions.
     fn take(
         sequences: &Arc<Sequences>,
         keys: BTreeSet<String>,
@@ -97,8 +100,8 @@ impl Drop for Place {
             if calls.is_empty() {
                 state.calls.remove(key);
             } else if let Some(wake) = calls.values_mut().next().and_then(Option::take) {
-                // Wake the next call. If it is being dropped, dropping its `Place` wakes the call
-                // after it.
+                // Wake the next call. Sending fails if that call is being dropped, which is harmless: dropping its
+                // `Place` wakes the call after it.
                 let _caller_gone = wake.send(());
             }
         }
@@ -106,9 +109,9 @@ impl Drop for Place {
 }
 
 impl Client {
-    /// Returns a clone in which a submission that fails, times out or is dropped also fails the calls of its sequence that
-    /// wait behind it. They are not sent, and get an [`Error::Problem`] with the code `sequence_gap`. A list fails in this
-    /// sense if any of its jobs is rejected.
+    /// Returns a clone of this client that leaves no gaps in a sequence. If a submission fails, times out or is
+    /// dropped, the submissions that wait behind it in the same sequence are not sent, and get an [`Error::Problem`]
+    /// with the code `sequence_gap`. A submission of several jobs counts as failed if any of them is rejected.
     #[must_use]
     pub fn with_strict_sequences(&self) -> Self {
         Self {
@@ -117,9 +120,9 @@ impl Client {
         }
     }
 
-    /// Waits until the earlier submissions to these sequences have ended. Returns a `Place`, which blocks later
-    /// submissions until it is dropped, and a client to submit with. That client's deadline is the time that remains,
-    /// and it does not queue the submission again.
+    /// Waits until the earlier submissions to the sequences `keys` have ended. Returns a `Place`, which blocks later
+    /// submissions until it is dropped, and a clone of this client to submit with. The clone's deadline is reduced by
+    /// the time spent waiting, and the clone does not wait for its turn again.
     pub(super) async fn wait_for_turn(
         &self,
         keys: BTreeSet<String>,
@@ -151,7 +154,8 @@ impl Client {
         Ok(Some((place, client)))
     }
 
-    /// Like [`Client::call`], for a request that submits one job or a list of `items`.
+    /// Like [`Client::call`], but first waits for earlier submissions to the same sequences. `call` submits one job or
+    /// a list of jobs.
     pub(super) async fn call_in_order<T: DeserializeOwned>(
         &self,
         call: Call,
@@ -189,8 +193,8 @@ fn rejects_an_item(response: &str) -> bool {
     list.is_ok_and(|list| list.items.iter().any(|it| it.result.problem.is_some()))
 }
 
-/// Reads the sequences from a request's JSON, because callers may submit any type. A malformed body has none, and the
-/// server rejects it.
+/// Extracts the sequence keys from a request's JSON `body`. It must parse the JSON, because callers may submit any
+/// serialisable type. For a malformed body, which the server will reject, it returns no keys.
 fn keys_in(body: &[u8]) -> BTreeSet<String> {
     #[derive(Deserialize)]
     struct Named {
@@ -202,7 +206,7 @@ fn keys_in(body: &[u8]) -> BTreeSet<String> {
         #[serde(default)]
         items: Vec<Submission>,
     }
-    // Search the text before parsing it, which is much cheaper, because most jobs have no sequence.
+    // Most jobs have no sequence, so first search the text for `"sequence"`, which is much cheaper than parsing it.
     let text = std::str::from_utf8(body).ok();
     let text = text.filter(|text| text.contains("\"sequence\""));
     let Some(whole) = text.and_then(|text| serde_json::from_str::<Submission>(text).ok()) else {

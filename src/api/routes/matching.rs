@@ -40,8 +40,8 @@ impl PathSegment {
 
 /// Whether the path parameter `name` can have this percent-encoded value.
 fn is_value_of(name: &str, value: &str) -> bool {
-    // Only the names of concurrency keys, job kinds and workers may contain a colon. In any other name, a colon starts
-    // an unknown `:action` suffix. A schedule that is named as `GROUP=KEY` may contain one too.
+    // A colon normally starts an `:action` suffix. It can be part of the name only for a concurrency key, a job kind, a
+    // worker, or a schedule written as `GROUP=KEY`.
     !value.is_empty()
         && (!value.contains(':')
             || matches!(name, "key" | "kind" | "worker")
@@ -49,7 +49,8 @@ fn is_value_of(name: &str, value: &str) -> bool {
         && (!value.contains('%') || percent_decode(value).is_some())
 }
 
-/// The text after each slash. Segments are so short that a plain loop is much faster than `str::split`.
+/// Splits `path` into the segments that follow each slash. They are so short that a plain loop is much faster than
+/// `str::split`.
 fn segments(path: &str) -> impl Iterator<Item = &str> + Clone {
     let slash = |text: &str| text.bytes().position(|byte| byte == b'/');
     let mut rest = slash(path).and_then(|at| path.get(at + 1..));

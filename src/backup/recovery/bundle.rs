@@ -13,7 +13,8 @@ use punctual_http::tls::authority::Authority;
 const AUTHORITY: &str = "authority.pem";
 const SETTINGS: &str = "punctual.toml";
 const ABOUT: &str = "about.toml";
-/// The directory in the archive that holds the files named by the settings, each under its absolute path.
+/// The directory in the archive for the files that the node's settings refer to. Each file is stored below it under its
+/// absolute path.
 const FILES: &str = "files";
 
 /// Everything besides the data that is needed to restore a cluster: its certificate authority,
@@ -24,7 +25,7 @@ pub struct Bundle {
     pub settings: String,
     pub files: Files,
     pub members: Vec<Member>,
-    /// One error message for each file that the settings name but that could not be added to the bundle.
+    /// One error message for each file that the settings refer to, but that could not be added to the bundle.
     pub left_out: Vec<String>,
 }
 
@@ -42,7 +43,7 @@ struct About {
 }
 
 impl Bundle {
-    /// Builds a bundle, and reads into it the files that `settings` name. An unreadable file is left out instead of
+    /// Builds a bundle, including every file that `settings` refers to. An unreadable file is left out instead of
     /// failing the backup, because the data must still be saved, especially if this is the last surviving node.
     pub(super) fn collect(
         authority: Authority,
@@ -58,8 +59,8 @@ impl Bundle {
         };
         let mut named = bundle.config()?.files_read();
         named.retain(|(key, _)| key.is_restored());
-        // Add the paths of `backup.files` first. The node's regular check of their total size
-        // ignores the other files, so the backup must do the same.
+        // Add the paths in `backup.files` first, so that other files cannot use up the size limit. The node's periodic
+        // check counts only these paths, and a path that passes that check must fit here too.
         named.sort_by_key(|(key, _)| key.path != "backup.files");
         for (_, path) in named {
             if let Err(why) = files::add(&mut bundle.files, &path)
@@ -119,8 +120,8 @@ impl Bundle {
         archive.into_inner()
     }
 
-    /// Reads a bundle from its tar archive. It works in memory, because the archive is not trusted
-    /// yet, and skips entries that a later release has added.
+    /// Reads a bundle from its tar archive. Nothing is written to disk, because the archive is not trusted yet. Unknown
+    /// entries, which a later release may add, are skipped.
     pub(super) fn unpack(archive: &[u8]) -> Option<Self> {
         let (mut authority, mut settings, mut about) = (None, None, None);
         let mut files = Files::new();

@@ -1,4 +1,4 @@
-//! Reads the files that a complete backup holds besides the settings.
+//! Reads the files that a node's settings refer to, such as those in `backup.files`, so that a backup can include them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -50,7 +50,7 @@ pub(super) fn add(files: &mut Files, root: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads one entry, and adds the content of a directory to `waiting`.
+/// Reads the file or directory at `path`. For a directory, it appends the paths of its children to `waiting`.
 fn read(path: &Path, waiting: &mut Vec<PathBuf>) -> io::Result<Entry> {
     let about = fs::metadata(path)?;
     if about.is_dir() {

@@ -1,8 +1,9 @@
-//! Creates and reads recovery keys, and encrypts to their public halves.
+//! Creates and reads recovery keys, and encrypts data with a recovery key's public half.
 //!
-//! A key is one word: an age identity, a dot, and the SHA-256 fingerprint of the authority's certificate in hexadecimal.
+//! A recovery key is a string without spaces: a secret key of the `age` encryption tool, a dot, and the SHA-256
+//! fingerprint of the certificate authority's certificate in hexadecimal.
 //!
-//! Invariant: no message quotes a key, a key's file, or a file name that may be a key.
+//! Invariant: no message quotes a key, the content of a key file, or a file name that may be a key.
 
 #![allow(
     deprecated,
@@ -58,7 +59,8 @@ impl RecoveryKey {
         format!("{}.{}", self.identity.to_string().expose_secret(), self.pin)
     }
 
-    /// Reads the key from a file, or for `-` from standard input. At a terminal, `ask` shows a prompt and reads the reply.
+    /// Reads the recovery key from the file `path`, or from standard input if `path` is `-`. If standard input is a
+    /// terminal, it calls `ask` to prompt for the key.
     ///
     /// # Errors
     /// A message with the cause and the fix.
@@ -105,8 +107,8 @@ impl RecoveryKey {
         let word = words
             .pop_first()
             .ok_or("has no recovery key; it is the word that `punctual init` printed, which begins with AGE-SECRET-KEY-1")?;
-        // Accept only one key. Trying several could accept a backup from an old certificate
-        // authority that was stolen and replaced.
+        // Reject text that contains several recovery keys. One of them might belong to a certificate authority that was
+        // stolen and replaced, so trying each key could accept a forged backup.
         if !words.is_empty() {
             return Err("has several recovery keys; keep only the one that belongs to this backup");
         }

@@ -1,5 +1,7 @@
-//! Adds the files of a complete backup to a checkpoint's own list of files. Release 0.5.0, like this one, restores a
-//! checkpoint only if that list names exactly the files that it finds, so this format cannot change.
+//! Adds the encrypted bundle and the signature to `LISTING`, the file that lists a checkpoint's files.
+//!
+//! A restore fails unless `LISTING` matches the checkpoint's files exactly. Release 0.5.0 makes the same check, so the
+//! format cannot change.
 
 use std::collections::BTreeSet;
 

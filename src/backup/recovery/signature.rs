@@ -1,8 +1,11 @@
 //! Signs a backup while it is sent, and verifies that signature.
 //!
-//! The signed message is [`CONTEXT`] and one SHA-256 hash. That hash covers the manifest without its checksums, which
-//! fixes each file's name and length, and then the content of each file before the signature. Only the checkpoint's list
-//! of checksums follows the signature, because it includes the signature's. A changed list can only make a restore fail.
+//! The signed message is [`CONTEXT`] followed by one SHA-256 hash. The hash covers the manifest, which has each file's
+//! name and length, with the checksums set to zero. It then covers the content of each file that precedes the signature
+//! file in the backup.
+//!
+//! Only one file comes after the signature file and is thus unsigned: `LISTING`, which must contain the signature
+//! file's checksum. Tampering with `LISTING` can only make a restore fail.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

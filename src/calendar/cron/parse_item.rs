@@ -97,8 +97,9 @@ impl<'t> ItemParser<'t> {
     }
 
     fn question(self) -> Result<CronItem, RuleError> {
-        // A `?` in the month field usually means an EventBridge expression that is read as six Unix
-        // fields. Advising only `*` would leave every field shifted by one.
+        // A `?` in the month field usually means that an EventBridge expression is being parsed as six-field Unix cron,
+        // which shifts every field by one. So suggest the EventBridge dialect: replacing `?` with `*` would hide the
+        // shift.
         if self.field == CronField::Month {
             return Err(self.error(
                 "? is only for day of month and day of week: set the dialect to eventbridge if the fields run from minute to year, or else write *",

@@ -14,13 +14,14 @@ pub(super) fn print_link(link: &str, output: &Output) {
     }
 }
 
-/// Whether the link's host is a Kubernetes pod. Only a browser can use such a link, because
-/// `punctual join` would store the pods' addresses.
+/// Whether the sign-in link's host is a Kubernetes pod. Such a link is for browsers only: `punctual join` would save
+/// the pods' addresses, which are internal to Kubernetes.
 pub(super) fn is_for_pod(link: &str) -> bool {
     through_port_forward(link).is_some()
 }
 
-/// Returns the link to print and the note, if the host has the form `POD.NAME-peers.NAMESPACE.svc.DOMAIN`.
+/// If the link's host is a Kubernetes pod (`POD.NAME-peers.NAMESPACE.svc.DOMAIN`), returns the link to print and a note
+/// that explains how to reach the pod with `kubectl port-forward`.
 fn through_port_forward(link: &str) -> Option<(String, String)> {
     let (scheme, rest) = link.split_once("://")?;
     let (address, path) = rest.split_once('/')?;
@@ -30,7 +31,7 @@ fn through_port_forward(link: &str) -> Option<(String, String)> {
     };
     service.ends_with("-peers").then_some(())?;
     let (link, step) = match scheme {
-        // Over HTTP, browsers keep the session cookie only for localhost.
+        // Rewrite an HTTP link to `localhost`, the only host for which browsers keep the session cookie without TLS.
         "http" => (
             format!("http://localhost:{port}/{path}"),
             "The link works while this command runs on the same computer",

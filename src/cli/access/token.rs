@@ -169,8 +169,8 @@ async fn revoke(name: &str, client: &Client, output: &Output) -> Result<(), Fail
         .as_ref()
         .is_none_or(|it| it.roles.contains(&Role::Admin));
     let is_own = own.is_some_and(|it| it.token == name || it.parent.as_deref() == Some(name));
-    // List the tokens that `name` created after revoking it, so that none is missed. If the caller
-    // revokes its own token, list them first, while that token still works.
+    // Normally, revoke `name` first and then list the tokens that it created, so that none is missed. If that would
+    // revoke the caller's own token, list them first, while the caller's token still works.
     let mut created = Ok(Vec::new());
     if is_admin && is_own {
         created = created_by(name, client).await;
@@ -193,7 +193,8 @@ async fn revoke(name: &str, client: &Client, output: &Output) -> Result<(), Fail
     Ok(())
 }
 
-/// Returns the names of the tokens that `holder` created, apart from derived ones, which end with their parent.
+/// Returns the names of the tokens that the token `holder` created. Derived tokens are left out, because they are
+/// revoked together with their parent.
 async fn created_by(holder: &str, client: &Client) -> Result<Vec<String>, Error> {
     let (mut names, mut cursor) = (Vec::new(), None::<String>);
     loop {

@@ -1,5 +1,5 @@
-//! Finds the credentials of channels, other notifications and jobs, because exported files and plans end up in git and in
-//! pull requests.
+//! Detects credentials in exported manifests and printed plans, because these end up in git and in pull requests. It
+//! checks channels, the webhooks of notifications, and jobs.
 
 use std::collections::BTreeSet;
 
@@ -64,8 +64,9 @@ fn is_webhook_credential(path: &str, value: &Value) -> bool {
     found.is_some_and(|path| is_credential(path, value))
 }
 
-/// Warns about credentials in exported notifications that have their own webhook instead of a channel. They cannot be
-/// replaced automatically, because such a webhook's whole URL cannot come from a secret.
+/// Warns if an exported notification defines its own webhook, instead of using a channel, and that webhook contains a
+/// credential. The export cannot replace the credential with a reference to a secret, because such a webhook cannot
+/// take its whole URL from a secret.
 pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     let has_credential = |manifest: &&Manifest| {
         manifest.spec.text().contains("\"http\"") && {
@@ -87,8 +88,8 @@ pub(super) fn webhook_warning(manifests: &[Manifest]) -> Option<String> {
     ))
 }
 
-/// Whether the field of a schedule at `path` is a header or a variable of its job that looks like a credential. URLs do
-/// not count, because most jobs' URLs are not secret.
+/// Whether the schedule field at `path` is an HTTP header or an environment variable that looks like a credential. URLs
+/// do not count, because most jobs' URLs are not secret.
 fn is_job_credential(path: &str, value: &Value) -> bool {
     const MORE_WORDS: [&str; 4] = ["auth", "cookie", "passwd", "_pwd"];
     let Some((place, name)) = ["http.headers.", "command.env."]
@@ -98,13 +99,14 @@ fn is_job_credential(path: &str, value: &Value) -> bool {
         return false;
     };
     let text = value.as_str().unwrap_or_default();
-    // Only a header can refer to a secret with `${NAME}`.
+    // In a header, `${NAME}` refers to a secret and is safe to export. In an environment variable, it is literal text.
     let is_reference = place == "http.headers." && !is_literal(value);
     let mut words = SECRET_WORDS.iter().chain(&MORE_WORDS);
     words.any(|word| name.contains(word)) && !text.is_empty() && !is_reference
 }
 
-/// Warns about the credentials in exported jobs. They are not replaced, so that adopting the files changes no job.
+/// Warns about the credentials in the jobs of exported schedules. The credentials stay in the files, so that applying
+/// the files changes no job.
 pub(super) fn job_warnings(manifests: &[Manifest]) -> Vec<String> {
     let mut warnings = Vec::new();
     for manifest in manifests {
@@ -173,7 +175,8 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
             manifest.spec = Json::from_stored(spec.to_string().as_bytes());
         }
     }
-    // When credentials are replaced, show all warnings, because each names a file to edit by hand.
+    // Limit the number of warnings only without `--hide-credentials`. With that flag, each remaining warning points to
+    // a file that the user must edit by hand.
     if !replaces {
         shorten(&mut warnings, more_warnings);
     }
@@ -181,7 +184,7 @@ pub(super) fn check_manifests(manifests: &mut [Manifest], replaces: bool) -> Vec
     notes
 }
 
-/// The values within `value` by their paths, such as `headers.Authorization` or `body.items.0.token`.
+/// Flattens `value` into its leaf values, each with its path, such as `headers.Authorization` or `body.items.0.token`.
 fn fields(path: String, value: &mut Value) -> Vec<(String, &mut Value)> {
     let inner: Vec<(String, &mut Value)> = match value {
         Value::Object(members) => members.iter_mut().map(|(k, v)| (k.clone(), v)).collect(),
@@ -193,8 +196,8 @@ fn fields(path: String, value: &mut Value) -> Vec<(String, &mut Value)> {
     inner.into_iter().flat_map(nested).collect()
 }
 
-/// Chooses an unused name for the secret that replaces a channel's credential. The name is also
-/// valid in an environment variable. `taken` has the names so far, with their tenants.
+/// Chooses an unused name for the secret that replaces a channel's credential. The name is also valid as the name of an
+/// environment variable. `taken` holds the `(tenant, name)` pairs that are already in use.
 fn secret_name(channel: &str, path: &str, taken: &mut BTreeSet<(String, String)>) -> String {
     let (tenant, id) = channel.split_once('/').unwrap_or_default();
     let field = path.split_once('.').map_or(path, |(_, rest)| rest);
@@ -209,7 +212,7 @@ fn secret_name(channel: &str, path: &str, taken: &mut BTreeSet<(String, String)>
     name
 }
 
-/// The old and new values of a change that are credentials.
+/// Returns those old and new field values in `change` that contain a credential.
 fn credentials_in(change: &mut PlanChange) -> Vec<&mut Json> {
     let is_secret: fn(&str, &Value) -> bool = match change.resource.starts_with("Channel/") {
         true => is_credential,
@@ -237,7 +240,7 @@ pub(super) fn mask(plan: &mut Plan) {
     }
 }
 
-/// Names the resources whose credentials the printed plan shows.
+/// Prints a warning for each resource whose credentials are visible in the printed plan.
 pub(super) fn warn(plan: &mut Plan, output: &Output) {
     let mut warnings = Vec::new();
     for change in &mut plan.changes {

@@ -74,7 +74,8 @@ pub(crate) struct ExportArgs {
     hide_credentials: bool,
 }
 
-/// A schedule that a program or file declares.
+/// A schedule that belongs to an application or an imported file. That owner cannot change the schedule while a
+/// manifest manages it.
 #[derive(serde::Serialize)]
 struct Declared {
     schedule: String,
@@ -82,7 +83,8 @@ struct Declared {
 }
 
 impl Declared {
-    /// Returns a note for each of the first few declared schedules, and one more note that counts the rest.
+    /// Returns a note for each of the first few schedules in `all`, and a final note that counts the rest. `is_skipped`
+    /// says whether the export left these schedules out.
     fn notes(all: &[Self], is_skipped: bool) -> impl Iterator<Item = String> {
         let mut notes = all.iter().map(|it| it.note(is_skipped)).collect();
         shorten(&mut notes, |rest| {
@@ -123,7 +125,7 @@ fn file_stem(kind: ResourceKind, name: &str) -> String {
         (ResourceKind::JobKind, _) => (directory, name),
         _ => return format!("{directory}/{name}"),
     };
-    // Files whose names start with a dot are not read as manifests.
+    // Percent-encode a leading dot too, because files whose names start with a dot are not read as manifests.
     let encode = |(place, byte): (usize, u8)| match byte {
         b'.' if place > 0 => ".".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) => char::from(byte).to_string(),
@@ -252,7 +254,8 @@ impl ExportArgs {
         for manifest in manifests {
             let (kind, name) = manifest.resource().unwrap_or_default();
             let mut stem = file_stem(kind, name);
-            // On macOS and Windows, the keys `db` and `DB` would share one file.
+            // Compare file names in lower case, because on macOS and Windows the concurrency keys `db` and `DB` would
+            // share one file.
             if !taken.insert(stem.to_lowercase()) {
                 stem = format!("{stem}.{}", punctual_crontab::schedule_id("key", &[name]));
             }
@@ -339,8 +342,8 @@ impl ExportArgs {
         Ok(manifests)
     }
 
-    /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them. Schedules that have a key are
-    /// only counted, in `keyed`.
+    /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them. Schedules that have a
+    /// `schedule_key` are left out, and their number is added to `keyed`.
     async fn objects(
         &self,
         client: &Client,
@@ -359,8 +362,8 @@ impl ExportArgs {
                     .query("page_size", size)
                     .query("cursor", cursor);
                 let mut page: Answer<Page<JsonFields>> = client.call(call).await?;
-                // Leave out schedules that have a key. The application could no longer change them
-                // once a manifest manages them, and there may be millions.
+                // Leave out schedules that have a `schedule_key`. There may be millions, and the application that
+                // created them could no longer change them once a manifest manages them.
                 let has_key = |it: &mut JsonFields| it.contains_key("schedule_key");
                 for item in page.value.items.extract_if(.., has_key) {
                     if name_of(&item).to_string().starts_with(&self.prefix) {

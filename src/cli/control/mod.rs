@@ -353,8 +353,8 @@ impl PlanArgs {
 }
 
 fn print_warnings(warnings: &[punctual_wire::Warning], output: &Output) {
-    // With JSON output, these common warnings appear only in the result. Printing them too would
-    // break scripts that merge standard error into that result.
+    // With JSON output, these common warnings appear only in the JSON result, and not on standard error. A script that
+    // merges the two streams would otherwise get invalid JSON.
     let is_common = |code: &str| {
         punctual_calendar::WARNINGS.contains(&code)
             || [

@@ -114,8 +114,8 @@ fn of_pg_cron(job: &Value, time_zone: &str, queue: &str, database: &str) -> Valu
     })
 }
 
-/// Rewrites the manifest of a schedule whose command Punctual itself runs, so that it uses the field `command`. `user`,
-/// if given, replaces the command's user. Returns `None` for any other schedule.
+/// Rewrites a schedule's manifest to use the field `command` instead of a crontab payload. If `user` is given, the
+/// command runs as that user. Returns `None` if the schedule is on an external scheduler or runs no command.
 fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifest> {
     if manifest.provider.as_deref().is_some_and(|it| it != NATIVE) {
         return None;
@@ -130,7 +130,7 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
         let overlap = spec.entry("overlap").or_insert_with(|| json!({}));
         let policy = overlap.as_object_mut()?.entry("policy");
         policy.or_insert_with(|| "allow".into());
-        // The server derives these labels from the command.
+        // Remove the user labels from `requires`, because the server derives them from the field `command`.
         if let Some(Value::Object(labels)) = spec.get_mut("requires") {
             labels.retain(|name, _| ![USER_LABEL, OWN_USER_LABEL.0].contains(&name.as_str()));
         }
@@ -144,11 +144,11 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
     })
 }
 
-/// Warns if no known worker can run the moved command. A nightly job may not run before its original is deleted, so a
-/// failed run would not undo the move.
+/// Warns if no known worker can run the command of the schedule that is being moved. The user cannot rely on a failed
+/// run to undo the move, because a nightly job may first run only after the original job has been deleted.
 async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output) {
-    // Convert the manifests first, because the server checks for a matching worker only if a schedule uses the field
-    // `command`.
+    // Rewrite the manifests to use the field `command`, because the server checks for a matching worker only for such
+    // schedules.
     let commands = body.manifests.iter();
     let probe = CreatePlan {
         manifests: commands

@@ -12,7 +12,8 @@ use punctual_wire::{Json, Page};
 /// Maximum number of items in one page.
 const PAGE_MAX: u32 = 1_000;
 
-/// Keeps the first few of many similar notes, so that they do not hide the others. `describe_rest` gets the number left out.
+/// Truncates a long list of similar notes, so that they do not bury other output. `describe_rest` gets the number of
+/// removed notes, and returns the note that replaces them.
 pub(crate) fn shorten(notes: &mut Vec<String>, describe_rest: impl FnOnce(usize) -> String) {
     const SHOWN: usize = 20;
     if notes.len() > SHOWN {

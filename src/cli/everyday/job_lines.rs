@@ -3,8 +3,9 @@
 //! Invariants:
 //! 1. Nothing is added unless every line is valid JSON, and the server accepts the form of every request.
 //! 2. Lines are submitted in order. After a rejected line, no later line of its sequence is submitted.
-//! 3. Each line has an idempotency key, made from the run's key and the line's content. So a run with the same key adds
-//!    only the lines that are missing, even if rejected lines have been corrected or deleted.
+//! 3. Each line has an idempotency key, made from the command's `--idempotency-key` and the line's content. So
+//!    repeating the command with the same key adds only the missing lines, even if rejected lines have been corrected
+//!    or deleted.
 
 mod ignored_flags;
 
@@ -32,7 +33,7 @@ use punctual_wire::v1::{SubmitBatchResult, SubmitResult};
 use punctual_wire::{Json, Warning};
 
 const REQUEST_ITEMS: usize = 1_000;
-/// Size at which a request is full. It is far below the server's limit for a request body.
+/// Jobs are added to a request until it reaches this size, which is far below the server's limit for a request body.
 const REQUEST_BYTES: usize = 2 << 20;
 const REJECTIONS_SHOWN: usize = 20;
 /// How long to wait for a response before printing the idempotency key. A user who interrupts a slow command needs that
@@ -129,7 +130,7 @@ pub(crate) struct Jobs {
     items: Vec<Job>,
     /// The run's idempotency key.
     key: String,
-    /// Whether the key comes from the user, so that an earlier run may have used it.
+    /// Whether the user gave `--idempotency-key`. If so, an earlier run of the command may have added some of the jobs.
     is_key_given: bool,
 }
 
@@ -184,8 +185,8 @@ impl Jobs {
             "run the same command with{} within 24 hours",
             suggestion::option("--idempotency-key", &self.key)
         );
-        // Prepare a notice with the idempotency key, to print before the command ends. A killed
-        // process could not print it afterwards.
+        // Prepare a note that gives the user the idempotency key for continuing after an interruption. It must be
+        // printed while the command is still running, because a killed process prints nothing.
         let mut notice = (can_continue && !self.is_key_given && !output.is_json())
             .then(|| format!("if this is interrupted, {again} to continue without duplicates"));
         if requests.len() > 1 && target.dry_run {
@@ -201,8 +202,8 @@ impl Jobs {
         }
         let (mut tally, mut progress) = (AddJobsSummary::default(), Progress::new(output));
         tally.repeated = self.is_key_given.then_some(0);
-        // The sequences that had a rejected job. Their later jobs are skipped here, because the
-        // server skips them only within one request.
+        // The sequences in which the server has rejected a job. The CLI must skip their later jobs itself, because the
+        // server skips only those in the same request.
         let mut stopped = BTreeSet::<String>::new();
         let mut sent = 0;
         for jobs in requests {
@@ -315,8 +316,8 @@ impl Target<'_> {
     }
 }
 
-/// Fails if the server would reject one of the requests as a whole, for example for an unknown field. Only the server
-/// knows its fields, because it may be older or newer than this program.
+/// Sends each request as a dry run, and fails if the server rejects a whole request, for example for an unknown field.
+/// The CLI cannot check the fields itself, because the server may be older or newer than the CLI.
 async fn check_form(
     requests: &[&[Job]],
     mut target: Target<'_>,
@@ -330,7 +331,7 @@ async fn check_form(
         let jobs = Vec::from_iter(*jobs);
         match target.submit(&jobs, client).await {
             Ok(_) => {}
-            // The request is well formed, but its dry run needs more memory than the write does.
+            // Ignore this error: the request is valid, and only its dry run needs too much of the server's memory.
             Err(Error::Problem(it)) if it.errors.iter().any(|at| at.pointer == "query:dry_run") => {
             }
             Err(error) => {
@@ -356,7 +357,8 @@ fn advise(output: &Output, detail: String) {
     }
 }
 
-/// Awaits `request`. If it is slow, prints the notice that gives the idempotency key.
+/// Awaits `request`. If that takes longer than `SLOW_RESPONSE`, prints `notice`, which tells the user the idempotency
+/// key.
 async fn noting_if_slow<T>(
     request: impl Future<Output = T>,
     notice: &mut Option<String>,
@@ -380,7 +382,8 @@ fn sequence_of(job: &Json) -> Option<String> {
     Some(job.parse::<Member>().ok()?.sequence.key)
 }
 
-/// Replaces the item indexes in an error with line numbers. The failed request had these `items`.
+/// Rewrites `error` to refer to the input file's line numbers instead of positions in the request. `items` are the jobs
+/// of the failed request.
 fn with_lines(mut error: Error, items: &[&Job]) -> Error {
     let locate = |pointer: &str| {
         let (index, field) = pointer.strip_prefix("/items/")?.split_once('/')?;

@@ -291,8 +291,8 @@ impl<'a> LogPrinter<'a> {
             Colours::Remove
         };
         let mut text = terminal::clean(entry.text.as_bytes(), colours);
-        // Replace direction controls only for a person. A program needs the job's exact text, in
-        // which localisation libraries may enclose each value in them.
+        // Replace Unicode's text direction controls only in output for a person. A program needs the job's exact text,
+        // and localisation libraries legitimately put these controls around values.
         if self.output.is_for_display() {
             text = text.replace(terminal::is_direction_control, "\u{fffd}");
         }

@@ -47,13 +47,15 @@ pub(super) async fn trigger(
     Ok(client.v1().trigger_schedule(name, &body).await?)
 }
 
-/// Whether the cluster is below feature level 8, where cancelling and triggering are separate requests.
+/// Whether `error` says that the server does not support `cancel_outdated`, which needs feature level 8. The CLI must
+/// then cancel and trigger in separate requests.
 fn is_too_new(error: &Error) -> bool {
     matches!(error, Error::Problem(problem)
         if problem.code == "upgrade_unfinished" || problem.errors.iter().any(|it| it.pointer == "/cancel_outdated"))
 }
 
-/// Fails if the trigger would be refused after the outdated runs have been cancelled.
+/// Checks, before anything is cancelled, that the server will accept the trigger once the schedule's outdated runs are
+/// cancelled.
 async fn check_trigger(
     (name, schedule, status): (&str, &Schedule, &ScheduleStatus),
     body: &Body,

@@ -58,7 +58,8 @@ impl NotifyArgs {
     }
 }
 
-/// The tenant's own settings, if the token may read them.
+/// Fetches the tenant's notification settings. Returns `None` if the request fails, as when the token may not read
+/// them.
 async fn tenant_settings(tenant: &str, client: &Client) -> Option<Notify> {
     let path = format!(
         "{}/notify",
@@ -68,8 +69,8 @@ async fn tenant_settings(tenant: &str, client: &Client) -> Option<Notify> {
     Some(client.call_once::<Notify>(call).await.ok()?.value)
 }
 
-/// Warns if a schedule's settings report failures to a channel that also gets the tenant's problems. The two are different
-/// events, so the channel gets both.
+/// Warns if a channel would get two messages for one failure: one from the schedule's notification `settings`, and one
+/// from the tenant's `problems` event.
 pub(crate) async fn warn_of_repeated_alerts(
     settings: &Notify,
     is_patch: bool,
@@ -107,9 +108,9 @@ fn is_failure(event: &str) -> bool {
     ["failed", "dead_lettered", "problem"].contains(&event)
 }
 
-/// Returns advice on changing a schedule's `settings` so that the `covered` channels, which already get the tenant's
-/// alerts, are not alerted twice. Returns `None` if any such change would also drop another message, which can happen
-/// because all destinations share one list of events.
+/// Advises how to change a schedule's `settings` so that no channel gets two alerts for one failure. `covered` lists
+/// the channels that already get the tenant's alerts. Returns `None` if every fix would also stop a wanted message,
+/// which can happen because all of a schedule's destinations share one list of events.
 fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String> {
     let events = settings.events().unwrap_or_default();
     let has_other_events = events.iter().any(|it| !is_failure(it) && it != "recovered");
@@ -117,7 +118,8 @@ fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String>
         settings.channels().count() > covered.len() || settings.http.is_some();
     let channels = covered.iter().map(|it| option("--notify-channel", it));
     let on = |event: &String| option("--notify-on", event);
-    // The server rejects a number of failures without an event that it applies to.
+    // Advise removing `--notify-after-failures` together with the failure events, because the server rejects that flag
+    // if no event uses it.
     let count = settings
         .after_failures()
         .filter(|count| *count > 1 && events.iter().all(|it| it != "attempt_failed"))
@@ -129,14 +131,15 @@ fn advice(settings: &Notify, covered: &[&str], is_patch: bool) -> Option<String>
             failures.map(on).chain(count).collect()
         }
         (false, true) => channels.collect(),
-        // `schedule set` keeps the settings that it is not given.
+        // Advise `--unset`: leaving out flags would not help, because `schedule set` keeps the existing settings.
         (false, false) if is_patch => {
             return Some("; remove the schedule's own with --unset notify".to_owned());
         }
         (false, false) => {
             let queue = settings.queue.as_deref().filter(|it| *it != "default");
             let queue = queue.map(|it| option("--notify-queue", it));
-            // The server fills in the default events, so the user may not have typed them.
+            // Do not list the default events as flags to remove: the server adds them, so the user may not have typed
+            // them.
             let events = match events.is_empty() || events == ["failed", "recovered"] {
                 true => " and any --notify-on".to_owned(),
                 false => events.iter().map(on).collect(),
@@ -178,8 +181,8 @@ pub(crate) async fn hint_at_problems(
     ));
 }
 
-/// The flags that repeat a tenant's current notification settings. A suggested `tenant notify`
-/// needs them, because it replaces all settings.
+/// Formats a tenant's current notification settings as command-line flags. A `tenant notify` command that the CLI
+/// suggests must include them, because that command replaces all settings.
 fn kept_flags(settings: &Notify) -> String {
     let mut events = settings.events().unwrap_or_default();
     let after_failures = settings.after_failures().filter(|count| *count > 1);

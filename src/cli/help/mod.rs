@@ -99,8 +99,8 @@ fn top_template(top: &Command) -> StyledStr {
     format!("{{about-with-newline}}\n{start}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
-/// Builds the top-level help: examples, the usage and the `groups` of commands. A command's
-/// description is cut where one of `ends` first occurs.
+/// Builds the top-level help: examples, the usage and the `groups` of commands. Each command's description is cut off
+/// at the first occurrence of any string in `ends`, such as `". "`.
 fn overview(top: &Command, groups: Vec<(&str, Vec<&Command>)>, ends: &[&str]) -> String {
     let styles = top.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());

@@ -1,4 +1,4 @@
-//! Builds the help for `punctual -h`, which fits one screen, and shows it for a command line without a command.
+//! Builds the short help, which fits on one screen. It is shown for `punctual -h`, and when no command is given.
 
 use std::ffi::OsString;
 
@@ -27,7 +27,8 @@ fn template(top: &Command) -> StyledStr {
     .into()
 }
 
-/// Returns the short help if `words` ask for it or lack a subcommand, and otherwise `error`.
+/// Replaces clap's `error` with the short help if the command line `words` is `punctual -h` or lacks a subcommand.
+/// Otherwise, returns `error` unchanged.
 pub(crate) fn instead_of(error: clap::Error, words: &[OsString]) -> clap::Error {
     let top = super::command(false);
     let typed = Typed::new(&top, words);
@@ -40,7 +41,8 @@ pub(crate) fn instead_of(error: clap::Error, words: &[OsString]) -> clap::Error 
         _ if is_bare && error.use_stderr() => &[],
         _ => return error,
     };
-    // Clap shows help only for an empty command line, and counts a variable such as PUNCTUAL_SERVER as an argument.
+    // Parse again without environment variables. Clap shows the help only if there are no arguments, and it counts a
+    // variable such as `PUNCTUAL_SERVER` as an argument.
     let bare = top.clone().mut_args(|arg| arg.env(Resettable::Reset));
     let words = [&["punctual"][..], &typed.path, flag].concat();
     let parsed = bare

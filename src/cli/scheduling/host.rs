@@ -18,8 +18,8 @@ use punctual_wire::Host;
 
 /// Roughly the maximum number of schedules that `host retire` lists as still targeting the host.
 const NAMES_MAX: u32 = 20;
-/// Maximum number of pages that each search in `host retire` reads. For a page of schedules, the server examines up to
-/// 10,000.
+/// Maximum number of pages that each search in `host retire` reads. The server examines up to 10,000 schedules for one
+/// page.
 const PAGES_MAX: usize = 5;
 
 /// The subcommands of `punctual host`.
@@ -74,8 +74,8 @@ pub(crate) async fn run(
     Ok(Code::Ok)
 }
 
-/// Whether the list of hosts has `host`. A failed search is not an error, because the host is
-/// already retired.
+/// Whether the server still lists `host`. A failed request is ignored, because the host has already been retired and
+/// the command must not fail now.
 async fn is_listed(host: &str, client: &Client) -> bool {
     let mut cursor = None::<String>;
     for _ in 0..PAGES_MAX {
@@ -91,7 +91,8 @@ async fn is_listed(host: &str, client: &Client) -> bool {
     false
 }
 
-/// Names the schedules that still target `host`. The host is already retired, so a failed search is not an error.
+/// Prints the schedules that still target `host`. A failed search is ignored, because the host has already been retired
+/// and the command must not fail now.
 async fn note_schedules(host: &str, client: &Client, output: &Output) {
     let mut filter = ListFilter {
         state: Some("active,paused".into()),

@@ -323,8 +323,8 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
         restore_unfinished(&source.path, &config, wall, draw, options)
     });
     let (made, data) = made.map_err(failed)?;
-    // Delete the temporary copy before marking the restore as finished. That can take long, and an
-    // interrupted command must be repeatable.
+    // Delete the temporary copy of the backup before marking the restore as finished. Deleting can take long, and if
+    // the command is interrupted meanwhile, the user must be able to run it again.
     drop(source);
     data.restored().map_err(failed)?;
     show_restored(&made, &config, output);

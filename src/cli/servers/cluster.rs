@@ -122,7 +122,8 @@ pub(crate) async fn run(
         ClusterCommand::Resume { resume } => {
             let answer = client.v1().pause_cluster(false, &resume.body()).await?;
             output.response(&answer, |_| output.line("resumed the cluster"));
-            // Ignore errors while checking for a hold, because the cluster is already resumed.
+            // Tell the user if the cluster is still on hold after a restore. Ignore an error in this check, because the
+            // resume has already succeeded.
             if punctual_base::feature::RESTORE_RECORDS.is_in(answer.value.feature_level)
                 && client.get_restore(1).await.is_ok_and(|it| it.value.held)
             {
@@ -375,7 +376,7 @@ fn member_status<'a>(cluster: &Cluster, member: &'a Member) -> &'a str {
 
 fn unfit_shown(member: &Member) -> String {
     let reason = match member.unfit.as_deref() {
-        // The member's status already says that its disk hangs.
+        // Add no text for a stalled disk, because the member's status already shows it.
         None | Some("disk_stalled") => return String::new(),
         Some("low_space") => "low disk space",
         Some("no_space") => "disk almost full",

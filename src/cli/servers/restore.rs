@@ -1,5 +1,5 @@
-//! Implements `punctual restore`, which shows the work that a held cluster would start, ends the hold, and acknowledges
-//! the restore.
+//! Implements `punctual restore`. A restored cluster can be on hold, which means that it starts no jobs. The
+//! subcommands show the work that is waiting, end the hold, and acknowledge the restore.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ fn show(status: &RestoreStatus, output: &Output) {
     }
 }
 
-/// Prints what a held cluster would start, and how to continue.
+/// Prints the work that a restored cluster will start when its hold ends, and how to end the hold.
 pub(crate) fn print_hold(status: &RestoreStatus, output: &Output) {
     let Some(work) = &status.work else {
         if status.continuing {

@@ -11,7 +11,8 @@ use punctual_client::Client;
 use punctual_client::worker::Settings;
 use punctual_kubernetes::{Connection, JobRunner, KIND};
 
-/// The flags that choose another kind of worker. Clap ignores `requires` for a flag that conflicts with one of them.
+/// The flags that select a kind of worker other than `--kubernetes`. Each Kubernetes flag must declare a conflict with
+/// them, because clap ignores `requires = "kubernetes"` when one of them is given.
 const OTHER_MODES: [&str; 3] = ["command", "run_payload_commands", "http"];
 /// The flags that have no effect on Kubernetes Jobs.
 const OTHER_OPTIONS: [&str; 17] = [

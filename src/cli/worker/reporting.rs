@@ -1,4 +1,5 @@
-//! Prints the outcome of each job, for the handlers that start no process.
+//! Prints the outcome of each job for the workers that start no local process, which are the HTTP and Kubernetes
+//! workers.
 
 use std::sync::Arc;
 

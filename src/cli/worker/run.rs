@@ -473,8 +473,8 @@ fn state_directory() -> PathBuf {
     })
 }
 
-/// The directory for this worker's lease file. Its name must not change, because a 0.5.0 worker
-/// that replaces this one looks only there.
+/// The directory for the file in which this worker records its leases. The naming scheme must not change, because after
+/// a downgrade, a 0.5.0 worker looks for the file only in this directory.
 fn lease_directory(args: &RunWorkerArgs, connection: &Connection) -> PathBuf {
     let host = args
         .host

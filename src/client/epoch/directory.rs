@@ -1,8 +1,9 @@
 //! Shares a write epoch between processes, so that one command's abandoned write cannot undo the next command's.
 //!
-//! The file `epoch` holds the current epoch. Each attempt has a marker file, named `EPOCH_PRIORITY-MS_RANDOM`, which it
-//! locks before it is sent and removes after its response. An unlocked marker thus belongs to an abandoned attempt, even
-//! if its process was killed. The next attempt of any process ends that epoch.
+//! The file `epoch` holds the current epoch. Each attempt at a write has a marker file, named
+//! `EPOCH_PRIORITY-MS_RANDOM`. The process locks the marker before it sends the request, and removes it after the
+//! response. So an unlocked marker means that the attempt was abandoned or its process was killed. The next process
+//! that finds such a marker ends the marker's epoch.
 //!
 //! Invariant: markers are created and inspected only under the lock of the file `epoch`.
 
@@ -20,10 +21,12 @@ use crate::random_id;
 /// because the directory may have been removed.
 pub(crate) type FindDirectory = Box<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
 
-/// The size of the file `epoch`. With a fixed size, one write replaces its content, and a kill cannot leave it empty.
+/// The fixed size of the file `epoch`. One write can thus replace the content without truncating the file, so a killed
+/// process cannot leave it empty.
 const EPOCH_BYTES: usize = 64;
 const POLL: Duration = Duration::from_millis(5);
-/// How long to wait for the lock of the file `epoch`, whose holder may be suspended.
+/// How long to wait for the lock on the file `epoch`. The wait is limited because the process that holds the lock may
+/// be suspended.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Marker {
@@ -36,8 +39,8 @@ impl Marker {
         let _only_costs_an_epoch = fs::remove_file(&self.path);
     }
 
-    /// Unlocks the marker file, which marks its attempt as abandoned. Closing the file is not
-    /// enough, because a child process shares the lock until it executes its program.
+    /// Unlocks the marker file, which tells other processes that the write attempt was abandoned. Closing the file is
+    /// not enough, because a forked child process shares the lock until it calls `exec`.
     pub(super) fn abandon(&self) {
         let _closing_unlocks_too = self.file.unlock();
     }

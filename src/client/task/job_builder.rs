@@ -140,7 +140,7 @@ impl<R> NewJob<R> {
         self
     }
 
-    /// Sets whether the job's sequence holds (the default) or continues if the job fails permanently.
+    /// Sets whether this job's permanent failure blocks the later jobs of its sequence (the default) or lets them run.
     pub const fn sequence_on_failure(mut self, policy: OnFailure) -> Self {
         self.on_failure = Some(policy);
         self
@@ -215,8 +215,8 @@ impl<R> NewJob<R> {
     /// [`Error::Settings`] when the arguments would not arrive intact; [`Error::Problem`] with the code `unique_key_held` when a
     /// job of another task has the unique key; otherwise as [`Client::submit_execution`].
     pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
-        // Take the job's place in its sequence first. Storing its concurrency key's limit takes a
-        // request, during which later jobs could overtake it.
+        // Reserve the job's position in its sequence before sending anything. Enqueueing may need an extra request to
+        // set the concurrency key's limit, and later jobs could overtake this one during that request.
         let key = self.sequence.as_deref().or(self.body.sequence_key());
         let keys = BTreeSet::from_iter(key.map(str::to_owned));
         let turn = client.wait_for_turn(keys).await?;

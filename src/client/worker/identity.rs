@@ -55,8 +55,8 @@ pub(super) fn is_generated(worker_id: &str) -> bool {
     origin(worker_id).is_some()
 }
 
-/// Whether the id proves that its worker has ended: it was generated on this machine since the latest boot, by a process
-/// that no longer runs.
+/// Whether `worker_id` proves that its worker has ended. That is so if the id was generated on this machine since the
+/// latest boot, by a process that no longer runs.
 pub(super) fn has_ended(worker_id: &str) -> bool {
     let own = fresh_worker_id();
     let origins = origin(worker_id).zip(origin(&own));

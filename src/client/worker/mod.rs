@@ -180,9 +180,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
     const ROTATES_QUEUES: bool = false;
 
-    /// Returns text that identifies the command that the handler would run for a job, apart from the job's payload. If
-    /// a success was reported too late, the worker reports it for the next attempt instead of running the command
-    /// again, but only if this text is unchanged.
+    /// Returns text that identifies the command that the handler would run for a job, not counting the job's payload.
+    ///
+    /// The worker uses it to avoid running a command twice. If a success reaches the server too late, the job is
+    /// retried. If this text is the same for the retry, the worker reports the earlier success instead of running the
+    /// command again.
     #[doc(hidden)]
     fn command_identity(&self, _work: &Work) -> Option<String> {
         None

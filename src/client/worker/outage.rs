@@ -34,8 +34,8 @@ pub(super) const EXTENSION: &str = "leases";
 /// The file is rewritten often, so it keeps only the end of a job's unsent log: this many pieces of up to 64 KiB.
 const LOG_ITEMS_MAX: usize = 2;
 
-/// The first JSON value in a lease file: the worker's id and its leases. Workers of version 0.5.0 send this value to
-/// the server unchanged, as a renewal request.
+/// The first JSON value in a lease file, in which a worker records its running jobs. It holds the worker's id and its
+/// leases. It must remain a valid renewal request, because 0.5.0 workers send it to the server unchanged.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LeaseList {
     pub(super) worker_id: String,
@@ -47,12 +47,12 @@ pub(super) struct ListedLease {
     #[serde(flatten)]
     pub(super) lease: LeaseRef,
     lease_ms: Option<u64>,
-    /// The digest of the job's command, if it succeeded in time.
+    /// A hash of the job's command. Set only if the command succeeded before the worker told it to stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) command: Option<String>,
 }
 
-/// A job's report, and the end of its log.
+/// A finished job's outcome as it is reported to the server, and the last part of the job's log.
 pub(super) type SavedOutcome = (ReportItem, Vec<LogItem>);
 
 /// The settings of [`Worker::survive_outage`](super::Worker::survive_outage).
@@ -73,16 +73,18 @@ impl Outage {
 }
 
 impl<H: Handler> Worker<H> {
-    /// Keeps running jobs going while the server is unreachable for up to `length`, at most 20 hours. Their leases last that
-    /// long, and are renewed at least every 10 seconds. The worker lists them in `directory`, so that its successor can end
-    /// them after a crash or reboot. Only workers on the same machine may share a directory.
+    /// Lets running jobs continue while the server is unreachable, for up to `length` (at most 20 hours). The jobs'
+    /// leases last that long, and are renewed at least every 10 seconds.
+    ///
+    /// The worker records its leases in a file in `directory`, so that after a crash or reboot the next worker can end
+    /// them. Only workers on the same machine may share a directory.
     #[must_use]
     pub fn survive_outage(mut self, length: Duration, directory: PathBuf) -> Self {
         self.outage = Some(Outage { length, directory });
         self
     }
 
-    /// Also looks for the lease files of dead workers in each subdirectory of `directory`.
+    /// Makes the worker also search each subdirectory of `directory` for the lease files that dead workers left behind.
     #[doc(hidden)]
     #[must_use]
     pub fn state_directory(mut self, directory: PathBuf) -> Self {
@@ -103,8 +105,8 @@ pub(super) fn record_outcome(held: &ActiveLease, report: &ReportItem, logs: &[Lo
     }
 }
 
-/// Rewrites the file `path` whenever this worker's leases, outcomes or unconfirmed successes change. It does no harm if
-/// the file still lists a lease that has ended.
+/// Keeps the lease file `path` up to date with this worker's leases, its finished jobs' outcomes, and the successes
+/// that the server has not recorded yet. It does no harm if the file still lists a lease that has ended.
 pub(super) async fn record_leases(table: Arc<LeaseTable>, worker_id: String, path: PathBuf) {
     let mut file = None;
     loop {

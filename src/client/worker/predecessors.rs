@@ -1,11 +1,13 @@
-//! Settles the lease files of dead workers: reports their outcomes, and ends their other leases.
+//! Cleans up after dead workers. Each worker records its leases and its jobs' outcomes in a lease file. This module
+//! reports the outcomes in a dead worker's file to the server, and ends the leases that have no outcome.
 //!
 //! Invariants:
 //! 1. A file that is locked belongs to a live worker, and is never read.
-//! 2. Files do not name their cluster. The server is first asked about each lease, and gets an outcome or a log only for a
-//!    lease that it knows. Nothing else about the dead worker's settings matters.
+//! 2. A file does not say which cluster it belongs to. So this worker first asks the server about each lease, and sends
+//!    an outcome or a log only if the server knows that lease. The dead worker's settings do not matter for this.
 //! 3. Leases without an outcome are ended only if the file's worker had this worker's settings, or has provably ended.
-//! 4. A file is deleted once the server knows all its leases and no retry needs it, and otherwise after [`KEPT_FOR`].
+//! 4. A file is deleted once the server has recognised all its leases, unless it records a success that a retry of the
+//!    job could reuse. Any other file is deleted after [`KEPT_FOR`].
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,7 +32,8 @@ use punctual_wire::{
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The interval between checks with the server of a dead worker's lease file that could not be deleted yet.
+/// If a dead worker's lease file cannot be deleted yet, this is how long to wait before asking the server about its
+/// leases again.
 const RECHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// Where a worker looks for lease files.
@@ -55,8 +58,8 @@ impl LeaseDirectories {
         directories.flat_map(|it| lease_files(&it)).collect()
     }
 
-    /// Deletes a lease file. With a state directory, also deletes the file's directory if that is
-    /// empty, because each combination of worker settings has its own.
+    /// Deletes a lease file. If `self.state` is set, also deletes the file's directory when it is empty. Empty
+    /// directories would otherwise pile up, because each combination of worker settings gets its own.
     pub(super) fn remove(&self, file: &Path) {
         let _already_removed = fs::remove_file(file);
         if let Some(directory) = file.parent().filter(|_| self.state.is_some()) {
@@ -64,8 +67,8 @@ impl LeaseDirectories {
         }
     }
 
-    /// Searches the lease files of dead workers for a successful run of `command` in the attempt
-    /// before `next`. Returns the worker's id and the success. Blocks on the disk.
+    /// Searches the lease files of dead workers for a successful run of `command` in the attempt that preceded the
+    /// lease `next`. Returns the dead worker's id and its saved success. This function does blocking file I/O.
     pub(super) fn success_before(
         &self,
         next: &LeaseRef,
@@ -167,8 +170,8 @@ fn is_invalid(error: &Error) -> bool {
     matches!(error.status(), Some(400 | 413 | 422))
 }
 
-/// Reports a dead worker's outcomes, and ends its other leases unless it `may_be_alive`. Repeating that is harmless. Returns
-/// whether the file is still needed.
+/// Reports a dead worker's saved `outcomes` to the server. Unless `may_be_alive` is true, it also ends the worker's
+/// remaining leases. It is safe to call again. Returns whether the worker's lease file must be kept.
 async fn settle(
     calls: &dyn LeaseCalls,
     list: &LeaseList,
@@ -188,8 +191,8 @@ async fn settle(
                 looks_alive = true;
                 state = report(calls, worker_id, outcome).await?.unwrap_or(state);
             }
-            // Collect the leases to shorten. Skip those that are already short, because renewing
-            // would extend them.
+            // Collect the dead worker's leases, to end them by renewing them for only `LAST_LEASE_MS`. Skip a lease
+            // that expires sooner than that, because the renewal would extend it.
             if state.expires_in_ms > Some(LAST_LEASE_MS) && !may_be_alive {
                 running.push(&listed.lease);
             }
@@ -202,8 +205,8 @@ async fn settle(
             calls.renew(last, CHECK_EVERY).await?;
         }
     }
-    // Mark the dead worker as draining, rather than signing it off, which would run its jobs again.
-    // Do so only for a generated id, because a live worker may share any other id.
+    // Mark the dead worker as draining. Do not sign it off, because the server would then run its jobs again. Skip a
+    // worker whose id the user chose, because a live worker may be using the same id.
     if looks_alive && !may_be_alive && is_generated(worker_id) {
         let _unknown = calls.drain(worker_id).await;
     }
@@ -227,8 +230,8 @@ async fn report(
     }
 }
 
-/// Reports the outcomes in a dead worker's lease file, ends its leases, and deletes the file unless
-/// it is still needed. Returns `true` if the file was kept but needs nothing more for now.
+/// Reports the outcomes in a dead worker's lease file, ends its leases, and deletes the file unless it is still needed.
+/// Returns `true` if the file was processed and kept, so that the caller can postpone the next check.
 async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Path) -> bool {
     let owned = path.to_owned();
     let Ok(Some(file)) = spawn_blocking(move || Abandoned::read(&owned)).await else {
@@ -236,8 +239,8 @@ async fn check(calls: &dyn LeaseCalls, directories: &LeaseDirectories, path: &Pa
     };
     let mut is_needed = true;
     if let Some(list) = &file.list {
-        // An unlocked file does not prove that its worker is dead: it may be in a copy of the
-        // worker's disk, or in a home directory that machines share.
+        // An unlocked lease file does not prove that its worker is dead. The file may be on a copy of the worker's
+        // disk, or in a home directory that several machines share.
         let may_be_alive =
             path.parent() != directories.own.as_deref() && !has_ended(&list.worker_id);
         match settle(calls, list, file.outcomes, may_be_alive).await {

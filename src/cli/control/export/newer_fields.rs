@@ -1,7 +1,7 @@
 //! Exports the objects of a newer server, which have fields that this version does not know.
 //!
-//! An unknown field inside a `spec` is written to the file as the server sent it. Otherwise, adopting the file would
-//! reset the field.
+//! An unknown field inside a `spec` is written to the file as the server sent it. Otherwise, applying the exported file
+//! would reset the field.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,14 @@ use punctual_validate::body;
 use punctual_validate::problem::Error;
 use punctual_wire::{Json, Manifest, Page};
 
-/// The unknown fields that an export has met.
+/// Collects the fields that a newer server sent during an export, and that this version does not know.
 #[derive(Default)]
 pub(super) struct NewerFields {
-    /// An unknown field of a channel may hold a credential, so `--hide-credentials` leaves it out.
+    /// Whether `--hide-credentials` was given. If so, a channel's unknown fields are left out, because they may hold
+    /// credentials.
     hides_credentials: bool,
-    /// Maps an unknown field's name, and whether the exported files keep it, to the resources that
-    /// have the field.
+    /// The resources that have each unknown field. The map's key is the field's path, and whether the field was written
+    /// to the exported files.
     found: BTreeMap<(String, bool), BTreeSet<String>>,
 }
 
@@ -43,8 +44,8 @@ fn remove(object: &mut Value, pointer: &str) -> Option<Value> {
     parent.as_object_mut()?.remove(&names_in(pointer).pop()?)
 }
 
-/// Copies the field at `path` from `sent` to `spec`. If `spec` lacks a parent of the field, or the
-/// parent is a list, it copies the whole parent.
+/// Copies the field at `path` from `sent`, the server's object, to `spec`. If an object on that path is missing from
+/// `spec`, or the path leads through a list, that whole object or list is copied.
 fn restore(spec: &mut Value, sent: &Value, path: &[String]) {
     let Some(((name, rest), fields)) = path.split_first().zip(spec.as_object_mut()) else {
         return;
@@ -92,8 +93,8 @@ impl NewerFields {
             let count = unknown.len();
             let removed = unknown_in(&error).filter(|it| remove(&mut known, it).is_some());
             unknown.extend(removed.map(names_in));
-            // Removing unknown fields can make the `spec` invalid, for example if a rule loses its
-            // new kind. Then export it without validation.
+            // If the `spec` is still invalid after its unknown fields were removed, export it without validation,
+            // unless it is a channel. This happens, for example, if a removed field was a new kind of schedule rule.
             if unknown.len() == count && count > 0 && name.kind != ResourceKind::Channel {
                 break known.to_string();
             }

@@ -27,8 +27,8 @@ type Found = BTreeMap<ResourceName, Map<String, Value>>;
 pub(super) struct SettingsExport<'a> {
     pub(super) client: &'a Client,
     pub(super) prefix: &'a str,
-    /// The resources that manifests manage, by name. If one collection is exported, only its
-    /// resources.
+    /// The resources that are already managed by a manifest, by name. When a single collection is exported, this has
+    /// only that collection's resources.
     pub(super) managed: &'a BTreeMap<String, ResourceSpec>,
     pub(super) is_of_collection: bool,
     /// Whether to write the settings into the manifests. If false, warnings only list them.
@@ -40,7 +40,8 @@ pub(super) struct SettingsExport<'a> {
 pub(super) struct LeftOut {
     resource: String,
     field: String,
-    /// The collection that manages the resource, if the export skipped it for that reason.
+    /// If the setting was left out because a collection of manifests already manages the resource, that collection's
+    /// name.
     collection: Option<String>,
 }
 
@@ -53,8 +54,8 @@ impl SettingsExport<'_> {
             && !(name.kind == ResourceKind::Queue && name.name.starts_with(system::QUEUE_PREFIX))
     }
 
-    /// Treats a response of 404 as empty, because older servers lack some endpoints. Also treats
-    /// 403 as empty unless settings are written, so that a plain export works with any token.
+    /// Turns a 404 error into an empty value, because older servers lack some endpoints. Without `--all-settings`, it
+    /// does the same for a 403 error, so that a plain export works with any token.
     fn unless_unreadable<T: Default>(&self, result: Result<T, Error>) -> Result<T, Error> {
         match result {
             Err(error) if error.status() == Some(404) => Ok(T::default()),
@@ -76,7 +77,8 @@ impl SettingsExport<'_> {
         self.unless_unreadable(items.await)
     }
 
-    /// The settings of a queue, or of a tenant and its keys, as triples of resource, field and value.
+    /// Reads the optional settings of one queue, or of one tenant and its concurrency keys. Returns a
+    /// `(resource, field, value)` tuple for each setting.
     async fn read_one(
         &self,
         name: &ResourceName,
@@ -152,15 +154,14 @@ impl SettingsExport<'_> {
 
     async fn sees_payloads(&self) -> Result<bool, Error> {
         match self.get("/v1/tokens:self".to_owned()).await {
-            // A 401 here means that the node runs without tokens, because the other requests have
-            // succeeded.
+            // The export's other requests have succeeded, so a 401 here means that the node does not require tokens.
             Err(error) if error.status() == Some(401) => Ok(true),
             own => Ok(own?["payloads"] != false),
         }
     }
 
-    /// If `self.writes` is true, adds to `manifests` the settings that no manifest manages yet. Returns the settings
-    /// that were left out.
+    /// Reads the optional settings that no manifest manages yet, and adds them to `manifests` if `self.writes` is true.
+    /// Returns the settings that were not added.
     pub(super) async fn run(
         &self,
         manifests: &mut Vec<Manifest>,
@@ -221,7 +222,8 @@ fn may_have_webhook(brake: &Value) -> bool {
     brake["notify"].is_object() && brake["notify"]["kind"].is_null()
 }
 
-/// Warns if a manifest has a circuit breaker that was engaged by hand, which is rarely meant to last.
+/// Warns if a manifest has a circuit breaker with `mode: manual`. Such a breaker is usually temporary, but the manifest
+/// would hold jobs back wherever it is applied.
 pub(super) fn engaged_warning(manifest: &Manifest) -> Option<String> {
     let (kind, name) = manifest.resource()?;
     let has_brake = Setting::of(kind).contains(&Setting::Brake);

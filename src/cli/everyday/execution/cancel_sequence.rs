@@ -49,8 +49,8 @@ async fn cancel_all(
     summary: &mut Summary,
 ) -> Result<(), Failure> {
     let listed = members(key, client).await?;
-    // Find the dead letter that blocks the sequence. If retention has deleted it, only the first
-    // waiting job's explanation names it.
+    // Find the dead letter that blocks the sequence. Retention may have deleted it from the list, so take its id from
+    // the server's explanation of why the first job is waiting.
     let mut holder = match listed.first() {
         Some((first, ExecutionState::Waiting)) => {
             let gates = client.explain_execution(first).await?.value.gates;

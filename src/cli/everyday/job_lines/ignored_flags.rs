@@ -1,5 +1,5 @@
-//! Warns about the flags that lines of a job file override. A field in a line replaces the whole field that the flags
-//! built, so a line with its own `retry` also loses `--max-attempts`.
+//! Warns when a line of a job file overrides a command-line flag. A top-level field in a line replaces the whole field
+//! that the flags built. For example, a line with its own `retry` ignores `--max-attempts`.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::flags::request_body::Body;
 
-/// Maps the start of a field's path to its flag, for the flags that are not named after their
-/// field.
+/// Pairs of a JSON path prefix in a job and the flag that sets that field. Flags that have the same name as their field
+/// are not listed.
 const FLAGS: &[(&str, &str)] = &[
     ("command.shell", "--command"),
     ("command.argv", "the command after --"),
@@ -39,7 +39,8 @@ const FLAGS: &[(&str, &str)] = &[
 
 pub(super) struct IgnoredFlags {
     defaults: Value,
-    /// For each flag, the first line that overrides it, and that line's field.
+    /// Maps each overridden flag to the number of the first line that overrides it, and the name of the overriding
+    /// field.
     found: BTreeMap<String, (usize, String)>,
 }
 

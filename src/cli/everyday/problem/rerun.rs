@@ -10,7 +10,7 @@ use crate::output::Output;
 use punctual_client::{Client, Error};
 use punctual_wire::v1::{LostRun, RerunProblem, RerunResult};
 
-/// Number of runs that each list shows, except in a dry run.
+/// Maximum number of runs that are printed under each heading. A dry run prints all that the server returned.
 const LISTED: usize = 10;
 
 #[derive(Debug, Args)]

@@ -95,7 +95,8 @@ pub(super) async fn schedules(
     paging::list(&list.page, output, &headings, fetch, row).await
 }
 
-/// `GROUP=KEY`, which commands accept as a name. A long key is cut, because a table never narrows its first column.
+/// Formats a schedule's name as `GROUP=KEY`, the form that commands accept. A long key is truncated here, because the
+/// table printer never truncates its first column.
 fn keyed_name(group: &str, key: &str) -> String {
     const SHOWN: usize = 48;
     let shown: String = key.chars().take(SHOWN).collect();

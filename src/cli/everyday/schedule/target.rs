@@ -19,8 +19,8 @@ pub(super) struct NameOrKey {
 }
 
 impl NameOrKey {
-    /// Returns the schedule's name for a URL path: its id or `GROUP=KEY`. It asks the server only
-    /// to find the group of a key that was given without one.
+    /// Returns the text that identifies the schedule in a URL path: its id or `GROUP=KEY`. If `--schedule-key` was
+    /// given without a group, it asks the server for the group.
     pub(super) async fn reference(
         &self,
         group: Option<&str>,

@@ -1,4 +1,5 @@
-//! Says what a bulk pause does to runs, and how to end it without ending the pauses that users made themselves.
+//! Prints advice after a bulk pause of schedules: what happens to their runs, and how to resume only these schedules,
+//! without those that users paused separately.
 
 use crate::output::Output;
 use crate::suggestion;
@@ -7,7 +8,8 @@ use punctual_wire::v1::{CreateOperation, Operation};
 use punctual_wire::{OperationAction, OperationFilter};
 
 pub(super) async fn show(pause: &Operation, client: &Client, output: &Output) {
-    // Scripts may merge standard error into the JSON result, which has the operation's id.
+    // Print no advice with JSON output, because scripts may merge standard error into it. The JSON already has the
+    // operation's id.
     if pause.action != OperationAction::PauseSchedules || output.is_json() {
         return;
     }
@@ -18,14 +20,15 @@ pub(super) async fn show(pause: &Operation, client: &Client, output: &Output) {
     let Some(id) = &pause.operation else { return };
     let filter = OperationFilter {
         operation: Some(id.clone()),
-        // Repeat the pause's queue, because a token that is limited to some queues must name one.
+        // Filter by the same queue as the pause did, because a token that is limited to some queues must specify one.
         queue: pause.filter.queue.clone(),
         ..OperationFilter::default()
     };
     let mut resume = CreateOperation::new(OperationAction::ResumeSchedules, filter);
     resume.tenant = Some(pause.tenant.clone());
     resume.schedule_group.clone_from(&pause.schedule_group);
-    // An older server rejects the filter as invalid.
+    // Try the resume as a dry run, to detect an older server that cannot filter schedules by the operation that paused
+    // them.
     if let Err(Error::Problem(problem)) = client.v1().create_operation(&resume, true).await
         && ["upgrade_unfinished", "invalid_request"].contains(&problem.code.as_str())
     {

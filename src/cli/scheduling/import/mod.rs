@@ -132,8 +132,8 @@ pub(crate) async fn run(
         }
         false => Vec::new(),
     };
-    // The import fails if a manifest manages a line's schedule, but that error does not prevent
-    // pruning.
+    // Import errors normally prevent pruning, which deletes the schedules that are no longer in the files. The
+    // exception is the error for a schedule that a manifest manages.
     let is_managed = |o: &ScheduleResult| o.result.problem.as_ref().is_some_and(server::is_managed);
     let refused = outcomes
         .iter()

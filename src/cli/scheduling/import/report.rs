@@ -94,8 +94,8 @@ impl<'a> ImportReport<'a> {
         [taken - there, here + there, ignored]
     }
 
-    /// Returns the number of accepted schedules and the number of errors. Errors are not counted by schedule, because
-    /// outside a crontab one schedule spans many lines and can have several.
+    /// Returns the number of accepted schedules and the number of errors. The second can exceed the number of rejected
+    /// schedules, because in formats other than crontab one schedule spans many lines and can have several errors.
     fn schedule_counts(&self) -> [usize; 2] {
         let is_refused = |row: &&JobRow<'_>| row.outcome.is_some_and(|o| o.outcome.is_none());
         let there = self.rows.iter().filter(is_refused).count();
