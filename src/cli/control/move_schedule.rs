@@ -144,8 +144,8 @@ fn with_command_field(manifest: &Manifest, user: Option<&str>) -> Option<Manifes
     })
 }
 
-/// Warns if no known worker can run the command of the schedule that is being moved. The user cannot rely on a failed
-/// run to undo the move, because a nightly job may first run only after the original job has been deleted.
+/// Warns if no known worker can run the command of the schedule that is being moved. A failed run undoes the move only
+/// during the provider's `soak` period, before the original job is deleted, and a nightly job may not run that soon.
 async fn warn_without_worker(body: &CreatePlan, client: &Client, output: &Output) {
     // Rewrite the manifests to use the field `command`, because the server checks for a matching worker only for such
     // schedules.
