@@ -31,8 +31,8 @@ type Config struct {
 	DisableBatching bool
 	// ListedServersOnly keeps requests from going straight to a leader that is reachable but not among the Servers.
 	ListedServersOnly bool
-	// StrictSequences makes a submission that fails or is cancelled also fail the calls of its sequence that wait behind it.
-	// They get a [*RefusedError] with the code "sequence_gap".
+	// StrictSequences prevents gaps in a sequence of jobs. If a submission fails or is cancelled, the submissions that
+	// wait behind it in the same sequence fail too, with a [*RefusedError] whose code is "sequence_gap".
 	StrictSequences bool
 	// OutboxTable is the table of [Task.EnqueueTx], as name or schema.name. Default: punctual_outbox.
 	OutboxTable string

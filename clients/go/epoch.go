@@ -22,12 +22,12 @@ var (
 	errCallerGone = errors.New("a caller of the batch has stopped waiting")
 )
 
-// writeEpoch numbers a client's writes, so that a write whose caller has given up cannot arrive late and undo a later
-// one. Giving up starts a new epoch. Once the server has seen an epoch, it rejects writes of earlier ones.
-// docs/reference/http-api.md has the protocol.
+// writeEpoch prevents a write whose caller has given up from arriving late and undoing a later write. Each write
+// carries a number, its epoch, which the client increases whenever a caller gives up. Once the server has seen an
+// epoch, it rejects writes of earlier ones. docs/reference/http-api.md has the protocol.
 //
-// The client resends a rejected write. If other callers keep giving up, each resend could be rejected again, so writes
-// of later epochs wait while a resend is in flight.
+// This can also reject a write whose caller is still waiting, so the client resends that write in the current epoch.
+// Writes of later epochs wait while the resend is in flight. Otherwise they could get it rejected again and again.
 type writeEpoch struct {
 	mu       sync.Mutex
 	value    string
@@ -67,7 +67,7 @@ func (a *attempt) isAbandoned() bool {
 	return isClosed(a.done)
 }
 
-// begin gives an attempt its epoch. The attempt must be passed to finish.
+// begin starts an attempt to send a write, and assigns the current epoch to it. Pass the returned attempt to finish.
 func (e *writeEpoch) begin(ctx context.Context, w write) (*attempt, error) {
 	a := &attempt{write: w, done: ctx.Done()}
 	for !e.admit(a) {
@@ -91,8 +91,8 @@ func (e *writeEpoch) admit(a *attempt) bool {
 		e.holding = map[*attempt]bool{}
 		e.start(randomID(), 0)
 	}
-	// End the epoch here if a write in flight was cancelled. A program can send its next write before the goroutine of
-	// the cancelled one has noticed.
+	// Start a new epoch if a write in flight was cancelled. The cancelled write's own goroutine may do so too late, after
+	// the program has sent its next write.
 	for other := range e.inFlight {
 		if other.isAbandoned() {
 			e.advance()

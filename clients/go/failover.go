@@ -184,7 +184,8 @@ func (f *failover) watched(route *nodeRoute, r *http.Request, kind requestKind) 
 	if deadline, _ := ctx.Deadline(); kind != secretKind {
 		defer time.AfterFunc(least(quietTime, deadline.Sub(q.sentAt)/4), func() { f.watch(ctx, q) }).Stop()
 	}
-	// If a reused connection breaks, net/http silently sends a request with an idempotency key again.
+	// Count the connections that this request uses, to detect a hidden resend. If a reused connection breaks, net/http
+	// silently resends any request that has an idempotency key.
 	var connections atomic.Int32
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
 	got := sendThrough(httptrace.WithClientTrace(ctx, trace), route.sender, r, &q.isReceiving)

@@ -8,7 +8,7 @@ import (
 	"punctual/api"
 )
 
-// Trigger enqueues the job of the task's schedule for this key in the fake, as if it were due.
+// Trigger enqueues a job in the fake, as if the schedule that this task has for key had come due.
 func (t Task[Args, Result]) Trigger(fake *Fake, key string) error {
 	id, err := ScheduleID(t.name, key)
 	if err != nil {

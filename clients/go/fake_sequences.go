@@ -29,8 +29,8 @@ func (how *submitHow) readDebounce(query url.Values) error {
 	return nil
 }
 
-// joinSequence adds a job to the end of its sequence. If the job replays the dead letter that blocks the sequence, it
-// takes that first place instead.
+// joinSequence adds job to the end of its sequence. The exception is a replay: if replayed is the dead letter that
+// blocks the sequence, job replaces it at the front.
 func (f *Fake) joinSequence(job, replayed *fakeJob) {
 	if job.Sequence == nil {
 		return
@@ -61,7 +61,7 @@ func (j *fakeJob) holdsSequence() bool {
 	return j.State == api.ExecutionStateDeadLettered && !j.isDiscarded && deref(j.Sequence.OnFailure) != api.OnFailureContinue
 }
 
-// steerDeadLetter replays or discards a dead letter. It returns the replay, if any, and the HTTP status.
+// steerDeadLetter replays or discards a dead letter. It returns the new job that a replay creates, and the HTTP status.
 func (f *Fake) steerDeadLetter(tenant, id, action string) (replay *fakeJob, status int64, err error) {
 	switch job := f.find(tenant, id); {
 	case job == nil || job.isDiscarded:

@@ -11,8 +11,8 @@ import (
 
 const (
 	defaultOutboxTable = "punctual_outbox"
-	// This label marks an outbox row whose unique key may only match a job of the same task. While another task's job
-	// holds the key, the relay keeps the row and records an error in it.
+	// An outbox row with this label counts as a duplicate only of a job of the same task. If a job of another task holds
+	// the row's unique key, the relay keeps the row in the outbox and records an error in it.
 	sameTaskLabel, sameTask = "punctual.unique", "same-task"
 )
 

@@ -290,8 +290,8 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	others := filter(replaced, func(hash string) bool { return hash != mine })
 	switch {
 	case current.Labels[appLabel] != w.config.App && !options.Force:
-		// Find out with a dry run whether a manifest manages the schedule. Its labels do not show that, because a
-		// manifest may have dropped this app's label.
+		// The schedule lacks this app's label. Either someone else created it, or a manifest took it over and dropped the
+		// label. A dry run shows which, because the server rejects it if a manifest manages the schedule.
 		if _, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{DryRun: true}); isManaged(err) || isUnavailable(err) {
 			return "", err
 		}

@@ -24,22 +24,24 @@ const (
 	// How long the relay may keep starting requests for one batch of rows. This must be shorter than the time after which
 	// the database disconnects an idle relay.
 	relaySubmitTime = 30 * time.Second
-	// The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
-	// responds.
+	// The timeout for relaying one batch of rows. Without it, the relay would wait for ever on a database connection that
+	// a failover or a firewall has silently dropped.
 	relayBatchTime = 2 * time.Minute
 	// The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'.
 	neverSeconds = 100 * 365 * 86_400
-	// SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. tcp_user_timeout
-	// covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
+	// SQL that makes the database disconnect a frozen relay after a minute, which unlocks the relay's rows. It sets two
+	// timeouts: one for an idle transaction, and tcp_user_timeout for a relay that freezes while it receives rows. It does
+	// not change a timeout that is already shorter.
 	limitLocks = "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
 		`as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\1ms') as interval) not between '1ms' and '1min'`
 )
 
 var traceOfRow = regexp.MustCompile(`^([0-9a-f-]{55})(?: ([ -~]+))?$`)
 
-// isErrorOfOldKey matches the errors after which a row is retried without its idempotency key. With the key, the server
-// would return the same error for a day. The execution id still prevents a duplicate job. idempotency_conflict occurs
-// if a relay in another language has sent the same row with a different encoding.
+// isErrorOfOldKey matches the errors after which an outbox row is retried without its idempotency key, because the
+// server would answer that key with the same error for a day. The row's execution id still prevents a duplicate job.
+// One such error, idempotency_conflict, occurs if a relay in another language has sent the same row with a different
+// encoding.
 var isErrorOfOldKey = regexp.MustCompile(`^(unique_key_held|idempotency_conflict)`).MatchString
 
 // RelayConfig makes a [Worker] submit the committed rows of the outbox, Config.OutboxTable. Any number of relays may run at once.
@@ -50,14 +52,16 @@ type RelayConfig struct {
 	Monitor string
 }
 
-// relay locks rows, submits them, deletes them and commits. If it dies in between, another relay submits them again. A row's
-// id is both the idempotency key and the execution id, so the server creates one execution for each row.
+// relay moves jobs from the outbox table to the server. It locks rows, submits them, deletes them and commits. If it
+// dies before the commit, another relay submits the rows again. That creates no duplicates, because a row's id serves
+// as both the idempotency key and the execution id.
 type relay struct {
 	RelayConfig
 	client *Client
 	log    Logger
-	// The rows that were submitted, but whose results are not committed yet. Without this, a batch that takes longer
-	// than the database's idle timeout would be submitted again for ever.
+	// The rows that were submitted, but whose results are not committed yet. The next transaction records these results
+	// instead of submitting the rows again. Otherwise a batch that takes longer than the database's idle timeout would be
+	// resubmitted for ever.
 	unrecorded []outboxRow
 }
 
@@ -217,7 +221,7 @@ func (r *relay) submit(ctx context.Context, row outboxRow) error {
 	}
 	path := "/v1/tenants/" + url.PathEscape(row.tenant) + "/executions"
 	err := r.client.callOnce(ctx, tryTimeMax, api.Request{Method: http.MethodPost, Path: path, Header: header, Body: body}, &response)
-	// A conflict on the row's own id means that an earlier attempt has already submitted this row.
+	// If the execution id that was derived from this row already exists, an earlier attempt has submitted the row.
 	if isIDConflict(err) && known.ID == ownID {
 		return nil
 	}
@@ -255,8 +259,8 @@ func (r *relay) record(ctx context.Context, tx *sql.Tx, rows []outboxRow) error 
 }
 
 func retrySeconds(err error) int64 {
-	// Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run
-	// the duplicate days later.
+	// Never retry a row whose execution id belongs to an existing job. The retry would succeed days later, once that job
+	// is deleted from the history, and would then run a duplicate.
 	if isIDConflict(err) {
 		return neverSeconds
 	}

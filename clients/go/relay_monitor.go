@@ -73,7 +73,8 @@ func (m *outboxMonitor) createSchedule(ctx context.Context) error {
 		"timeouts":    map[string]any{"start": "5m"},
 		// Marks the schedule as declared by a program, so that exports can leave it out.
 		"labels": map[string]any{"punctual.app": m.id},
-		// Retry the check before it counts as failed, because rows also have errors for a moment after an outage.
+		// Retry the check before it counts as failed. Just after an outage, even a healthy outbox briefly has rows with
+		// errors.
 		"retry": map[string]any{"max_attempts": 3, "initial_backoff": "20s"},
 	}, nil)
 	if refused := (*RefusedError)(nil); errors.As(err, &refused) && refused.Status == http.StatusConflict {

@@ -29,7 +29,8 @@ var (
 	isNewField  = regexp.MustCompile(`/(schedule_group|schedule_key|skip_past|delete|create_paused|cancel_open)$`).MatchString
 )
 
-// When says when the schedule of [Task.Schedule] runs. Set exactly one of Cron, Every, At and Rrule, unless Rule has the times.
+// When says when a schedule created by [Task.Schedule] runs. Set exactly one of Cron, Every, At and Rrule, or give the
+// times in Rule instead.
 type When struct {
 	Cron     string
 	Every    time.Duration
@@ -42,12 +43,12 @@ type When struct {
 	StartAt, EndAt time.Time
 	// MaxOccurrences ends the schedule after this many runs.
 	MaxOccurrences int64
-	// Rule has the other fields of the rule, such as Calendars.
+	// Rule sets the timing options that When has no field for, such as Calendars.
 	Rule    *api.Rule
 	Overlap api.Overlap
 	Misfire *api.MisfirePolicy
-	// If At is more than SkipPast in the past, the schedule is skipped. Default: one hour. With a negative SkipPast, such
-	// a schedule runs at once instead.
+	// SkipPast limits how far in the past At may be. If At is older, the schedule is skipped and does not run. Default:
+	// one hour. A negative value removes the limit, so a schedule with any past At runs at once.
 	SkipPast time.Duration
 	// CreatePaused makes a new schedule start paused. An existing schedule keeps its state.
 	CreatePaused bool
@@ -56,14 +57,14 @@ type When struct {
 // Scheduled is the result of [Task.Schedule].
 type Scheduled struct {
 	Key, ScheduleID string
-	// Outcome is "created", "updated", "unchanged", or "skipped" if At is long past or the series has ended.
-	// A skipped schedule is not stored, and its key has no further runs.
+	// Outcome is "created", "updated", "unchanged" or "skipped". A schedule is skipped if At is older than SkipPast
+	// allows, or if its recurring rule has ended. It is then not stored, and nothing more runs for its key.
 	Outcome string
-	// Warnings describe possible mistakes in the schedule's rule. The first of each kind is also logged.
+	// Warnings describe possible mistakes in the schedule's rule. Each kind of warning is also logged once for each task.
 	Warnings []string
 }
 
-// TaskSchedule is the schedule of a task for one key.
+// TaskSchedule describes a schedule that [Task.Schedule] created. A task has one for each key, such as a user id.
 type TaskSchedule struct {
 	Key, ScheduleID string
 	State           api.ScheduleState
@@ -90,8 +91,8 @@ func (e *SchedulesRejectedError) Error() string {
 	return fmt.Sprintf("%v (row %d; rejected rows: %d)", e.Errors[e.first], e.first, e.Rejected)
 }
 
-// ScheduleID returns the id of the schedule that [Task.Schedule] keeps for this task name and key.
-// It is the same in every library.
+// ScheduleID returns the id that [Task.Schedule] gives to the schedule for this task name and key. The client libraries
+// of all languages compute the same id.
 func ScheduleID(task, key string) (string, error) {
 	if len(key) < 1 || len(key) > scheduleKeyBytesMax || !utf8.ValidString(key) {
 		return "", fmt.Errorf("punctual: the key of a schedule of %s must have 1 to %d bytes of valid UTF-8; it has %d bytes",
@@ -149,7 +150,7 @@ func (t Task[Args, Result]) ScheduleMany(ctx context.Context, client *Client, ro
 	results, errs := make([]Scheduled, least(len(rows), rowsAtOnce)), make([]error, least(len(rows), rowsAtOnce))
 	for start := 0; start < len(rows); {
 		var running sync.WaitGroup
-		// End this round of concurrent calls at a repeated key, so that rows with the same key are written in order.
+		// Start rows concurrently, but stop before a key repeats, so that rows with the same key are written in order.
 		keys := map[string]bool{}
 		for i := 0; i < rowsAtOnce && start+i < len(rows) && !keys[rows[start+i].Key]; i++ {
 			keys[rows[start+i].Key] = true
@@ -195,8 +196,8 @@ func (t Task[Args, Result]) Unschedule(ctx context.Context, client *Client, key 
 	return t.unschedule(ctx, client, key, `{"items":[],"delete":[`)
 }
 
-// UnscheduleAndCancel is like [Task.Unschedule], but also cancels the jobs that the schedule has created.
-// The workers of running ones are asked to stop.
+// UnscheduleAndCancel is like [Task.Unschedule], but also cancels the jobs that the schedule has created. If such a job
+// is running, its worker is asked to stop it.
 func (t Task[Args, Result]) UnscheduleAndCancel(ctx context.Context, client *Client, key string) (bool, error) {
 	return t.unschedule(ctx, client, key, `{"items":[],"cancel_open":"request","delete":[`)
 }
@@ -232,7 +233,7 @@ func (t Task[Args, Result]) PauseSchedule(ctx context.Context, client *Client, k
 	})
 }
 
-// ResumeSchedule resumes the schedule for this key, without the runs that it missed.
+// ResumeSchedule resumes the schedule for this key. Runs that were missed during the pause are skipped.
 func (t Task[Args, Result]) ResumeSchedule(ctx context.Context, client *Client, key string) (*TaskSchedule, error) {
 	return t.callSchedule(ctx, client, key, func(ctx context.Context, tenant, id string) (*api.Schedule, error) {
 		resumed, err := client.ResumeSchedule(ctx, tenant, id, nil, nil)
@@ -240,8 +241,8 @@ func (t Task[Args, Result]) ResumeSchedule(ctx context.Context, client *Client, 
 	})
 }
 
-// ListSchedules calls visit for each of the task's schedules, in no meaningful order, until it returns an error.
-// It reads them page by page.
+// ListSchedules calls visit for each of the task's schedules, in no meaningful order, and stops if visit returns an
+// error. The schedules are fetched page by page.
 func (t Task[Args, Result]) ListSchedules(ctx context.Context, client *Client, visit func(TaskSchedule) error) error {
 	for query := (&api.ListSchedulesOptions{ScheduleGroup: t.name, PageSize: itemsMax}); ; {
 		page, err := client.ListSchedules(ctx, t.tenant(client), query)
@@ -315,8 +316,8 @@ func (c *Client) warningsOf(task, id, key string, all []api.Warning) (details []
 	return details
 }
 
-// explained rewrites the error of a batch request for a caller that wrote one schedule. It removes the position in the
-// batch from field names, and says so if the server is too old for task schedules.
+// explained rewrites the error of a batch request for a caller that wrote only one schedule. It removes the item's
+// position in the batch from field names. If the server is too old for task schedules, the new message says that.
 func explained(task string, err error) error {
 	var refused *RefusedError
 	if !errors.As(err, &refused) {
@@ -377,7 +378,8 @@ type turn struct {
 	callers int
 }
 
-// inTurn runs the call after the earlier ones for this schedule. The client's timeout includes the wait.
+// inTurn waits until this client's earlier calls for the same schedule have ended, and then runs call. The wait counts
+// towards the client's timeout.
 func (c *Client) inTurn(ctx context.Context, tenant, id string, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()

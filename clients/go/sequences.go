@@ -14,18 +14,18 @@ import (
 
 var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?$`)
 
-// sequenceLines sends one client's submissions to each sequence in the order in which they started. A line is the list
-// of a sequence's unfinished calls.
+// sequenceLines makes a client send the submissions to each sequence in the order in which they started. A "line" is
+// the list of a sequence's unfinished calls.
 //
 // The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next
-// one proceeds, and the write epoch makes the server reject a late copy of the failed call. With
-// Config.StrictSequences, the waiting calls fail too.
+// one proceeds, unless Config.StrictSequences makes the waiting calls fail too. A late copy of the failed call cannot
+// break the order, because the server rejects it (see writeEpoch).
 type sequenceLines struct {
 	mu   sync.Mutex
 	last map[string]*place // by tenant and key
 }
 
-// place is one call's position among the waiting calls of its sequences.
+// place is a call's position in the waiting line of each sequence to which it submits jobs.
 type place struct {
 	done   chan struct{} // closes when this call and all before it have ended
 	gap    chan struct{} // closes when an earlier call has failed, and this one must fail too
@@ -33,8 +33,8 @@ type place struct {
 	cause  *place        // the latest failed call whose failure has spread to this one
 }
 
-// sequences returns the sequences in which the request must wait for earlier calls. A debounced job's unique key is
-// treated as a sequence too, because the server must receive the latest call last in order to keep it.
+// sequences returns the names of the sequences to which the request submits jobs. Requests that share a name are sent
+// in order. A debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
 func (r *request) sequences() map[string]bool {
 	isDebounced := r.Query.Get("keep_latest") == "true"
 	if r.Method != http.MethodPost || !isDebounced && !bytes.Contains(r.content, []byte(`"sequence"`)) {
@@ -60,8 +60,9 @@ func (r *request) sequences() map[string]bool {
 	return names
 }
 
-// wait returns after the earlier calls for these sequences have ended. Unless it fails, the caller must call leave, and
-// say whether its own call has failed. A call joins all its sequences at once, so calls cannot deadlock.
+// wait blocks until the earlier calls to the named sequences have ended. If it returns no error, the caller must send
+// its request and then call leave, passing whether the request failed. A call joins all its sequences at once, so calls
+// cannot deadlock.
 func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStrict bool) (leave func(hasFailed bool), err error) {
 	var earlier []*place
 	own := &place{done: make(chan struct{}), gap: make(chan struct{})}
@@ -116,8 +117,8 @@ func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStric
 	}, nil
 }
 
-// failBehind fails the calls that wait behind a failed call. If one of them is also in other sequences, the calls
-// behind it in those fail too.
+// failBehind fails every call that waits behind the failed call. The failure spreads: each of those calls also fails
+// the calls that wait behind it in any other sequence.
 func (s *sequenceLines) failBehind(failed *place) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,8 +52,8 @@ type Options struct {
 	Sequence          string        // jobs with this key run one at a time, in the order of the calls to Enqueue
 	SequenceOnFailure api.OnFailure // what the sequence does if this job becomes a dead letter: "hold" (default) or "continue"
 	KeepLatest        bool          // replaces the waiting job that has the unique key; with Delay, this debounces the task
-	// MaxWait limits how long KeepLatest can postpone the job: it is due at most this long after the first of the replaced
-	// calls. It requires KeepLatest.
+	// MaxWait limits how long repeated calls with KeepLatest can postpone a job. The job is due at most this long after
+	// the first of those calls. MaxWait requires KeepLatest.
 	MaxWait time.Duration
 }
 

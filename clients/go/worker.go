@@ -55,7 +55,8 @@ type WorkerConfig struct {
 	// ConfirmSingly starts jobs on their last attempt one at a time, each after a request of its own, so that a crash costs at
 	// most one job an attempt that it never began. By default, all jobs that have a free slot start together.
 	ConfirmSingly bool
-	// Relay makes the worker also submit the jobs of [Task.EnqueueTx]. Default: another process does.
+	// Relay makes the worker also submit the jobs that [Task.EnqueueTx] has stored in the outbox table. If it is nil,
+	// another process must submit them.
 	Relay *RelayConfig
 }
 
@@ -118,8 +119,8 @@ func (w *Worker) Register(kind string, handler Handler) {
 	w.handlers[kind] = handler
 }
 
-// warnIfRunning logs a warning if something is defined after the worker has started, because Run reads the definitions
-// only once.
+// warnIfRunning logs a warning if the worker has already started when a handler or schedule is defined. Run reads the
+// definitions only once, so it would miss the new one.
 func (w *Worker) warnIfRunning(what, name string) {
 	if w.isRunning.Load() {
 		w.config.Logger.Printf("punctual: the %s %q was defined after the worker started, and may never run; define it before Run", what, name)

@@ -44,8 +44,8 @@ pub const PREFIX: &str = "punctual_";
 /// Length of a token: the prefix, plus 256 bits as hexadecimal digits.
 const TOKEN_LENGTH: usize = PREFIX.len() + 64;
 
-/// Added to the "invalid token" error of a restored cluster. Every unknown token gets it, because
-/// the cluster cannot tell which ones were created after the backup.
+/// Added to the "invalid token" error if the cluster was restored from a backup. It is added for every unknown token,
+/// because the cluster cannot tell which tokens were created after the backup.
 const AFTER_RESTORE: &str = ". This cluster was restored from a backup, and knows no newer token. Ask for a new token; a \
     host must join again, with an invitation from `punctual invite host NAME`";
 
@@ -538,7 +538,7 @@ impl Api {
             if self.token_of_file.get() == Some(hash) {
                 return unauthenticated(first_token::UNUSED_FILE);
             }
-            // Only a restore raises `index_base`, so this detects one at every feature level.
+            // Only a restore raises `index_base` above 0, so this test works at every feature level.
             let was_restored = self.replica.memory().cluster.index_base > 0;
             let advice = if was_restored { AFTER_RESTORE } else { "" };
             unauthenticated(&format!(

@@ -1,5 +1,5 @@
-//! Decides when a certificate's expiry needs attention. The log, the problems and the metrics all
-//! use this module.
+//! Decides when a certificate is close enough to its expiry to need attention. Log warnings, problem reports and
+//! metrics all use this decision.
 
 use punctual_base::time::{Millis, Timestamp};
 use punctual_problems::deadlines::NOTICE;
@@ -12,9 +12,9 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// How long before its expiry the certificate is reported: [`NOTICE`], or a quarter of its life
-    /// if it is short-lived. Tools such as certbot renew when a third of the life is left, so an
-    /// earlier report would be a false alarm before each renewal.
+    /// How long before the certificate expires the warnings begin: [`NOTICE`], or a quarter of the lifetime of a
+    /// short-lived certificate. Tools such as certbot renew when a third of the lifetime is left, so an earlier warning
+    /// would be a false alarm before each renewal.
     fn notice(self) -> Millis {
         let life = self.ends_at.since(self.starts_at);
         match Millis(life.0 / 3) < NOTICE {

@@ -96,8 +96,8 @@ impl CommandRequest {
     }
 }
 
-/// Returns a warning if no known worker would claim a job with this queue, kind and required labels, or if all that
-/// would are dead. Only the leader knows the workers. The caller must not hold the state lock.
+/// Returns a warning if no live worker would claim a job with this queue, kind and required labels. Only the leader can
+/// tell, because other nodes do not track workers. The caller must not hold the state lock.
 fn worker_warning(
     api: &Api,
     tenant: &str,
@@ -177,8 +177,9 @@ fn silence_warning(
     if !matches!(found, Availability::Silent(at) if now.since(at) >= OFFLINE_AFTER) {
         return None;
     }
-    // A busy worker can look silent: if it has not claimed since the election, it is not among the
-    // known workers and does not update its host's record. So check the recent workers too.
+    // A busy worker may only seem silent. Until it claims a job from the current leader, it is missing from
+    // `known_workers` and its host's record is not updated. So also check all workers that the leader has heard from
+    // recently.
     let recent = api.leader.recent_workers();
     let memory = api.replica.memory();
     let is_new_leader = now.since(memory.cluster.took_office_at) < OFFLINE_AFTER;
@@ -245,8 +246,8 @@ fn hosts_left_out(workers: &[KnownWorker], job: Job<'_>) -> Option<String> {
     })
 }
 
-/// Returns the workers that the leader has seen, plus the stored workers of the hosts that `queue` targets. The stored
-/// ones are included because those hosts may be switched off at the moment.
+/// Returns the workers that the leader has seen claiming from `queue`. If `queue` belongs to one host or to all hosts,
+/// it adds the workers listed in those hosts' stored records, because a host may be switched off at the moment.
 fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<KnownWorker> {
     let is_for_all = queue == ALL_HOSTS_QUEUE;
     let mut workers = api
@@ -296,8 +297,8 @@ fn recorded_worker((worker, seen_at): (HostWorker, Timestamp)) -> Option<KnownWo
     })
 }
 
-/// Whether a worker serves its host's own queue, through which it gets the commands that run on
-/// every host.
+/// Whether a worker claims jobs from its host's own queue. Commands that run on every host are delivered through that
+/// queue.
 fn has_host_queue(worker: &KnownWorker) -> bool {
     let abilities = HostWorker {
         queues: worker.queues.iter().cloned().collect(),

@@ -439,7 +439,8 @@ impl Api {
         Err(Error::new(Code::DiskReserve, detail).after(DISK_RETRY_AFTER))
     }
 
-    /// Whether a majority of the voters respond and are fit to lead, without counting this node among them.
+    /// Whether the other voters that respond and are fit to lead make up a majority of all voters, even without this
+    /// node.
     fn has_fit_majority(&self) -> bool {
         let (consensus, status) = (&self.consensus, self.consensus.status());
         let voters = &status.members.voters;

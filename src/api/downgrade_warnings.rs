@@ -1,5 +1,5 @@
-//! Warns about schedules that would hinder a downgrade: the cluster accepts them before it reaches the feature level
-//! that they need, but the older release cannot edit or export them.
+//! Warns about schedules that would hinder a downgrade. During an upgrade, the cluster already accepts some schedules
+//! that need the next feature level. After a downgrade, the older release could not edit or export them.
 
 use serde::Deserialize;
 
@@ -11,8 +11,8 @@ use punctual_wire::{self as wire, Warning};
 /// How many schedules one warning names.
 const NAMED_MAX: usize = 5;
 
-/// Returns the warning for a schedule whose `notify` has only `after_failures`, or `None` if the feature level already
-/// supports that. The caller must not hold the state lock.
+/// Returns the downgrade warning for a schedule whose `notify` sets only `after_failures`. Returns `None` if the
+/// cluster's feature level already supports such a schedule. The caller must not hold the state lock.
 pub(crate) fn threshold_warning(api: &Api) -> Option<Warning> {
     let has_finished = api
         .replica

@@ -12,7 +12,7 @@ use punctual_problems::facts::MissingBackup;
 /// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
 pub const RETRY: Millis = Millis::minutes(5);
 
-/// The backup settings of a node that has a schedule.
+/// A node's settings for scheduled backups.
 pub struct BackupSchedule {
     pub rule: CompiledRule,
     pub timeout: Duration,
@@ -21,8 +21,9 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    /// Returns the first scheduled backup time after the latest attempt, on the clock shown to users, or `None` if the
-    /// schedule has ended. The very first backup is due at once, so that a wrong setting shows immediately.
+    /// Returns the first scheduled backup time after the latest attempt, or `None` if the schedule has ended. The
+    /// result is in wall-clock time, not on the cluster's replicated clock. The very first backup is due at once, so
+    /// that a wrong setting is noticed immediately.
     #[must_use]
     pub fn next(&self, cluster: &ClusterState) -> Option<Timestamp> {
         let latest = cluster.failed_backup.as_ref();
@@ -33,8 +34,8 @@ impl BackupSchedule {
         fire.map(|it| it.nominal)
     }
 
-    /// Returns when the leader should start the next backup, on the clock shown to users. A retry or an admin's request
-    /// can make this earlier than the next scheduled time.
+    /// Returns the wall-clock time at which the leader should start the next backup. A retry or an admin's request can
+    /// make this earlier than the next scheduled time.
     #[must_use]
     pub fn due_at(&self, cluster: &ClusterState) -> Option<Timestamp> {
         if cluster.is_held() {
@@ -69,8 +70,8 @@ impl BackupSchedule {
 pub fn are_expected(api: &Api) -> bool {
     let remembered = {
         let cluster = &api.replica.memory().cluster;
-        // Earlier backups imply that more are expected, but only from the feature level at which an
-        // admin can confirm that backups are off.
+        // If the cluster has attempted a backup before, assume that more are expected. Do so only once the feature
+        // level lets an admin confirm that backups are off, or the resulting problem could never be cleared.
         let has_results = cluster.has(feature::EXPECTED_BACKUPS)
             && (cluster.last_backup.is_some() || cluster.failed_backup.is_some());
         let stored = cluster.backup_expectation.map(|it| it.is_expected);
@@ -81,7 +82,8 @@ pub fn are_expected(api: &Api) -> bool {
     })
 }
 
-/// Says why an expected backup is missing, apart from a failed attempt. Only the leader can tell.
+/// Returns the reason why an expected backup is missing. A failed attempt is not reported here. Call this only on the
+/// leader.
 #[must_use]
 pub fn missing(api: &Api) -> Option<MissingBackup> {
     // Report nothing while the cluster is held after a restore. The hold is reported as a separate problem, which

@@ -185,7 +185,8 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Builds the response. `since` is in log time. `otherwise` is the summary if all conditions are met.
+    /// Builds the explanation. Its summary describes the first unmet condition, or is `otherwise` if all are met.
+    /// `since` is a time on the cluster's replicated clock.
     fn finish(
         self,
         state: &str,

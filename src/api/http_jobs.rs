@@ -25,7 +25,7 @@ use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 /// Maximum number of items in one batch request or set of manifests whose HTTP requests are checked. Each check may
 /// read secret files.
 const CHECKED_ITEMS_MAX: usize = 100;
-/// How long a check waits for the addresses of a channel's host.
+/// The timeout for the DNS lookup that checks a notification channel's host.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The fields of a submission or schedule that describe HTTP requests, and its command.
@@ -102,7 +102,8 @@ pub trait HttpWorker: Send + Sync {
         Vec::new()
     }
 
-    /// Looks up the host of a tenant's channel, and returns the reason why the worker could not connect to it.
+    /// Resolves the host name of a tenant's notification channel. Returns a warning with the reason if the HTTP worker
+    /// would be unable to connect to that host.
     fn check_channel_address<'a>(
         &'a self,
         _tenant: &'a str,
@@ -278,8 +279,8 @@ pub fn manifest_warnings(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warnin
     warnings
 }
 
-/// Warns about channels in `manifests` that refer to secrets and could not send. Applying a channel
-/// before its secret is stored stops its notifications.
+/// Warns about notification channels in `manifests` that refer to secrets and would be unable to send. If a channel is
+/// applied before its secret is stored, its notifications stop.
 fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warning> {
     let mut channels = manifests.iter().filter_map(|manifest| {
         let (kind, name) = manifest.resource()?;
@@ -294,8 +295,8 @@ fn warnings_about_secrets(api: &Api, manifests: &[&wire::Manifest]) -> Vec<Warni
         let found = channel_warnings(api, tenant, &channel).into_iter();
         all.extend(found.map(|warning| format!("Channel/{name}: {}", warning.detail)));
     }
-    // Mention the unchecked channels only if a checked one has a warning. Otherwise users could
-    // never get rid of this warning.
+    // Say that some channels went unchecked only if a checked channel has a warning. Otherwise users with many channels
+    // would see that message even when nothing is wrong, and could never get rid of it.
     let unchecked = if all.is_empty() { 0 } else { channels.count() };
     if unchecked > 0 {
         all.push(format!(
@@ -355,8 +356,8 @@ pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec
     }
 }
 
-/// Returns the reason why this node could not connect to a channel's host. Unlike [`channel_warnings`], it makes a DNS
-/// lookup, so call it only for a user who has just saved the channel.
+/// Returns a warning if this node would be unable to connect to a notification channel's host. Unlike
+/// [`channel_warnings`], it makes a DNS lookup, so call it only when a user has just saved the channel.
 pub async fn channel_address_warning(
     api: &Api,
     tenant: &str,

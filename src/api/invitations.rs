@@ -13,7 +13,7 @@ use punctual_base::time::Millis;
 
 /// The prefix of every invitation's text.
 pub const PREFIX: &str = "punctual_invitation_";
-/// How long a browser stays signed in with a person's link.
+/// How long a browser stays signed in after a person has opened their invitation link.
 pub const SESSION_LIFE: Millis = Millis::days(30);
 /// The prefix of the line that holds the public recovery key in the certificate authority's file.
 /// PEM parsers skip this line.
@@ -29,7 +29,7 @@ pub struct Inviter {
     pub authority: String,
     /// The keys of `[http_calls]`, in TOML.
     pub http_calls: Mutex<String>,
-    /// All settings in effect that differ from their defaults, in TOML, for complete backups.
+    /// This node's settings that differ from their defaults, in TOML. They are included in complete backups.
     pub settings: Mutex<String>,
     /// Returns the highest `node_id` that this node has seen as a member, even if that member was removed.
     pub last_node: Box<dyn Fn() -> Option<u64> + Send + Sync>,
@@ -66,7 +66,7 @@ impl InvitationText {
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(fields.to_string()))
     }
 
-    /// Returns the link that signs a person in at the `console` with this URL.
+    /// Returns the link with which the invited person signs in. `console` is the base URL of the web console.
     #[must_use]
     pub fn link(&self, console: &str) -> String {
         format!("{console}/sign-in/{}", self.encode())

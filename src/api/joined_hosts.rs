@@ -5,10 +5,11 @@ use crate::Api;
 use punctual_base::command_job::{host_of, host_queue};
 use punctual_wire::Warning;
 
-/// Maximum number of hosts that a warning names. It counts the others.
+/// Maximum number of hosts that a warning lists by name. For any further hosts, it gives only their number.
 const NAMED_MAX: usize = 10;
 
-/// The tenant's invited hosts that have their token, whether or not their worker has connected.
+/// The names of the tenant's invited hosts that have joined and so hold a valid token, whether or not their worker has
+/// connected.
 #[must_use]
 pub fn joined_hosts(api: &Api, tenant: &str) -> Vec<String> {
     let (now, state) = (api.leader.now(), api.replica.published());

@@ -112,13 +112,14 @@ pub struct ApiComponents {
     pub runtime: Arc<dyn Runtime>,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// Returns the validity of each of the node's certificates. There are none without TLS.
+    /// Returns the validity period of each of the node's certificates. The list is empty without TLS.
     pub certificate_expiry: Box<dyn Fn() -> Vec<certificates::Validity> + Send + Sync>,
     pub routes: Vec<Route>,
     pub config: ApiConfig,
 }
 
-/// Adds the files of a complete backup to a checkpoint, or says why it cannot.
+/// A function that turns a checkpoint of the store into a complete backup, by adding files such as the certificate
+/// authority and the settings. The error says why it could not.
 pub type BackupCompleter =
     fn(&Api, Arc<dyn Checkpoint>, &Manifest) -> Result<Arc<dyn Checkpoint>, String>;
 

@@ -1,4 +1,5 @@
-//! Tells the leader each node's cluster-wide settings, so that it can name the nodes that differ.
+//! Reports to the leader the settings that should be the same on every node, so that the leader can list the nodes
+//! whose values differ.
 //!
 //! Settings are not replicated, because they can contain credentials, which must stay out of the log and of backups.
 
@@ -18,15 +19,15 @@ use punctual_wire::v1::DifferingSettings;
 /// The internal path at which the leader receives a node's settings. Only other nodes can reach it.
 pub(crate) const PATH: &str = "node-settings";
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node resends unchanged settings. A leader that restarts forgets them but can keep
-/// its term, so the node would not notice.
+/// How often a node resends its settings to the leader even if they are unchanged. A leader that restarts forgets them.
+/// It can keep its Raft term, so the other nodes cannot detect the restart.
 const REPEAT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeSettings {
-    /// The settings that should be the same on every node. `None` means that one is not set.
+    /// The settings that should be the same on every node, by configuration key. The value is `None` for an unset key.
     pub shared: BTreeMap<String, Option<String>>,
     /// `None` if the node has no backup settings.
     pub backup: Option<InheritedBackup>,
@@ -48,17 +49,17 @@ pub struct InheritedBackup {
     pub files: Vec<String>,
 }
 
-/// This node's settings and, on the leader, the latest report of each other member.
+/// This node's settings. On the leader, it also holds the settings that each other node last reported.
 #[derive(Debug, Default)]
 pub struct KnownSettings {
     pub own: Mutex<Arc<NodeSettings>>,
-    /// Why this node cannot read a path in `backup.files`.
+    /// The error, if this node cannot read one of the paths in the setting `backup.files`.
     pub backup_files_error: Mutex<Option<String>>,
     reported: Mutex<BTreeMap<u64, NodeSettings>>,
 }
 
 impl KnownSettings {
-    /// Stores the report of the node with the Raft id `from`.
+    /// Stores the settings that another node has reported in `body`. `from` is that node's Raft id.
     pub fn receive(&self, from: u64, body: &[u8]) {
         if let Ok(settings) = serde_json::from_slice(body) {
             self.reported.lock().insert(from, settings);
@@ -77,14 +78,15 @@ impl KnownSettings {
             .collect()
     }
 
-    /// The backup settings of the newest other member that has a schedule.
+    /// The backup settings of another node that has a backup schedule. If several have one, the newest node's are used.
     #[must_use]
     pub fn backup_of_another_member(&self, api: &Api) -> Option<InheritedBackup> {
         self.of_members(api, |_, it| it.backup.clone().filter(|it| it.has_schedule))
             .pop()
     }
 
-    /// This node's `console_url`, or else another member's. So a link does not depend on which node leads.
+    /// This node's `console_url`, or another node's if this node has none. The fallback keeps console links working
+    /// whichever node is the leader.
     #[must_use]
     pub fn console_url(&self, api: &Api) -> Option<String> {
         let own = self.own.lock().console_url.clone();

@@ -25,7 +25,7 @@ const WATCHED_FOR: Millis = Millis::days(30);
 pub struct OtherCopies {
     /// Probes the addresses of other copies. Unset in tests that have no peer transport.
     pub local: OnceLock<LocalPeer>,
-    /// The addresses at which the original responded to the latest probe.
+    /// The addresses at which the original cluster, whose backup this one was restored from, answered the latest probe.
     original: Mutex<Vec<String>>,
 }
 

@@ -29,7 +29,7 @@ pub struct PageRequest {
 
 /// Serves web pages. The console implements this trait.
 pub trait WebPages: Send + Sync {
-    /// Whether these pages handle `path`. Paths below `/v1/` always belong to the API.
+    /// Whether `path` is one of the web pages. Paths below `/v1/` never are, because they belong to the API.
     fn has(&self, path: &str) -> bool;
 
     fn respond(&self, api: Arc<Api>, visit: PageRequest) -> BoxFuture<'static, Reply>;

@@ -206,7 +206,7 @@ impl Call {
     pub fn schedule(&self) -> Result<ScheduleId, Error> {
         let name = self.part("schedule");
         punctual_validate::convert::schedule_key::parse(name).map_err(|mut why| {
-            // A name such as `user:7` is probably a schedule key without its group, so add a hint.
+            // A name such as `user:7` is probably a schedule key given without the `GROUP=` prefix, so add a hint.
             if name.contains(':') && !name.contains('=') {
                 why.0 += "; name a schedule with a key as GROUP=KEY, or with --schedule-key";
             }

@@ -26,12 +26,12 @@ use punctual_wire::Instant;
 pub use punctual_wire::v1::RestoredWork;
 use punctual_wire::v1::{MissedRuns, UnfinishedChange, UnfinishedJobs};
 
-/// Maximum number of timers that are read from each section of the due index.
+/// Maximum number of timers that are read from each `Level` (minute, hour, day, far) of the timer index.
 const TIMERS_MAX: usize = 1_000_000;
 /// Maximum number of missed times that are counted for one schedule.
 const MISSED_MAX: u64 = 10_000;
-/// Maximum number of firings to simulate when counting the runs that one schedule would start. Each firing starts up to
-/// 60 runs.
+/// Maximum number of times that a schedule's firing is simulated, to count the missed runs that it would start. One
+/// firing starts up to 60 runs.
 const FIRINGS_MAX: usize = 20;
 
 /// The parameters for listing a restored cluster's pending work. The times are on the cluster's replicated clock.
@@ -46,8 +46,9 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Lists the jobs, operations, plans and missed runs that would start. Blocks on the store.
-    /// `memory` is called several times, so that its lock is not held during a scan.
+    /// Lists the jobs, operations, plans and missed runs that the restored cluster would start. This blocks while it
+    /// reads the store. `memory` locks the in-memory state. It is a function so that the lock can be released during
+    /// each scan.
     ///
     /// # Errors
     /// Any fault from reading the store.
@@ -124,9 +125,9 @@ impl Listing {
         Ok(())
     }
 
-    /// Counts the schedules with an overdue timer in `work`, and returns as many as the list shows.
-    /// Timers that were set far ahead come first, because a missed monthly run matters more than a
-    /// missed run of a job that runs every minute.
+    /// Returns up to `self.limit` schedules that have an overdue timer, and adds the number of all such schedules to
+    /// `work`. Timers that were set far ahead come first, because a missed monthly run matters more than a missed run
+    /// of a job that runs every minute.
     fn overdue_schedules(
         self,
         work: &mut RestoredWork,

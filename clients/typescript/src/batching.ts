@@ -63,7 +63,7 @@ type ItemResult = Partial<SubmitResult> | undefined;
 
 /**
  * The body of a batch request that has a single item and is safe to retry. Concurrent bodies with the same `envelope`
- * are merged into one request.
+ * (the JSON before the item) are merged into one request.
  */
 export class OneOfBatch {
   /** The start of the body's JSON, before the item. Items with the same envelope can share a request. */
@@ -92,7 +92,7 @@ class Lane {
   readonly path: string;
   readonly batchPath: string;
   readonly isMinimal: boolean;
-  /** The start of the request's JSON if the items are `OneOfBatch` items, and otherwise empty. */
+  /** If this lane holds `OneOfBatch` items, the JSON that precedes them in the request body. Otherwise empty. */
   readonly envelope: string;
   /**
    * The sequence that all of this lane's items belong to, or "" if there is none. A lane with a sequence sends one
@@ -158,8 +158,8 @@ export class Batcher {
   }
 
   /**
-   * Fails a call, and with strict sequences the calls behind it. It first waits a tick, so that calls made together
-   * with it have queued behind it.
+   * Rejects a call with `error`. With strict sequences, the calls behind it in the sequence `line` fail too. It first
+   * waits one event loop tick, so that calls made in the same tick have joined the sequence and fail as well.
    */
   async #failInLine(line: string, error: unknown): Promise<never> {
     const turn = this.lines.join([line], performance.now() + this.#timeout);
@@ -303,8 +303,8 @@ export class Batcher {
 
   /** Sends several `OneOfBatch` items in one request, and gives each the response that it would have got alone. */
   async #sendEnveloped(lane: Lane, items: Pending[], deadline: number): Promise<void> {
-    // A batch has no idempotency key, which would cost the server a stored row for each item. The write epoch already
-    // makes the server reject a delayed copy of the request.
+    // Send an idempotency key only for a single item. For several, the server would store a row for each, and the
+    // `X-Write-Epoch` header already lets it reject a delayed copy of the request.
     const headers: Record<string, string> = items.length === 1 ? { "idempotency-key": this.#keyOf(items[0]!) } : {};
     const body = `${lane.envelope}${items.map((item) => item.body).join(",")}]}`;
     const response = await this.#connection.send({ method: "POST", target: lane.path, headers, body }, { deadline });

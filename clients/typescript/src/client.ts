@@ -26,7 +26,7 @@ export const connections = new WeakMap<Client, Connection>();
 
 const timeouts = new WeakMap<Client, number>();
 
-/** How long the client tries a request, in milliseconds. */
+/** The client's timeout for a request, including retries, in milliseconds. */
 export function timeoutOf(client: Client): number {
   return timeouts.get(client) ?? DEFAULT_TIMEOUT_MS;
 }
@@ -58,8 +58,8 @@ export class Client extends Calls {
   readonly #batcher: Batcher;
   readonly #timeout: number;
   /**
-   * Whether each caller must send its own request, as in Cloudflare Workers. A submission must then bypass the
-   * batcher's queue, from which another caller would send it.
+   * True in Cloudflare Workers, where one caller cannot do I/O for another. Submissions then bypass the batcher's
+   * queue, because a queued submission may be sent by another caller.
    */
   readonly #isCallerBound = isCloudflare();
 

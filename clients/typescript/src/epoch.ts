@@ -1,4 +1,7 @@
-/** Keeps a write that its caller has given up on from undoing a later one. docs/reference/http-api.md has the protocol. */
+/**
+ * Prevents a write whose caller has given up from arriving late and undoing a later write. docs/reference/http-api.md
+ * has the protocol.
+ */
 import { randomBytes } from "node:crypto";
 
 import { isStale } from "./repeat.js";
@@ -11,21 +14,25 @@ export interface Attempt {
   readonly epoch: string;
   readonly signal: AbortSignal | undefined;
   readonly began: number;
-  /** For how many milliseconds the writes of later epochs wait for this attempt. */
+  /**
+   * If this attempt resends a rejected write: how many milliseconds writes of later epochs may wait for it. Otherwise
+   * 0.
+   */
   readonly hold: number;
 }
 
 /**
- * Numbers a client's writes, so that an abandoned write cannot undo a later one. Giving up on a write starts a new
- * epoch. Once the server has seen an epoch, it rejects writes of earlier ones.
+ * Prevents an abandoned write from arriving late and undoing a later write. Each write carries a number, its epoch,
+ * which the client increases whenever a caller gives up. Once the server has seen an epoch, it rejects writes of
+ * earlier ones.
  *
- * The client resends a rejected write. If other callers keep giving up, each resend could be rejected again, so writes
- * of later epochs wait while a resend is in flight.
+ * This can also reject a write whose caller is still waiting, so the client resends that write in the current epoch.
+ * Writes of later epochs wait while the resend is in flight. Otherwise they could get it rejected again and again.
  */
 export class WriteEpoch {
   /**
-   * The current epoch as a header value. Its random id is generated at first use, because some serverless runtimes
-   * allow no random numbers while a module loads.
+   * The value of the `X-Write-Epoch` header: a random client id and the current epoch. The id is generated at first
+   * use, because some serverless runtimes allow no random numbers while a module loads.
    */
   #header: string | undefined;
   /** The attempts of the current epoch that are in flight and have a signal. */
@@ -33,12 +40,12 @@ export class WriteEpoch {
   readonly #holding = new Set<Attempt>();
 
   /**
-   * Starts an attempt, which must be passed to `finish`. Returns `undefined` while the write must wait for a repeated
-   * write of an earlier epoch.
+   * Starts an attempt to send a write. Pass the returned attempt to `finish`. Returns `undefined` if the write must
+   * wait, because a resent write of an earlier epoch is still in flight.
    */
   begin(signal: AbortSignal | undefined, hold: number): Attempt | undefined {
-    // End the epoch here if a write in flight was aborted. A program can send its next write before the aborted one's
-    // promise has rejected.
+    // Start a new epoch if a write in flight was aborted. Waiting for that write's promise to reject would be too late,
+    // because the program can send its next write before then.
     for (const other of this.#abortable) if (other.signal!.aborted) this.#advance();
     const [epoch, began] = [(this.#header ??= `${randomBytes(16).toString("hex")}.0`), performance.now()];
     for (const repeat of this.#holding) {
@@ -52,9 +59,11 @@ export class WriteEpoch {
   }
 
   /**
-   * Records an attempt's result, and starts a new epoch if a copy of the write may still reach the server. If the write
-   * was rejected because this client had moved to a later epoch, returns the `hold` to pass to `begin` when resending
-   * it. Otherwise returns 0.
+   * Records an attempt's result, and starts a new epoch if a copy of the write may still reach the server.
+   *
+   * Returns 0, unless the server rejected the write because this client had moved to a later epoch. In that case,
+   * resend the write and pass the returned number to `begin` as `hold`. It is how many milliseconds newer writes may
+   * wait for the resend.
    */
   finish(attempt: Attempt, response: HttpResponse | undefined, isCopied: boolean): number {
     this.#abortable.delete(attempt);
@@ -62,8 +71,8 @@ export class WriteEpoch {
     const isRejected = response && isStale(response);
     if (attempt.epoch !== this.#header)
       return isRejected ? Math.min(HOLD_MS_MIN + 2 * (performance.now() - attempt.began), HOLD_MS_MAX) : 0;
-    // The server rejected the current epoch, so another process uses this client id, such as a copy restored from the
-    // same snapshot.
+    // The server has seen a later epoch than this client's newest. So another process uses the same client id, perhaps
+    // one restored from the same snapshot. Switch to a new id.
     if (isRejected) this.#start(undefined);
     else if (!response || isCopied || response.status >= 500 || response.status === 408) this.#advance();
     return 0;

@@ -12,7 +12,7 @@ export const SCHEDULE_ROUTE = /^\/v1\/tenants\/([^/]+)\/schedules(?:\/([^/:]+))?
 interface Stored {
   schedule: Schedule & { schedule_group?: string | null };
   isPaused: boolean;
-  /** Cancels each job that the schedule has created. */
+  /** For each job that the schedule has created, a function that cancels the job. */
   cancellers: (() => void)[];
 }
 
@@ -90,8 +90,8 @@ function isOver(rule: Rule | undefined, skipPast: string): boolean {
 }
 
 /**
- * The time of a one-time rule in milliseconds, or NaN for other rules. A local time may be off by an hour on the day of
- * a clock change.
+ * When a one-time rule fires, in Unix milliseconds, or NaN for other rules. If `at` has no UTC offset, the result may
+ * be off by an hour on the day of a clock change.
  */
 function instantOf({ at, time_zone }: Rule = {}): number {
   if (!at || /(Z|[+-]\d\d:\d\d)$/i.test(at)) return Date.parse(at ?? "");

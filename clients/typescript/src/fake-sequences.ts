@@ -6,7 +6,10 @@ export class FakeSequences {
   readonly lines = new Map<string, RecordedJob[]>();
   readonly discarded = new WeakSet<RecordedJob>();
 
-  /** Adds a job to the end of its sequence. A replay of the dead letter that blocks the sequence takes its place. */
+  /**
+   * Adds `job` to the end of its sequence. The exception is a replay: if `replayed` is the dead letter that blocks the
+   * sequence, `job` replaces it at the front.
+   */
   join(job: RecordedJob, replayed?: RecordedJob): void {
     if (!job.submission.sequence) return;
     const line = this.lines.get(nameOf(job)) ?? [];
@@ -16,7 +19,7 @@ export class FakeSequences {
     job.state = "waiting";
   }
 
-  /** Returns a list with the first job of this job's sequence, or an empty list if it waits for no job. */
+  /** Returns the job at the front of `job`'s sequence, in a list. The list is empty if no job is ahead of `job`. */
   firstBefore(job: RecordedJob): RecordedJob[] {
     const first = job.submission.sequence && this.lines.get(nameOf(job))?.[0];
     return first && first !== job ? [first] : [];

@@ -28,9 +28,9 @@ export class Keys {
   }
 
   /**
-   * Stores the declared limits of concurrency keys on the server. It writes only those that differ, so a token without
-   * the operator role works once the limits are in place. With `log`, a key that a manifest manages causes a warning
-   * instead of an error.
+   * Writes the concurrency keys' limits that the code declares to the server. Limits that already match are not
+   * written, so a token without the operator role works once the limits are in place. If a manifest manages a key, this
+   * throws, or only logs a warning if `log` is given.
    */
   async sync(signal?: AbortSignal, log?: Log): Promise<void> {
     for (const [key, limits] of this.#declared) {

@@ -61,8 +61,8 @@ export interface TaskOptions extends JobOptions {
 type ErrorClass = abstract new (...args: never[]) => unknown;
 
 /**
- * Job options in which `retry.non_retryable` also accepts error classes, for use in a task's definition. A class still
- * matches after a minifier has changed its name.
+ * Job options for a task's definition, in which `retry.non_retryable` accepts error classes as well as their names.
+ * Unlike a name, a class still matches after a minifier has renamed it.
  */
 export type WithErrorClasses<Options extends JobOptions> = Omit<Options, "retry"> & {
   retry?: Omit<RetryPolicy, "non_retryable"> & { non_retryable?: (string | ErrorClass)[] | null };
@@ -75,9 +75,9 @@ export interface EnqueueOptions extends JobOptions {
   runAt?: Date | string;
   /** At most one unfinished job has this key. */
   uniqueKey?: string;
-  /** Replaces the waiting job that has the unique key. With `delay`, this debounces the task. */
+  /** If a waiting job has the same unique key, the new job replaces it. With `delay`, this debounces the task. */
   keepLatest?: boolean;
-  /** Limits how long `keepLatest` can postpone the job, counted from the first of the replaced calls. */
+  /** Limits debouncing by `keepLatest`: the job is due at most this long after the first of the repeated calls. */
   maxWait?: Duration;
   /** Enqueueing again with this key within 24 hours returns the first job, even if it has finished. */
   idempotencyKey?: string;

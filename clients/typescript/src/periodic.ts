@@ -235,8 +235,8 @@ export class Schedules {
     }
     const { [APP]: owner, [DEFINITION]: theirs = "", [REPLACED]: earlier = "" } = current.labels ?? {};
     if (owner !== this.#app && mode !== "force") {
-      // Find out with a dry run whether a manifest manages the schedule. Its labels do not show that, because a
-      // manifest may have dropped this app's label.
+      // The schedule lacks this app's label. Either someone else created it, or a manifest took it over and dropped the
+      // label. A dry run shows which, because the server rejects it if a manifest manages the schedule.
       await client.putSchedule(tenant, id, schedule, { dry_run: true }).catch((error: unknown) => {
         if (isManaged(error) || !(error instanceof Refused)) throw error;
       });

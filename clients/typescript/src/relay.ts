@@ -1,6 +1,7 @@
 /**
- * The outbox's relay. It locks rows, submits them, deletes them and commits. If it dies in between, another relay submits them
- * again. A row's id is both the idempotency key and the execution id, so the server creates one execution for each row.
+ * The relay, which moves jobs from the outbox table to the server. It locks rows, submits them, deletes them and
+ * commits. If it dies before the commit, another relay submits the rows again. That creates no duplicates, because a
+ * row's id serves as both the idempotency key and the execution id.
  */
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -23,27 +24,28 @@ const TRY_MS = 10_000;
  */
 const SUBMIT_MS = 30_000;
 /**
- * The timeout for a whole batch, because a database connection that a failover or a firewall has dropped never
- * responds.
+ * The timeout for relaying one batch of rows. Without it, the relay would wait for ever on a database connection that a
+ * failover or a firewall has silently dropped.
  */
 const BATCH_MS = 120_000;
 /** The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'. */
 const NEVER_SECONDS = 100 * 365 * 86_400;
 /**
- * SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. `tcp_user_timeout`
- * covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
+ * SQL that makes the database disconnect a frozen relay after a minute, which unlocks the relay's rows. It sets two
+ * timeouts: one for an idle transaction, and `tcp_user_timeout` for a relay that freezes while it receives rows. It
+ * does not change a timeout that is already shorter.
  */
 const LIMIT_LOCKS =
   "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) " +
   "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) not between '1ms' and '1min'";
 /**
- * After these errors, a row is retried with a new idempotency key. With the row's own key, the server would return the
- * same error for a day. The execution id still prevents a duplicate job. `idempotency_conflict` occurs if a relay in
- * another language has sent the same row with a different encoding.
+ * After these errors, an outbox row is retried with a new idempotency key, because the server would answer the old key
+ * with the same error for a day. The row's execution id still prevents a duplicate job. `idempotency_conflict` occurs
+ * if a relay in another language has sent the same row with a different encoding.
  */
 const ERROR_OF_OLD_KEY = /^(unique_key_held|idempotency_conflict)/;
 
-/** A connection from a pool of node-postgres, or another driver's connection in that form. */
+/** A connection from a node-postgres pool, or another driver's connection with the same methods. */
 export interface RelayConnection {
   query(sql: string, values: string[]): PromiseLike<{ rows: unknown[] }>;
   /** Returns the connection to its pool, or closes it if `destroy` is true. */
@@ -67,7 +69,7 @@ interface Row {
   error: string | null;
 }
 
-/** The error of each row by id, or nothing for a row that was submitted. */
+/** Maps each outbox row's id to its error, or to `undefined` if the row was submitted successfully. */
 type Outcomes = Map<string, Error | undefined>;
 
 export class Relay {
@@ -77,8 +79,9 @@ export class Relay {
   readonly #log: Log;
   readonly #monitor: Monitor | undefined;
   /**
-   * The results of submissions that are not committed to the table yet. Without this, a batch that takes longer than
-   * the database's idle timeout would be submitted again for ever.
+   * The results of submissions that are not committed to the outbox table yet. The next transaction records them
+   * instead of submitting the rows again. Otherwise a batch that takes longer than the database's idle timeout would be
+   * resubmitted for ever.
    */
   #unrecorded: Outcomes | undefined;
 
@@ -93,8 +96,8 @@ export class Relay {
   }
 
   /**
-   * Relays until the signal aborts, and finishes its batch. Throws only for a wrong set-up, such as a missing table or
-   * privilege.
+   * Relays outbox rows until `signal` aborts, and then finishes the current batch. Throws only for a wrong set-up, such
+   * as a missing table or privilege.
    */
   async run(signal: AbortSignal): Promise<void> {
     const backoff = new Backoff();
@@ -201,7 +204,7 @@ export class Relay {
     try {
       response = await connections.get(this.#client)!.send(request, { deadline: performance.now() + TRY_MS, once: true });
     } catch (error) {
-      // A conflict on the row's own id means that an earlier attempt has already submitted this row.
+      // If the execution id that was derived from this row already exists, an earlier attempt has submitted the row.
       if (isIdConflict(error) && (givenId || ownId) === ownId) return;
       throw error;
     }
@@ -233,8 +236,8 @@ export class Relay {
 }
 
 /**
- * Returns the row's JSON with the execution id. It keeps the original text where it can, because JavaScript would
- * change numbers such as 1.0.
+ * Returns an outbox row's JSON `text` with `execution_id` set to `id`. Where possible, it inserts the field into the
+ * text instead of encoding the parsed `fields` again, which would turn a number such as 1.0 into 1.
  */
 function withId(text: string, fields: Record<string, unknown>, id: string): string {
   if ("execution_id" in fields || Object.keys(fields).length === 0) return encode({ ...fields, execution_id: id });
@@ -242,8 +245,8 @@ function withId(text: string, fields: Record<string, unknown>, id: string): stri
 }
 
 function retrySeconds(error: Error): number {
-  // Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run the
-  // duplicate days later.
+  // Never retry a row whose execution id belongs to an existing job. The retry would succeed days later, once that job
+  // is deleted from the history, and would then run a duplicate.
   if (isIdConflict(error)) return NEVER_SECONDS;
   return error instanceof Unavailable ? 1 : 60;
 }

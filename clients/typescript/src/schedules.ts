@@ -1,4 +1,4 @@
-/** A task's schedules, one for each key: a reminder, report or sync for each user of an application. */
+/** Lets a task have many schedules, each identified by a key. For example, each user can have their own reminder. */
 import { createHash } from "node:crypto";
 
 import { OneOfBatch, relativeToItem } from "./batching.js";
@@ -39,14 +39,17 @@ export interface ScheduleOptions
   maxOccurrences?: number;
   /** What happens if a run is due while an earlier one is still open. */
   overlap?: Overlap;
-  /** Skips the schedule if `at` is more than this long ago. Default: one hour. With `false`, it runs at once. */
+  /**
+   * How far in the past `at` may be. If it is older, the schedule is skipped and does not run. Default: one hour.
+   * `false` removes the limit, so a schedule with any past `at` runs at once.
+   */
   skipPast?: Duration | false;
   /** If the schedule is new, it starts paused. An existing schedule keeps its state. */
   createPaused?: boolean;
 }
 
 export interface UnscheduleOptions {
-  /** Also cancels the jobs that the schedule has created, and asks the workers of running ones to stop. */
+  /** Also cancels the jobs that the schedule has created. If such a job is running, its worker is asked to stop it. */
   cancelOpen?: boolean;
 }
 
@@ -56,18 +59,24 @@ export interface ScheduleRow<Args> extends ScheduleOptions {
   args: Args;
 }
 
-/** "skipped" means that its `at` is long past or its series has ended. It is not stored, and the key has no further runs. */
+/**
+ * What `task.schedule` did. A schedule is "skipped" if `at` is older than `skipPast` allows, or if its recurring rule
+ * has ended. It is then not stored, and nothing more runs for its key.
+ */
 export type ScheduleOutcome = "created" | "updated" | "unchanged" | "skipped";
 
 export interface Scheduled {
   key: string;
   scheduleId: string;
   outcome: ScheduleOutcome;
-  /** The server's warnings about the rule. The first of each kind is also a process warning. */
+  /**
+   * The server's warnings about the schedule's rule. Each kind is also emitted as a Node.js process warning, once for
+   * each task.
+   */
   warnings: string[];
 }
 
-/** The schedule of a task for one key. */
+/** A schedule that `task.schedule` created. A task has one for each key, such as a user id. */
 export interface TaskSchedule {
   key: string;
   scheduleId: string;
@@ -98,7 +107,7 @@ export class SchedulesRejected extends PunctualError {
 
 let latestPrefix = { task: "", text: "" };
 
-/** The id of the schedule that `task.schedule` keeps for this task name and key. It is the same in every library. */
+/** The id that `task.schedule` uses for this task name and key. All client libraries compute the same id. */
 export function scheduleId(task: string, key: string): string {
   if (typeof key !== "string")
     throw new TypeError(`the key of a schedule of ${task} must be a string, such as \`user:\${id}\`, not ${typeof key}`);
@@ -112,7 +121,7 @@ export function scheduleId(task: string, key: string): string {
   return latestPrefix.text + hash(`${task}\0${key}`, 32);
 }
 
-/** For each client, the latest call that is under way for a schedule. */
+/** For each client and schedule, the latest unfinished call. The next call for that schedule waits for it. */
 const latestCalls = new WeakMap<Client, Map<string, Promise<unknown>>>();
 const warned = new Set<string>();
 
@@ -126,8 +135,9 @@ export class KeyedSchedules {
   }
 
   /**
-   * Creates or replaces the schedule for `key`. `jobOf` builds its job, and must copy the arguments before it returns.
-   * `onEncoded` is called with the length of the schedule's JSON.
+   * Creates or replaces the schedule for `key`. `jobOf` builds the job that the schedule runs. It must copy the task's
+   * arguments before it returns, because the caller may change them afterwards. `onEncoded` is called with the length
+   * of the schedule's JSON.
    */
   async put(
     key: string,
@@ -252,8 +262,8 @@ export class KeyedSchedules {
    * them.
    */
   #inTurn<T>(id: string, run: () => Promise<T>): Promise<T> {
-    // Do not wait in Cloudflare Workers, where a request that the runtime has cancelled would block later calls for
-    // ever.
+    // In Cloudflare Workers, do not wait for earlier calls. If the runtime has cancelled one, its promise never settles
+    // and would block later calls for ever.
     if (isCloudflare()) return run();
     const { client, tenant } = this.#host;
     const latest = latestCalls.get(client) ?? latestCalls.set(client, new Map()).get(client)!;

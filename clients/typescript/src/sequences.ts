@@ -1,25 +1,25 @@
 /**
- * Keeps the submissions of one client in the order in which they started, for each sequence.
+ * Makes a client send the submissions to each sequence in the order in which they started.
  *
- * The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its turn,
- * and the write epoch keeps a late copy of it from arriving after the next call. With `strictSequences`, the calls behind it
- * fail too.
+ * The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next
+ * one proceeds, unless `strictSequences` makes the waiting calls fail too. A late copy of the failed call cannot break
+ * the order, because the server rejects it (see epoch.ts).
  */
 import { refusal, Unavailable, type Refused } from "./errors.js";
 import { isObject } from "./json.js";
 import { isCloudflare } from "./transport.js";
 
 /**
- * Once this many calls of one sequence wait, they are sent together in a request of their own. With fewer, each call is
- * sent in turn, and shares its request with other sequences.
+ * Once this many calls of one sequence are waiting, they are sent together in one request. Fewer calls are sent one at
+ * a time, and each may share its request with calls of other sequences.
  */
 const RUN_MIN = 16;
 const TIMER_MS_MAX = 2 ** 31 - 1;
 const SUBMISSION_PATH = /^\/v1\/tenants\/([^/]+)\/executions(?::batch)?(?:$|\?)/;
 
 /**
- * The sequences in which a POST must wait for earlier calls, if any. A debounced job's unique key is treated as a
- * sequence too, because the server must receive the latest call last in order to keep it.
+ * The names of the sequences to which a POST submits jobs, if any. Requests that share a name are sent in order. A
+ * debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
  */
 export function linesOf(path: string, body: unknown): string[] | undefined {
   if (!isObject(body) || !(body["sequence"] || body["items"] || body["unique"])) return undefined;
@@ -43,11 +43,11 @@ export function rejectsAnItem(response: unknown): boolean {
   return Array.isArray(items) && items.some((item?: { result?: { problem?: unknown } }) => item?.result?.problem);
 }
 
-/** One call's position among the waiting calls of its sequences. */
+/** A call's position in the waiting line of each sequence to which it submits jobs. */
 export interface Turn {
   /**
-   * Resolves once the earlier calls have ended. `true` means that later calls get their turn at the same time, so the
-   * caller must keep them in order.
+   * Resolves once the earlier calls have ended, so that this call may be sent. The value is `true` if several calls
+   * were released together for one batch request. The caller must then keep those calls in order.
    */
   readonly reached: Promise<boolean>;
   /**
@@ -57,7 +57,10 @@ export interface Turn {
   leave(): void;
   /** If sequences are strict, fails the calls behind this one. It also works after `leave`. */
   fail(): void;
-  /** Whether an earlier call has failed. If `reached` has already resolved, the caller must fail by itself. */
+  /**
+   * Whether an earlier call in the sequence has failed, so that this call must fail too. Check this after `reached` has
+   * resolved, because that promise can no longer report the failure.
+   */
   followsGap(): boolean;
 }
 
@@ -141,8 +144,8 @@ export class Lines {
   }
 
   /**
-   * With strict sequences, fails the calls behind `first`. If one of them spans several sequences, the calls behind it
-   * in those fail too.
+   * With strict sequences, fails every call that waits behind `first`. The failure spreads: each of those calls also
+   * fails the calls that wait behind it in any other sequence.
    */
   #failBehind(first: Place): void {
     if (!this.#isStrict || first.followsGap) return;
@@ -158,7 +161,8 @@ export class Lines {
         }
       }
     }
-    // Mark all failed calls as over before removing any, so that none of them gets the turn.
+    // Removing a call releases the next one in its sequence. So mark all the failed calls as over first, or one of them
+    // could be released and sent.
     const waiting = failed.slice(1).filter((place) => place.behind > 0);
     for (const place of waiting) place.isOver = true;
     for (const place of waiting) {
@@ -173,8 +177,8 @@ export class Lines {
   }
 
   /**
-   * In Cloudflare Workers, removes the sequence's sending calls that are past their deadline. Cloudflare drops the
-   * pending work of a request that has ended, so such a call would block the sequence for ever.
+   * In Cloudflare Workers, removes the calls at the front of a sequence that are past their deadline. When an incoming
+   * request ends, Cloudflare drops its unfinished calls, which would otherwise block the sequence for ever.
    */
   #dropAbandoned(name: string): void {
     if (!this.#lines.has(name) || !isCloudflare()) return;

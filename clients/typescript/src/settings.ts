@@ -20,7 +20,10 @@ export interface ClientOptions {
   maxPendingBytes?: number;
   /** Whether requests go directly to the leader once a response has named it. Default: true. */
   followLeader?: boolean;
-  /** Whether a failed submission also fails the calls of its sequence that wait behind it, with `sequence_gap`. Default: false. */
+  /**
+   * Prevents gaps in a sequence of jobs. If a submission fails, the submissions that wait behind it in the same
+   * sequence fail too, with the code `sequence_gap`. Default: false.
+   */
   strictSequences?: boolean;
   /** Sends requests with this function instead of the built-in HTTP client, for example to use a proxy. `caFile` does not apply to it. */
   fetch?: typeof fetch;

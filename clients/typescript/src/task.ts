@@ -25,8 +25,8 @@ import { only, reportUnknown } from "./warnings.js";
 export const storedResults = new WeakMap<ParentResult, unknown>();
 
 /**
- * For each client, the queues that hand calls over to it in the order in which they started. Without them, a slow
- * schema or middleware would let a later call overtake an earlier one.
+ * For each client, the queues that make the `enqueue` calls of a sequence reach the client in the order in which they
+ * started. Without them, slow schema validation or middleware would let a later call overtake an earlier one.
  */
 const handovers = new WeakMap<Client, Lines>();
 
@@ -219,7 +219,10 @@ export class Task<Args = void, Result = unknown> {
     return this.#schedules.call(key, ":pause");
   }
 
-  /** Resumes the schedule for this key, without the runs that it missed. Throws `Refused` if there is none. */
+  /**
+   * Resumes the schedule for this key. Runs that were missed during the pause are skipped. Throws `Refused` if there is
+   * no such schedule.
+   */
   resumeSchedule(key: string): Promise<TaskSchedule> {
     return this.#schedules.call(key, ":resume");
   }
@@ -230,8 +233,8 @@ export class Task<Args = void, Result = unknown> {
   }
 
   #schedule(key: string, options: ScheduleOptions, args: unknown, onEncoded?: (characters: number) => void): Promise<Scheduled> {
-    // Reject `args` among the options. Ignoring it like other unknown options would store a schedule whose every job
-    // fails.
+    // Other unknown options are ignored, but a misplaced `args` must be an error. Otherwise the schedule would be
+    // stored without its arguments, and all its jobs would fail.
     if ("args" in options) throw new TypeError(`pass the arguments last, as in ${this.name}.schedule(key, options, args)`);
     if (((options as JobOptions).sequence ?? this.#defaults.sequence) !== undefined)
       throw new TypeError(`cannot schedule ${this.name} with the option sequence, which applies only to enqueue`);
@@ -284,8 +287,8 @@ export class Task<Args = void, Result = unknown> {
     }
     const submission = submissionOf(this.name, undefined, options);
     const { uniqueByArgs } = options;
-    // Take `maxWait` only from this call's options. In a bulk task's definition, it means how long the worker collects
-    // jobs.
+    // Take the debounce limit `maxWait` only from this call's options. A bulk task's definition has an unrelated option
+    // of the same name, which says how long the worker collects jobs.
     const debounce = given && debounceOf({ ...options, maxWait: given.maxWait });
     const onConflict = onConflictOf(options);
     const needsSameTask = options.onConflict === undefined && !debounce;
@@ -408,8 +411,8 @@ async function endingTurn<T>(sending: Promise<T>, turn: Turn): Promise<T> {
   try {
     return await sending;
   } catch (error) {
-    // After `sequence_gap`, fail no further calls. The original failure has already done that, and later calls may be
-    // the caller's retries.
+    // Fail the calls behind this one, unless the error is `sequence_gap`. In that case, an earlier call's failure has
+    // already failed them, and any newer calls may be the application's retries.
     if (!(error instanceof Refused && error.code === "sequence_gap")) turn.fail();
     throw error;
   } finally {

@@ -40,7 +40,10 @@ export interface Sender {
   retire(): void;
 }
 
-/** In Cloudflare Workers, I/O and promises belong to the incoming request that created them, and end with it. */
+/**
+ * Whether this code runs in Cloudflare Workers. There, I/O and promises belong to the incoming request that created
+ * them, and are dropped when that request ends.
+ */
 export function isCloudflare(): boolean {
   return "WebSocketPair" in globalThis;
 }

@@ -95,8 +95,8 @@ pub fn has_admin(api: &Api) -> bool {
     let memory = api.replica.published();
     let mut tokens = memory.tokens.values();
     tokens.any(|row| {
-        // Tokens from single sign-on do not count as admin tokens, because sign-on fails while the identity provider is
-        // down. An invited person does not count either, because all of that person's sessions may have ended.
+        // Count only tokens that an admin can always use. Single sign-on tokens fail while the identity provider is
+        // down, and an invited person is locked out once all of that person's sessions have ended.
         let is_standing = row.spec.parent.is_none() && !row.id.is_identity() && !row.spec.is_person;
         row.is_valid_at(now) && is_standing && row.spec.roles.contains(&Role::Admin)
     })

@@ -1,7 +1,8 @@
-//! Remembers the hash of the token that a connection sent last, because hashing costs more than all other checks of a
+//! Caches the hash of each connection's most recent token, because hashing costs more than all other checks of a
 //! request.
 //!
-//! Invariant: only the hash is reused. Its rights are looked up for every request, so a revoked token fails at once.
+//! Invariant: only the hash is cached. The token's permissions are looked up for every request, so a revoked token
+//! fails at once.
 
 use std::fmt;
 

@@ -27,11 +27,11 @@ use punctual_validate::problem::{Code, Error};
 
 /// A token's `last_used_at` is updated at most this often.
 const USE_STEP: Millis = Millis::hours(1);
-/// Maximum number of token uses in one command. The state machine reads no more than this.
+/// Maximum number of tokens whose use is recorded by one command. The state machine ignores any further ones.
 const USES_PER_COMMAND: usize = 100;
 /// Maximum number of different denials in the buffer.
 const DENIALS_MAX: usize = 20;
-/// The name under which all denials beyond [`DENIALS_MAX`] are counted together.
+/// Once the buffer holds [`DENIALS_MAX`] different denied requests, any others are counted together under this name.
 const OTHER_DENIALS: &str = "other requests";
 /// Maximum number of lookups of unknown tokens per second.
 const FAILURES_MAX: u32 = 50;
@@ -41,8 +41,8 @@ pub const PATH: &str = "/peers/access-notes";
 #[derive(Debug, Default)]
 pub struct AccessRecorder {
     pending: Mutex<PendingAccessRecords>,
-    /// The recently used tokens that have an expiry. Their uses are written sooner than the others,
-    /// because only a token with a recorded use gets an expiry warning.
+    /// The recently used tokens that have an expiry date. Their use is recorded sooner than that of other tokens,
+    /// because the cluster warns about a token's expiry only if the token has a recorded use.
     expiring: Mutex<BTreeSet<TokenId>>,
     failures: Mutex<(u64, u32)>,
     denied: AtomicU64,
@@ -116,8 +116,8 @@ pub(super) fn note_use(api: &Api, rights: &CallerPermissions, now: Timestamp) {
     {
         return;
     }
-    // Record a session's use on the person's token too, so that the last use is still known after
-    // the session has ended.
+    // If this token is a person's session, record the use on that person's own (parent) token too. The time of the last
+    // use is then still known after the session has ended.
     let parent = token.spec.parent.as_ref();
     let parent = parent.and_then(|id| api.replica.published().tokens.get(id).cloned());
     let person = parent.filter(|it| it.spec.is_person || it.id.is_identity());

@@ -118,8 +118,8 @@ fn longest_wait(api: &Api, text: &str, keep_latest: bool) -> Result<Millis, Erro
     Ok(wait)
 }
 
-/// Rejects a submission that uses `field` until every node supports sequences. Checking here fails
-/// only this item, whereas the leader's own check would fail the whole batch request.
+/// Rejects a submission that uses the sequence option `field` while some node does not support sequences yet. The
+/// leader checks this too, but would fail the whole batch request instead of only this item.
 fn check_sequence_level(api: &Api, field: &str) -> Result<(), Error> {
     if feature::SEQUENCES.is_in(api.replica.published().level) {
         return Ok(());

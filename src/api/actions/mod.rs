@@ -268,8 +268,8 @@ impl Api {
             let commands = commands?;
             let answer = self.submit_all(call, commands).await?.pop();
             if let Some(Err(Refusal::IdempotencyConflict)) = answer {
-                // Look up the outcome stored under the idempotency key, to give a more detailed conflict error. It is
-                // stored either under the request's tenant or under no tenant.
+                // Look up the earlier request that used this idempotency key, to give a more detailed conflict error.
+                // Its outcome is stored either under this request's tenant or under no tenant, so try both.
                 self.stored_outcome(purpose.key, call.part("tenant"))?;
                 self.stored_outcome(purpose.key, "")?;
             }

@@ -37,7 +37,8 @@ pub struct BatchContext<'a> {
     pub tenant: TenantId,
     /// The request's audit reason and idempotency key.
     pub purpose: &'a WriteContext,
-    /// If set, one-time schedules with an earlier time are not stored, and neither are series that have ended.
+    /// If set, the request skips schedules that are over: one-time schedules whose time is before this instant, and
+    /// recurring schedules that have ended. A skipped schedule is not stored.
     pub skips_before: Option<Timestamp>,
     /// New schedules start paused.
     pub create_paused: bool,
@@ -133,8 +134,8 @@ async fn put_remaining(
         .iter()
         .any(|item| needless_writes::may_be_needless(batch, item))
     {
-        // Unchanged or ended items may be answered without writing to the log, so first make sure
-        // that this node's state is up to date.
+        // A schedule that is unchanged or has ended may get its result from this node's state alone, without a log
+        // entry. So first make sure that this state is up to date.
         api.consensus.read_barrier().await?;
     }
     let together: Arc<BTreeSet<String>> =
@@ -156,14 +157,15 @@ async fn put_remaining(
             }
         };
         let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
-        // If a name occurs twice, the second item must see the first item's change.
+        // Only the first item with a given name may skip its write. A later one must see the first item's change, which
+        // is not in `read` yet.
         let is_first = !names.contains(&put.id);
         if is_first && let Some(instead) = needless_writes::decide(api, batch, &mut put, &read)? {
             let result = match instead {
                 Instead::Nothing(outcome) => Ok(outcome),
                 Instead::Delete => {
-                    // Delete without the idempotency key. A retry then finds no schedule and also
-                    // reports `skipped`, instead of the stored result of a deletion.
+                    // Delete without the idempotency key. With the key, a retry would return the stored result of a
+                    // deletion. Without it, a retry finds no schedule and reports `skipped`, as this attempt does.
                     let purpose = put.purpose.with_key(None);
                     let deleted =
                         Box::pin(deletion::delete(api, batch, &purpose, put.id, None)).await;

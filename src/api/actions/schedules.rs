@@ -92,8 +92,8 @@ pub(super) fn read_existing(
 }
 
 /// Whether the schedule has a due occurrence that must be fired or skipped before the schedule changes. Always `false`
-/// in a dry run and while the cluster is held after a restore, because nothing fires then. In a dry run, the edited
-/// schedule's next time is still later than that occurrence.
+/// in a dry run and while the cluster is held after a restore, because nothing fires then. A dry run nevertheless shows
+/// a next time after that occurrence, as the real edit would.
 pub fn is_due(api: &Api, call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.dry_run.is_none()
         && status.next.is_some_and(|next| next.due_at <= now)
@@ -281,7 +281,8 @@ pub(super) fn define(
     };
     if let Some((row, _)) = present {
         check_not_erased(&row.spec, &body)?;
-        // The schedule's name is derived from its key and group, so a body that omits them cannot remove them.
+        // If the body omits the schedule's group or key, keep the stored one. They cannot be removed, because the
+        // schedule's name is derived from them.
         if let (Some(group), Some(key)) = (&row.spec.group, &row.spec.key) {
             body.schedule_group.get_or_insert_with(|| group.to_string());
             body.schedule_key.get_or_insert_with(|| key.clone());
@@ -324,13 +325,14 @@ fn build_command(
             next: status.next,
         },
         Some((row, status, false)) => {
-            // A rule without future times is rejected, unless the schedule has it already.
+            // A rule without future times is normally rejected. `has_ended` lifts that check for an edit that keeps the
+            // rule of a schedule that has already ended.
             let is_of_plan = put.together.is_none();
             let has_ended = status.next.is_none()
                 && row.spec.rule == definition.spec.rule
                 && (is_of_plan || definition.compiled.next(now).is_none());
-            // While the cluster is held after a restore, an edit keeps the schedule's missed times
-            // for the admin to decide on, unless it changes the rule.
+            // After a restore, the cluster is held and an admin decides whether missed occurrences should run. An edit
+            // during the hold keeps them for that decision, unless the edit changes the schedule's rule.
             let is_waiting =
                 status.next.is_some_and(|next| next.due_at <= now) && is_held(api, call);
             let drops = put.drops_pending || (is_waiting && row.spec.rule != definition.spec.rule);

@@ -1,9 +1,10 @@
 //! Keeps the jobs of a sequence (its members) in order within one request. Also checks who may unblock a sequence that
-//! a dead letter holds.
+//! is blocked by a dead letter.
 //!
-//! A list of submissions reaches the log in order, but can span log entries, so a quota can reject one member and accept
-//! the next. A retry would then put the rejected member behind its successor. So each member names the idempotency key
-//! of the previous one, and the state machine accepts it only if an outcome is stored under that key.
+//! A request's jobs reach the log in order, but can span several log entries, so a quota can reject one job and accept
+//! the next. Retrying the rejected job would then put it behind its successor. To prevent that, each job carries the
+//! idempotency key of the previous job in its sequence. The state machine accepts a job only if it has stored an
+//! outcome under that key.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use punctual_wire as wire;
 /// by the job's index in the request.
 #[derive(Default)]
 pub(super) struct MemberLinks {
-    /// The keys of the members that have a successor. A key is generated if the client sent none.
+    /// The idempotency key of each job that is followed by another job of its sequence. A key is generated if the
+    /// client sent none.
     pub(super) own: BTreeMap<usize, Idempotency>,
     /// The key of each member's predecessor.
     pub(super) previous: BTreeMap<usize, Idempotency>,
@@ -55,8 +57,9 @@ fn generated_key(api: &Api) -> Idempotency {
     }
 }
 
-/// If the dead letter `id` holds (blocks) a sequence, returns whether the caller can access the dead letter's queue.
-/// Otherwise returns `None`. The queue is read from the sequence, because a hold can outlast the execution.
+/// If the dead letter `id` blocks a sequence, returns whether the caller can access the dead letter's queue. Otherwise
+/// returns `None`. The queue is read from the sequence's record, because a sequence can stay blocked after the dead
+/// letter's own record has been removed.
 pub(super) fn allows_hold(
     api: &Api,
     call: &Call,

@@ -170,7 +170,7 @@ struct QueueScan<'a> {
 
 impl QueueScan<'_> {
     /// Returns `(tenant, ready jobs, parked jobs)` for each tenant that has jobs waiting in this queue and that the
-    /// caller can access.
+    /// caller can access. Parked jobs wait for a free slot of a concurrency key.
     fn tenants(&self) -> impl Iterator<Item = (TenantNo, u64, u64)> {
         let reader = &self.sight.reader;
         let by_tenant = reader.tenant_counts(self.queue);
@@ -182,7 +182,8 @@ impl QueueScan<'_> {
     }
 
     /// Groups the waiting jobs by their requirements, largest group first, for the tenants that the caller can access.
-    /// The scan is limited, so the second list has an entry for each tenant whose parked jobs it could not group.
+    /// Only a limited number of jobs is scanned. So the second list has a summary for each tenant whose parked jobs
+    /// (those waiting for a concurrency key) could not be grouped.
     fn groups(&self) -> Result<(Vec<GroupedJobs>, Vec<wire::WaitingWork>), Fault> {
         let by_tenant = Vec::from_iter(self.tenants().take(limits::EXPLAIN_TENANTS.longest()));
         let share = limits::EXPLAIN_READY.longest() / by_tenant.len().max(1);

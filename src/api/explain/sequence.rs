@@ -1,4 +1,4 @@
-//! Explains why a member of a sequence waits for its turn.
+//! Explains why a job is waiting for the earlier jobs of its sequence.
 
 use super::{Explainer, failing, passing, tenant_name};
 use punctual_base::fault::Fault;
@@ -9,7 +9,8 @@ use punctual_wire as wire;
 const GATE: &str = "sequence";
 
 impl Explainer<'_> {
-    /// Names the member that blocks `job`, if the caller can read it. Returns `None` for a job without a sequence.
+    /// Explains whether `job` is waiting for an earlier job of its sequence. The earlier job's id is included only if
+    /// the caller may read that job. Returns `None` if `job` is not in a sequence.
     pub(super) fn sequence_condition(
         &self,
         job: &Execution,

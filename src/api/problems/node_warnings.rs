@@ -1,5 +1,5 @@
-//! Finds the problems of a node's own disk, certificates and backup files, and the other copies of its cluster.
-//! Followers report theirs to the leader.
+//! Finds the problems that a node detects locally: low disk space, expiring certificates, unreadable files in
+//! `backup.files`, and another running copy of the cluster. Followers report these problems to the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-// An application's ordinary calls. scripts/checks/next-server runs them against a server with unknown fields.
+// This program makes the calls of a typical application. scripts/checks/next-server runs it against a server whose
+// responses have unknown fields, to check that the library will work with later releases.
 package main
 
 import (

@@ -1,4 +1,6 @@
-// A worker with a relay, for ../tests/test_relay.py: relay DRIVER DATABASE [--monitor NAME].
+// This program runs a worker with an outbox relay, for ../tests/test_relay.py.
+//
+// Usage: relay DRIVER DATABASE [--monitor NAME]
 package main
 
 import (

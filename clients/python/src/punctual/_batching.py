@@ -40,9 +40,9 @@ class Next(Enum):
 
 
 class OneOfBatch(dict[str, Any]):
-    """A batch request's body that has a single item and is safe to retry.
+    """The body of a batch request that has a single item and is safe to retry.
 
-    Concurrent bodies with the same `envelope` are merged into one request.
+    Concurrent bodies with the same `envelope` (the JSON before the item) are merged into one request.
     """
 
     def __init__(self, shared: Mapping[str, Any], field: str, item: Any) -> None:
@@ -173,8 +173,8 @@ def _enveloped(batch: Sequence[Item]) -> bytes:
 
 def _content_and_headers(client: Settings, batch: Sequence[Item]) -> tuple[bytes, dict[str, str]]:
     if batch[0].envelope:
-        # Send no idempotency key, which would cost the server a stored row for each item. The write epoch already makes
-        # the server reject a delayed copy of this request.
+        # Send no idempotency key, because the server would store a row for each item. The request's `X-Write-Epoch`
+        # header already lets the server reject a delayed copy of it.
         return _enveloped(batch), {}
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = os.urandom(16).hex()

@@ -1,4 +1,7 @@
-"""Methods that read their arguments at once and return a coroutine."""
+"""Makes a plain method that returns a coroutine look like an `async def` method.
+
+Unlike `async def`, such a method reads its arguments when it is called, and not when its result is awaited.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 class _EagerMethod(functools.partial):  # type: ignore[type-arg]
     """Makes a method look like a coroutine function before Python 3.12.
 
-    Calls go to `__wrapped__`, while `inspect` looks at the `func` of this partial.
+    `inspect` examines this partial's `func`, which is an `async def` stand-in. Calls bypass `func` and go to the real
+    method, `__wrapped__`.
     """
 
     __wrapped__: Callable[..., Any]
@@ -28,7 +32,7 @@ class _EagerMethod(functools.partial):  # type: ignore[type-arg]
 
 
 def returns_coroutine(function: F) -> F:
-    """Marks `function` as a coroutine function, because frameworks such as Starlette await only those."""
+    """Marks `function` as a coroutine function. Frameworks such as Starlette would otherwise not await its result."""
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
 

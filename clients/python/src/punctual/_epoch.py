@@ -1,6 +1,10 @@
-"""Keeps a write that its caller has given up on from undoing a later one. docs/reference/http-api.md has the protocol.
+"""Prevents a write whose caller has given up from arriving late and undoing a later write.
 
-An exception from a signal handler can strike at any call, so an epoch ends with a single assignment, and nothing locks.
+Each write carries a number, its epoch, which the client increases whenever a caller gives up. The server then rejects
+writes of earlier epochs. docs/reference/http-api.md has the protocol.
+
+A signal handler can raise an exception during any call. So this module takes no locks, and ends an epoch with a single
+assignment.
 """
 
 from __future__ import annotations
@@ -18,16 +22,18 @@ _HOLD_SECONDS_MAX = 5.0
 
 
 class Epoch:
-    """A numbered period of one client's writes, which is sent in the header `X-Write-Epoch`.
+    """A number that a client sends with each write, in the header `X-Write-Epoch`.
 
-    Once the server has seen a later epoch, it rejects the writes of this one.
+    The client moves to the next epoch when it gives up on a write. Once the server has seen a later epoch, it rejects
+    the writes of this one, so an abandoned write cannot take effect late.
     """
 
     def __init__(self, client: str | None = None, number: int = 0) -> None:
         self._client, self._number = client or os.urandom(16).hex(), number
         self.header = f"X-Write-Epoch: {self._client}.{number}\r\n".encode()
         self.is_over = False
-        # Holds the next epoch. Without a lock, several threads may each append one, but all use the first.
+        # The first element is the next epoch. This is a list so that it needs no lock: racing threads may each append
+        # an epoch, but they all use the first.
         self._next: list[Epoch] = []
 
     def successor(self) -> Epoch:
@@ -41,10 +47,10 @@ class Epoch:
 
 
 class Epochs:
-    """The write epochs of one client.
+    """Tracks a client's current write epoch, and the writes that the client is resending.
 
-    The client resends a write that was rejected for its old epoch. If other callers keep giving up, and so start new
-    epochs, each resend could be rejected again. So writes of later epochs wait while a resend is in flight.
+    If the server rejects a write because its epoch is old, the client resends it in the current epoch. Writes of later
+    epochs wait while the resend is in flight. Otherwise they could get it rejected again and again.
     """
 
     def __init__(self) -> None:
@@ -66,9 +72,9 @@ class Epochs:
         return epoch
 
     def must_wait(self, until: float) -> bool:
-        """Whether a write must wait for a repeated write of an earlier epoch.
+        """Whether a new write must wait, because a resent write of an earlier epoch is still in flight.
 
-        Raises `Unavailable` if it must, and the deadline `until` has passed.
+        Raises `Unavailable` instead of returning True if the deadline `until` has passed.
         """
         if not self.holds:
             return False
@@ -80,15 +86,16 @@ class Epochs:
 
 
 def hold_after(seconds: float) -> float:
-    """How long later writes wait for the repeat of a write whose rejected attempt took `seconds`."""
+    """How long newer writes may wait while a rejected write is resent. `seconds` is how long the rejected try took."""
     return min(_HOLD_SECONDS_MIN + 2 * seconds, _HOLD_SECONDS_MAX)
 
 
 class Caller:
-    """A caller that waits for a write which another thread or task sends.
+    """A caller that waits while another thread or task sends its write.
 
-    If the caller gives up, either the write is not sent or its epoch ends. This needs no lock, because `give_up` and
-    `join` each set their own field before they read the other's.
+    If the caller gives up before the write is sent, the write is dropped. If it gives up later, the write's epoch ends,
+    so that the write cannot undo a later one. This needs no lock, because `give_up` and `join` each set their own field
+    before they read the other's.
     """
 
     __slots__ = ("_epoch", "_outer", "is_gone")
@@ -104,7 +111,10 @@ class Caller:
             self._epoch.is_over = True
 
     def join(self, epoch: Epoch) -> bool:
-        """Records the epoch in which the write is sent. Returns False if the caller has given up, so it must not be sent."""
+        """Records the epoch in which the write is sent.
+
+        Returns False if the caller has given up. The write must then not be sent.
+        """
         if self.is_gone:
             return False
         self._epoch = epoch

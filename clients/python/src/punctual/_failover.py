@@ -104,7 +104,7 @@ class Failover:
     async def exchange_async(
         self, pools: dict[str, AsyncPool], server: str, repeat: Repeat, line: bytes, rest: bytes, timeout: float, bind: Bind
     ) -> Response:
-        """`pools` has the connections of the running event loop."""
+        """The asyncio version of `exchange`. `pools` holds the running event loop's connection pool for each server."""
         until, hold = monotonic() + timeout, 0.0
         if repeat.kind is Kind.SECRET and self._may_have_several_nodes(server):
             await self.exchange_async(pools, server, READ, _HEALTHZ, b"\r\n", timeout, None)
@@ -225,8 +225,8 @@ class Failover:
             return response
         if is_stale(response):
             if not epoch.is_over:
-                # The server rejected the current epoch, so another process uses this client id, such as a copy restored
-                # from the same snapshot.
+                # The server has seen a later epoch than this client's newest. So another process uses the same client
+                # id, perhaps one restored from the same snapshot. Switch to a new id.
                 epoch.change_id()
             elif (now := monotonic()) < watch.until:
                 watch.next_hold = hold_after(now - watch.began)
@@ -248,7 +248,7 @@ class _Watch(Wait):
     is_overdue = is_copied = False
     #: The response to the hedged copy.
     copy: Response | None = None
-    #: The epoch of a write, until it is certain that no copy of the write is still on its way.
+    #: The epoch in which this write was sent. Reset to None once no copy of the write can still reach the server.
     unsettled: Epoch | None = None
     next_hold = 0.0
 

@@ -16,7 +16,11 @@ class FakeSequences:
         self._lines: dict[tuple[str, str], deque[Enqueued]] = {}
 
     def join(self, one: Enqueued, replayed: Enqueued | None = None) -> None:
-        """Adds a job to the end of its sequence. A replay of the dead letter that blocks the sequence takes its place."""
+        """Adds the job `one` to the end of its sequence.
+
+        The exception is a replay: if `replayed` is the dead letter that blocks the sequence, `one` replaces it at the
+        front.
+        """
         if not (sequence := one.body.get("sequence")):
             return
         line = self._lines.setdefault((one.tenant, sequence["key"]), deque())
@@ -28,7 +32,10 @@ class FakeSequences:
         self.advance(one)
 
     def first(self, one: Enqueued) -> list[Enqueued]:
-        """Returns a list with the first job of this job's sequence, or an empty list if it waits for no job."""
+        """Returns the job at the front of `one`'s sequence, in a list.
+
+        The list is empty if no job is ahead of `one`.
+        """
         line = self._line(one)
         return [line[0]] if line and line[0] is not one else []
 

@@ -58,7 +58,7 @@ class NotSent(OSError):
 
 
 class Closed(OSError):
-    """A reused connection closed during a write, perhaps because the node found it idle."""
+    """A reused connection was closed while it carried a write request, perhaps by the server's idle timeout."""
 
 
 class Wait:
@@ -66,7 +66,8 @@ class Wait:
 
     #: Whether a part of the response has arrived.
     is_receiving = False
-    #: Whether the request is a write. The pool must not resend a write, because the repeat needs a new epoch.
+    #: Whether the request is a write. The connection pool must not resend a write by itself, because the second try
+    #: needs a new `X-Write-Epoch` header.
     is_write = False
 
     def __init__(self, timeout: float) -> None:
@@ -81,13 +82,13 @@ class Wait:
         self.interval = left
 
     def give_up(self) -> None:
-        """Called when the task that waits is cancelled."""
+        """Called when the asyncio task that waits for the response is cancelled."""
 
 
 class Waiter(asyncio.Future[Any]):
-    """A future that calls `on_cancel` as soon as its task is cancelled.
+    """A future that calls `on_cancel` as soon as the task that awaits it is cancelled.
 
-    The task itself notices later, perhaps after the program's next write.
+    Catching `CancelledError` in the task would be too late: the program may have sent its next write by then.
     """
 
     on_cancel: Callable[[], None] | None = None

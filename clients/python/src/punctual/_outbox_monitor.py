@@ -65,7 +65,8 @@ class Monitor:
             "kind": _KIND,
             # Marks the schedule as declared by a program, so that exports can leave it out.
             "labels": {"punctual.app": self._id},
-            # Retry the check before it counts as failed, because rows also have errors for a moment after an outage.
+            # Retry the check before it counts as failed. Just after an outage, even a healthy outbox briefly has rows
+            # with errors.
             "retry": {"max_attempts": 3, "initial_backoff": "20s"},
             "timeouts": {"start": "5m"},
         }

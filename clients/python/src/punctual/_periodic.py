@@ -257,7 +257,8 @@ def is_managed(error: Refused) -> bool:
 def raise_if_managed(client: Client, tenant: str, name: str, body: Schedule) -> None:
     """Raises `Refused` if a manifest manages the schedule.
 
-    It uses a dry run, because the labels do not show that: a manifest may have dropped the app's label.
+    It finds out by writing the schedule as a dry run. The schedule's labels are not enough to tell, because a manifest
+    that took the schedule over may have dropped the app's label.
     """
     try:
         client.put_schedule(tenant, name, body, dry_run=True)

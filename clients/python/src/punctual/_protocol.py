@@ -58,7 +58,7 @@ _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",",
 _is_target = re.compile(r"[!-~]+").fullmatch
 _clients: weakref.WeakValueDictionary[int, Settings] = weakref.WeakValueDictionary()
 _Client = TypeVar("_Client", bound="Settings")
-# The attributes of either client that hold connections, locks or calls under way.
+# The attributes of `Client` and `AsyncClient` that hold connections, locks or unfinished calls. They are not pickled.
 _CONNECTION_STATE = ("_failover", "_turns", "_queues", "_latest_queue", "_lines", "_login", "_states")
 _waits_for_disk = ContextVar("waits_for_disk", default=True)
 
@@ -206,11 +206,11 @@ class Request:
         self._long_retries_at = monotonic() + _TRY_SECONDS_MAX - 0.1 if client.timeout > _DEFAULT_TIMEOUT else float("inf")
         self._backoff = Backoff()
         self._failed_nodes = 0
-        #: Set if the thread or task that sends the request is not the one that waits for it.
+        #: The caller that waits for this request, if a different thread or task sends the request for it.
         self.caller: Caller | None = remote_caller.get()
 
     def bind(self, epoch: Epoch) -> bytes:
-        """Ties the write's next attempt to `epoch`, and returns the bytes that follow the request line.
+        """Records that the write's next attempt is sent in `epoch`. Returns the bytes that follow the request line.
 
         Raises `Unavailable` if the caller has given up.
         """
@@ -287,7 +287,7 @@ class Request:
 class Settings:
     """The constructor and request encoding of both clients."""
 
-    # A client that an earlier version has pickled lacks this attribute.
+    # A default for clients that were pickled by an earlier library version, and so lack this attribute.
     _strict_sequences = False
 
     def __init__(
@@ -321,12 +321,15 @@ class Settings:
     def _reset(self) -> None:
         """Creates the connection state."""
         self._failover = Failover(self.servers, self._ssl, self._epochs)
-        # The lock of each schedule that has a call under way, by event loop, tenant and id.
+        # A lock for each schedule that a call is using, keyed by (event loop, tenant, schedule id).
         self._turns: weakref.WeakValueDictionary[tuple[object, str, str], Any] = weakref.WeakValueDictionary()
         _clients[id(self)] = self
 
     def __getstate__(self) -> dict[str, Any]:
-        """A deep copy or a pickle has the settings, but its own connections and write epoch, as a forked child does."""
+        """Returns the settings for a deep copy or pickle. The copy gets its own connections and write epoch.
+
+        A forked child process gets its own too.
+        """
         return {name: value for name, value in vars(self).items() if name not in _CONNECTION_STATE}
 
     def __setstate__(self, state: dict[str, Any]) -> None:

@@ -1,4 +1,4 @@
-"""The requests behind `Task.schedule`: the id of a key, the body of a write, and what its result means."""
+"""Helpers for `Task.schedule`: they derive a schedule's id from its key, build the request and read the response."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _logged: set[tuple[str, str]] = set()
 
 
 def schedule_id(task: str, key: str) -> str:
-    """The id of the schedule that `Task.schedule` keeps for this task name and key. It is the same in every library."""
+    """The id that `Task.schedule` uses for this task name and key. All client libraries compute the same id."""
     if not isinstance(key, str):
         raise TypeError(f'the key of a schedule of {task} must be text, such as f"user:{{id}}", not {type(key).__name__}')
     try:

@@ -1,9 +1,10 @@
-"""Keeps the submissions of one client in the order in which they started, for each sequence.
+"""Makes a client send the submissions to each sequence in the order in which they started.
 
-The server orders jobs as they arrive, so a sequence has at most one request in flight. A call that fails gives up its
-turn, and the write epoch keeps a late copy of it from arriving after the next call. With `strict_sequences`, the calls
-behind it fail too.
-This module decides whose turn it is; `client` and `async_client` do the waiting.
+The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next one
+proceeds, unless `strict_sequences` makes the waiting calls fail too. A late copy of the failed call cannot break the
+order, because the server rejects it (see `_epoch`).
+
+This module decides which call may be sent next; `client` and `async_client` do the waiting.
 """
 
 from __future__ import annotations
@@ -21,23 +22,22 @@ from ._batching import _ITEMS_MAX, Item, take
 from .calls import Problem
 from .errors import Refused, Unavailable
 
-#: Once this many calls of one sequence wait, they are sent together in a request of their own. With fewer, each call is
-#: sent in turn, and shares its request with other sequences.
+#: Once this many calls of one sequence are waiting, they are sent together in one request. Fewer calls are sent one at
+#: a time, and each may share its request with calls of other sequences.
 RUN_MIN = 16
 # The interval at which a waiting thread checks whether it may send, in case the thread before it was interrupted and
 # did not wake it.
 _LOOK_SECONDS = 1.0
 _SUBMIT_PATH = re.compile(r"/v1/tenants/([^/?]+)/executions(?::batch)?(\?.*)?")
 
-#: Identifies a line, which is a list of calls that are sent in order: (tenant, field of the submission, its key).
+#: Identifies a group of calls that must be sent in order: (tenant, "sequence" or "unique", the sequence or unique key).
 Name = tuple[str, str, str]
 
 
 def names_of(path: str, body: Any) -> Collection[Name]:
-    """The sequences in which a POST must wait for earlier calls.
+    """The names of the sequences to which a POST submits jobs. Requests that share a name are sent in order.
 
-    A debounced job's unique key is treated as a sequence too, because the server must receive the latest call last in
-    order to keep it.
+    A debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
     """
     is_debounced = "keep_latest=true" in path
     if not (isinstance(body, dict) and ("sequence" in body or "items" in body or is_debounced)):
@@ -65,15 +65,18 @@ def rejects_an_item(response: Any) -> bool:
 
 
 class Entrance(asyncio.Lock):
-    """A lock that keeps async calls in order while they are prepared. It also counts the calls that fail."""
+    """A lock that keeps async submissions to a sequence in order until they reach the client.
+
+    `failures` counts the failed submissions, so that a waiting one can tell that an earlier one has failed.
+    """
 
     failures = 0
 
 
 class Turn:
-    """One call's position among the waiting calls of its sequences.
+    """A call's position in the waiting line of each sequence to which it submits jobs.
 
-    With an `item`, the call may share a request with its neighbours.
+    If `item` is set, the call may be sent in one batch request with the calls next to it in the line.
     """
 
     def __init__(self, names: Collection[Name], wake: Callable[[], None], path: str = "", item: Item | None = None) -> None:
@@ -81,7 +84,8 @@ class Turn:
         self.is_over = False
         #: An earlier call has failed, so this one must fail too.
         self.follows_gap = False
-        #: Whether the item was sent in a request shared with other calls, so that the server may have stored it.
+        #: Whether this call's job has gone out in a batch request with other calls. If so, the server may have stored
+        #: it.
         self.is_sent = False
         self.number = 0
         self.thread = threading.get_ident()
@@ -100,9 +104,9 @@ class Lines:
             self._lines.setdefault(name, deque()).append(turn)
 
     def fail(self, turn: Turn) -> None:
-        """With strict sequences, marks the calls behind a failed call as failed, and wakes them.
+        """With strict sequences, marks every call that waits behind the failed call `turn` as failed, and wakes it.
 
-        If one of them is also in other sequences, the calls behind it in those fail too.
+        The failure spreads: each of those calls also fails the calls that wait behind it in any other sequence.
         """
         failed = [turn] if self._is_strict and not (turn.follows_gap or turn.is_over) else []
         while failed:
@@ -124,7 +128,7 @@ class Lines:
         return all(self.first(name) is turn for name in turn.names)
 
     def leave(self, turn: Turn) -> set[Turn]:
-        """Ends a call's turn. Returns the calls that are now first in one of its sequences."""
+        """Removes a finished call from its sequences. Returns the calls that move to the front as a result."""
         led = [name for name in turn.names if (line := self._lines.get(name)) and line[0] is turn]
         turn.is_over = True
         return {first for name in led if (first := self.first(name))}
@@ -138,9 +142,9 @@ class Lines:
         return line[0] if line else None
 
     def start_run(self, first: Turn) -> tuple[Turn, list[Turn]] | None:
-        """Groups the calls from `first` on into one request, if at least `RUN_MIN` wait.
+        """Groups `first` and the calls behind it into one batch request, if at least `RUN_MIN` calls are waiting.
 
-        Returns a new turn for that request, placed in front of them, and the calls that it carries.
+        Returns the batch request's own `Turn`, which is put at the front of the sequence, and the grouped calls.
         """
         if first.item is None:
             return None
@@ -173,7 +177,10 @@ class BlockingLines:
 
     @contextmanager
     def turn(self, names: Collection[Name], until: float) -> Iterator[Turn]:
-        """Waits for the earlier calls of these sequences, except those in which this thread already has the turn."""
+        """Waits until the earlier calls to the named sequences have ended.
+
+        It skips a sequence whose first call belongs to this thread, because the thread would wait for itself.
+        """
         woken, lines = threading.Event(), self._lines
         turn = Turn((), woken.set)
         try:

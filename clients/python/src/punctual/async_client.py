@@ -131,7 +131,10 @@ class AsyncClient(Settings, AsyncCalls):
         until: float,
         sending: Coroutine[Any, Any, Any],
     ) -> Any:
-        """Awaits `sending` after the earlier calls of these sequences, unless a shared request has sent the item by then."""
+        """Waits for the earlier calls to the sequences in `names`, and then awaits `sending`.
+
+        If a batch request has sent `item` during the wait, this returns the item's result and discards `sending`.
+        """
         loop = asyncio.get_running_loop()
         waiter = Waiter(loop=loop)
         turn = Turn(names, lambda: None if waiter.done() else waiter.set_result(None), path, item)
@@ -182,7 +185,10 @@ class AsyncClient(Settings, AsyncCalls):
                 first.wake()
 
     def _start_run(self, state: _LoopState, own: Turn, run: list[Turn]) -> None:
-        """Sends several waiting calls of one sequence in a single request. Calls that get no outcome keep waiting."""
+        """Sends the waiting calls in `run`, which belong to one sequence, in a single batch request.
+
+        A call that gets no final result from that request stays in the sequence, and is sent again later.
+        """
         items = [turn.item for turn in run if turn.item]
 
         async def send() -> None:

@@ -20,7 +20,7 @@ __all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavail
 
 # If a woken thread takes this long to run, other work holds the GIL or the CPU, and would delay each further thread as much.
 _SLOW_WAKE_SECONDS = 0.002
-# The interval at which a waiting thread checks whether an exception has interrupted its submission queue.
+# How often a thread that waits in a submission queue checks whether the queue is marked `is_interrupted`.
 _LOOK_SECONDS = 1.0
 
 
@@ -39,8 +39,8 @@ class _Queue:
         self._woken: Item | None = None
         self._woken_at = 0.0
         self._senders = 0
-        #: Set after an exception, perhaps from a signal handler, that may have left waiting threads without a wake-up.
-        #: Callers then stop relying on this queue.
+        #: Set if an exception, perhaps from a signal handler, interrupted a thread that was using this queue. That
+        #: thread may never wake the waiting threads, so they stop relying on the queue.
         self.is_interrupted = False
 
     def enter(self, item: Item) -> list[Item] | None:

@@ -31,16 +31,17 @@ _REJECTED_RETRY_SECONDS = 60
 _UNAVAILABLE_RETRY_SECONDS = 1
 # The retry delay that means "never": 100 years. Some drivers cannot read PostgreSQL's 'infinity'.
 _NEVER_SECONDS = 100 * 365 * 86_400
-# SQL that makes the database disconnect a frozen relay after a minute, which unlocks its rows. `tcp_user_timeout`
-# covers a relay that freezes while it receives rows. A shorter timeout that is already set stays.
+# SQL that makes the database disconnect a frozen relay after a minute, which unlocks the relay's rows. It sets two
+# timeouts: one for an idle transaction, and `tcp_user_timeout` for a relay that freezes while it receives rows. It does
+# not change a timeout that is already shorter.
 _LIMIT_LOCKS = (
     "select set_config(name, '60000', true) from unnest(array['idle_in_transaction_session_timeout', 'tcp_user_timeout']) "
     "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) "
     "not between '1ms' and '1min'"
 )
-# After these errors, a row is retried without its idempotency key. With the key, the server would return the same error
-# for a day. The execution id still prevents a duplicate job. `idempotency_conflict` occurs if a relay in another
-# language has sent the same row with a different encoding.
+# After these errors, an outbox row is retried without its idempotency key, because the server would answer that key
+# with the same error for a day. The row's execution id still prevents a duplicate job. `idempotency_conflict` occurs if
+# a relay in another language has sent the same row with a different encoding.
 _ERRORS_OF_OLD_KEY = ("unique_key_held", "idempotency_conflict")
 _LABELS_MAX = 32
 # A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.
@@ -300,8 +301,8 @@ def _outcome(row_id: str, submission: Submission, result: str | Error) -> str | 
 
 
 def _retry_seconds(error: Exception) -> int:
-    # Never retry an id conflict. The retry would succeed once the other job is deleted from the history, and so run the
-    # duplicate days later.
+    # Never retry a row whose execution id belongs to an existing job. The retry would succeed days later, once that job
+    # is deleted from the history, and would then run a duplicate.
     if isinstance(error, Refused) and error.code == "id_conflict":
         return _NEVER_SECONDS
     return _UNAVAILABLE_RETRY_SECONDS if isinstance(error, Unavailable) else _REJECTED_RETRY_SECONDS

@@ -1,4 +1,4 @@
-"""A task's schedules, one for each key: a reminder, report or sync for each user of an application."""
+"""Lets a task have many schedules, each identified by a key. For example, each user can have their own reminder."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ class ScheduleOptions(RuleOptions, total=False):
     overlap: Overlap
     misfire: MisfirePolicy
     skip_past: Union[Duration, None]
-    """Skips the schedule if `at` is more than this long ago (default: one hour). With None, it runs at once."""
+    """How far in the past `at` may be. If it is older, the schedule is skipped and does not run. Default: one hour.
+
+    None removes the limit, so a schedule with any past `at` runs at once.
+    """
     create_paused: bool
     """If the schedule is new, it starts paused. An existing schedule keeps its state."""
 
@@ -64,15 +67,16 @@ class Scheduled(NamedTuple):
 
     key: str
     schedule_id: str
-    #: "skipped": its `at` is long past or its series has ended. It is not stored, and the key has no further runs.
+    #: What the call did. A schedule is "skipped" if `at` is older than `skip_past` allows, or if its recurring rule has
+    #: ended. It is then not stored, and nothing more runs for its key.
     outcome: Outcome
-    #: The server's warnings about the rule. The first of each kind is also logged.
+    #: The server's warnings about the schedule's rule. Each kind of warning is also logged once for each task.
     warnings: tuple[str, ...]
 
 
 @dataclass(frozen=True)
 class TaskSchedule:
-    """The schedule of a task for one key."""
+    """A schedule that `Task.schedule` created. A task has one for each key, such as a user id."""
 
     key: str
     schedule_id: str
@@ -107,7 +111,7 @@ class _Tally:
 
     @contextmanager
     def row(self, key: Any) -> Iterator[None]:
-        """Records an error that concerns only this row.
+        """Wraps the processing of one row. An error that concerns only this row is recorded instead of raised.
 
         Other errors, such as an outage, would repeat for every row, so they are raised.
         """
@@ -205,7 +209,8 @@ class TaskSchedules:
     def unschedule(self, key: str, *, cancel_open: bool = False) -> bool:
         """Deletes the schedule for this key, and returns whether there was one.
 
-        Jobs that it has created still run. `cancel_open` cancels them, and asks the workers of running ones to stop.
+        Jobs that the schedule has created still run, unless `cancel_open` is set. That option cancels the waiting jobs,
+        and asks workers to stop the running ones.
         """
         with self._turn(name := writes.schedule_id(self.name, key)):
             return bool(self._send(key, writes.delete(name, cancel_open))[0] == "deleted")
@@ -236,7 +241,10 @@ class TaskSchedules:
         return await self._call_async("POST", key, ":pause")
 
     def resume_schedule(self, key: str) -> TaskSchedule:
-        """Resumes the schedule for this key, without the runs that it missed. Raises `Refused` if there is none."""
+        """Resumes the schedule for this key. Runs that were missed during the pause are skipped.
+
+        Raises `Refused` if there is no such schedule.
+        """
         return self._call("POST", key, ":resume")
 
     async def resume_schedule_async(self, key: str) -> TaskSchedule:
@@ -419,7 +427,7 @@ def _lost_zone(given: Mapping[str, Any], rule: Mapping[str, Any]) -> tuple[str, 
     start, zone = given.get("start_at"), rule.get("time_zone")
     if "rrule" not in given or "time_zone" in given or not zone or not isinstance(start, datetime):
         return ()
-    # Do not warn about a start in UTC. Databases return such times, so it says nothing about the user's zone.
+    # Do not warn if `start_at` is in UTC. Databases return times in UTC, so that says nothing about the user's zone.
     if not start.utcoffset() or str(start.tzinfo) == zone:
         return ()
     return (f"no time_zone is given, so the recurrence takes its days and times from {zone}, not from {start.tzinfo}",)
@@ -432,9 +440,9 @@ def _shown(schedule: Any) -> TaskSchedule:
 
 
 def _runs(puts: Sequence[_Write]) -> Iterator[list[_Write]]:
-    """Splits the writes into lists that can each be sent as one request.
+    """Splits the writes into batches that can each be sent as one request.
 
-    A repeated key starts new lists, so that writes to the same key stay in order.
+    A second write to the same key goes into a later batch, so that the writes to each key stay in order.
     """
     runs: dict[str, list[_Write]] = {}
     keys: set[str] = set()

@@ -74,7 +74,10 @@ class TaskOptions(TypedDict, total=False):
     requires: Mapping[str, str]
     """Labels that a worker must have."""
     sequence: Union[str, Callable[..., str]]
-    """Jobs with this key run one at a time, in the order of the calls. A function gets the arguments and returns the key."""
+    """A sequence key. Jobs with the same key run one at a time, in the order in which they were enqueued.
+
+    This can also be a function that takes the task's arguments and returns the key.
+    """
     sequence_on_failure: OnFailure
     """What the sequence does if this job becomes a dead letter: "hold" (default) or "continue"."""
 
@@ -112,9 +115,9 @@ class EnqueueOptions(TaskOptions, total=False):
     """What happens if the unique key is taken. By default, you get the handle of the existing execution if it is one of the
     same task, and `Refused` otherwise."""
     keep_latest: bool
-    """Replaces the waiting job that has the unique key. With `delay`, this debounces the task."""
+    """If a waiting job has the same unique key, the new job replaces it. With `delay`, this debounces the task."""
     max_wait: Duration
-    """Limits how long `keep_latest` can postpone the job, counted from the first of the replaced calls."""
+    """Limits debouncing by `keep_latest`: the job is due at most this long after the first of the repeated calls."""
     idempotency_key: str
     """Enqueueing again with this key within 24 hours returns the first execution."""
     execution_id: str
@@ -338,8 +341,8 @@ def _submit_in_turn(
                 )
                 for at, one in zip(indexes, map(submissions.__getitem__, indexes))
             )
-            # If order matters, yield one request's items at a time. An item that must be resent alone is then sent
-            # before the next request.
+            # If order matters, yield only as many items as fit in one request. If one of them must be resent alone,
+            # that resend then happens before the later items are sent.
             while items := take(waiting) if is_ordered else [waiting.popleft() for _ in range(len(waiting))]:
                 yield path, indexes[: len(items)], items
                 del indexes[: len(items)]

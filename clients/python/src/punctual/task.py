@@ -179,7 +179,8 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
     async def _send_in_order(self, one: Submission, entrance: _sequences.Entrance) -> Any:
         client, failures = self._app.async_client, entrance.failures
         try:
-            # Hold the lock, so that a later call cannot overtake this one while it writes its concurrency key's limits.
+            # Writing the concurrency key's limits takes a separate request. Hold the lock meanwhile, so that a later
+            # submission cannot overtake this one.
             async with entrance:
                 await self._write_limits_of(one)
             if entrance.failures > failures:
@@ -191,7 +192,10 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
             raise
 
     async def _fail_async(self, error: Exception, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> AsyncHandle[R]:
-        """Raises the error of a call that could not be prepared."""
+        """Raises `error`, which occurred while a submission was being built.
+
+        With strict sequences, it first makes the submissions that wait behind that one fail too.
+        """
         with contextlib.suppress(Exception):
             key = self._options.get("sequence")
             if key is not None and self._app.async_client._strict_sequences:

@@ -302,7 +302,7 @@ class Worker:
         log.info("worker %s stopped", self.worker_id)
 
     def _warn_if_late(self, kind: str | None) -> None:
-        """Warns if a handler is added while the worker runs, because it claims only the kinds that it had at its start."""
+        """Warns about a handler that is added too late. A running worker claims only the job kinds it started with."""
         if self._is_claiming and not self._over.is_set() and self._handlers.functions.keys().isdisjoint((kind, None)):
             log.warning("the running worker claims no jobs for the new handler of %r; register it before run()", kind)
 

@@ -66,8 +66,8 @@ pub(super) async fn create(
     };
     let (now, mut commands) = (api.leader.now().shown(), CommandBuilder::default());
     let mut items: Vec<_> = items.into_iter().enumerate().collect();
-    // Sort keyed schedules by time zone. Only consecutive items can share one definition in a
-    // command, and per-user schedules mostly differ in their time zones.
+    // Sort the schedules that have a key by time zone, to make the command smaller. Consecutive schedules with the same
+    // definition share one copy of it, and per-user definitions mostly differ only in their time zone.
     items.sort_by_cached_key(|(_, it)| {
         it.schedule_key
             .as_ref()
@@ -93,8 +93,8 @@ pub(super) async fn create(
             groups: draft.groups,
             create_paused: batch.create_paused,
         };
-        // If the first schedule already exists, the command would create nothing, so do not spend a
-        // log entry on it.
+        // The command stops at the first schedule that already exists. If that is its very first item, it would create
+        // nothing, so do not spend a log entry on it.
         if let Some(first) = command.items().next()
             && read_existing(api, batch.call, &batch.tenant, &first.id)?
                 .1
@@ -123,7 +123,8 @@ pub(super) async fn create(
     Ok(created)
 }
 
-/// Checks a new schedule and plans its first run. Moves the payload and the key out of `definition`.
+/// Checks a new schedule and computes its first run. Returns `None` if it cannot be created in bulk. Otherwise moves
+/// the payload and the schedule key from `definition` into the result.
 fn plan(
     api: &Api,
     batch: &BatchContext<'_>,

@@ -28,9 +28,9 @@ pub(super) enum Instead {
 
 const SKIPPED: Instead = Instead::Nothing(ItemOutcome::Skipped);
 
-/// Whether the item might need no write: it has a schedule key, or its rule may have ended. An
-/// unchanged item without a schedule key is still written, to store its idempotency key as a `PUT`
-/// does.
+/// Whether it may be possible to skip writing the item: it has a schedule key and so may be skipped if unchanged, or
+/// its rule may have ended. An item without a schedule key is written even if unchanged, so that its idempotency key is
+/// stored, as for a `PUT`.
 pub(super) fn may_be_needless(batch: &BatchContext<'_>, item: &v1::Schedule) -> bool {
     item.schedule_key.is_some() || may_be_over(batch, &item.rule)
 }
@@ -72,7 +72,7 @@ pub(super) fn decide(
         }
         None => may_be_over,
     };
-    // A retried request gets the outcome of its first attempt.
+    // If an outcome is stored under the idempotency key, this is a retry. The usual write path returns that outcome.
     if !is_candidate
         || api
             .stored_outcome(put.purpose.key, put.tenant.as_str())?
@@ -91,8 +91,8 @@ pub(super) fn decide(
         .as_ref()
         .filter(|new| new.spec.rule == row.spec.rule)
     {
-        // The stored schedule may be completed, and so be removed at any moment. Require its
-        // revision, so that this edit cannot recreate it and run it again.
+        // The stored schedule may have completed, so it can be removed at any moment. Make the write conditional on its
+        // revision. Otherwise the write could recreate the removed schedule, which would run again.
         if item.is_over && put.expect == Expect::Any {
             put.expect = Expect::Revision(row.revision);
         }
@@ -107,7 +107,8 @@ pub(super) fn decide(
     }
 }
 
-/// A schedule from a batch request that has passed the validation and permission checks, or whose rule has ended.
+/// A checked schedule from a batch request. Either it has passed the validation and permission checks, or it failed
+/// validation only because its rule has ended.
 struct Item {
     /// The validated definition. `None` if the rule ends before its first run, which makes it
     /// invalid.
@@ -147,8 +148,9 @@ impl Item {
         Some(Self { new, is_over })
     }
 
-    /// Decides whether to skip an item whose rule differs from the stored one, or to delete the stored schedule.
-    /// Returns `None` if the item must be written as usual.
+    /// Handles an item whose rule differs from the stored schedule's. If the item has nothing left to run, returns
+    /// whether to delete the stored schedule or just skip the item. Returns `None` if the item must be written as
+    /// usual.
     fn instead_of_changing_rule(&self, row: &Schedule, status: &ScheduleStatus) -> Option<Instead> {
         let may_still_run = status.next.is_some()
             || matches!(status.state, ScheduleState::Paused(_))
@@ -156,8 +158,8 @@ impl Item {
         if may_still_run {
             return self.is_over.then_some(Instead::Delete);
         }
-        // If only the time zone of a one-time schedule changes, its instant is the same and has
-        // already run.
+        // The rule of a one-time schedule can differ while its instant stays the same, such as by a new time zone. The
+        // schedule has already run at that instant, so it must not run again.
         let has_run = matches!(row.spec.rule.when, When::At(_))
             && self
                 .new

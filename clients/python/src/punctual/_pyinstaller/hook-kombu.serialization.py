@@ -10,8 +10,8 @@ from PyInstaller.utils.hooks import copy_metadata
 
 hiddenimports = ["_punctual_kombu", "punctual.celery"]
 
-# Bundle the package's metadata, which declares the entry point. The distribution's name depends on where it was
-# installed from.
+# Bundle the package's metadata, which declares the kombu entry point. Try both distribution names, because the name
+# depends on where the package was installed from.
 datas = []
 for name in ("punctual", "punctual-client"):
     with suppress(PackageNotFoundError):

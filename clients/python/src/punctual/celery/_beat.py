@@ -70,7 +70,8 @@ class Scheduler(beat.Scheduler):
         self._has_synced = False
         self._sync_at = 0.0
         self._orphans: set[str] = set()
-        # The schedules that a manifest manages. Each gets one warning.
+        # The names of the schedules that beat cannot change because a manifest manages them. Kept to warn once for
+        # each.
         self._managed: set[str] = set()
         # When the server last saw each replica, as of the previous sync.
         self._seen: dict[str, str] = {}
@@ -125,7 +126,11 @@ class Scheduler(beat.Scheduler):
         }
 
     def _sync_schedules(self) -> bool:
-        """Returns whether all schedules have this replica's version, apart from those that a manifest manages."""
+        """Writes this beat process's schedules to the server.
+
+        Returns whether every stored schedule came from the same version of `beat_schedule` that this process has.
+        Schedules that a manifest manages are ignored.
+        """
         client, tenant = self._cluster.client, self._cluster.tenant
         if not self._has_synced and not self._workers:
             self._entries = {_config.server_name(f"{self._name}.{name}"): one for name, one in self.schedule.items()}

@@ -1,4 +1,4 @@
-"""The schedules of a Django task, one for each key."""
+"""Lets a Django task have many schedules, each identified by a key such as a user id."""
 
 from __future__ import annotations
 
@@ -41,8 +41,10 @@ class _DjangoSchedules(TaskSchedules):
 
 
 def schedules(task: Any) -> TaskSchedules:
-    """The schedules of a Django task, as in `schedules(send_digest).schedule("user:7", cron="0 8 * * MON", args=[7])`.
+    """Returns an object that manages the schedules of a Django task.
 
-    `time_zone` defaults to TIME_ZONE. Writes are sent at once, whatever ENQUEUE says.
+    Example: `schedules(send_digest).schedule("user:7", cron="0 8 * * MON", args=[7])`. ¶ `time_zone` defaults to
+    Django's TIME_ZONE setting. Changes are sent at once, even if the backend's ENQUEUE option defers jobs until the
+    transaction commits.
     """
     return _DjangoSchedules(task)
