@@ -293,8 +293,8 @@ async fn append<R: NodeRuntime>(
         let mut newest = shared.leaders.newest.lock();
         *newest = (to_vote(&rpc.vote).term, from).max(*newest);
     }
-    // The append must be in Raft's queue before `turn` is dropped. Its first poll puts it there, and `unconstrained`
-    // stops tokio from making the task yield before that.
+    // Dropping `turn` lets the connection's next request proceed, so this append must enter Raft's queue first to keep
+    // its order. The future's first poll queues it, and `unconstrained` stops tokio from yielding before that.
     let appending = tokio::task::coop::unconstrained(shared.raft.append_entries(rpc));
     let (result, ()) = futures::future::join(appending, async { drop(turn) }).await;
     let reply = match result {

@@ -186,7 +186,8 @@ impl Pass<'_> {
         Ok(has_any)
     }
 
-    /// Visits up to `max` rows from the key `from` on. Returns the next key, or `None` after the last row.
+    /// Applies the admin's choice of running or skipping to up to `max` jobs, batches or chained runs, starting at the key
+    /// `from`. Returns the key at which to continue, or `None` when all are done.
     fn visit_page(
         &mut self,
         context: &mut Context<'_>,

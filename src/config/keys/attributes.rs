@@ -13,8 +13,8 @@ use crate::ServeConfig;
 pub enum Owner {
     /// The cluster. A restore brings the value back, and `join` copies it or warns that it did not.
     Cluster,
-    /// The machine's memory or disk, from which each node derives its default. A restore brings back only a value that
-    /// the user has set.
+    /// The key's default depends on the machine's memory or disk, so each node computes it. A restore brings the value
+    /// back only if the user has set it.
     Hardware,
     /// One machine, or the way in which it is protected. A restore drops the value, and `join` warns that it was not
     /// copied.

@@ -79,7 +79,8 @@ impl IgnoredFlags {
     }
 }
 
-/// The paths of the values in `default` that `own` lacks or changes.
+/// Returns the dotted JSON paths, such as `timeouts.start`, of the values that the flags set (`default`) and that the
+/// job's line (`own`) omits or changes. `path` is the path of the field being compared.
 fn lost(path: &str, default: &Value, own: &Value) -> Vec<String> {
     match default.as_object() {
         Some(fields) => fields

@@ -92,7 +92,7 @@ struct ScheduleFieldArgs {
     rule: RuleArgs,
     #[command(flatten)]
     command: CommandArgs,
-    /// Job kind, which selects the worker's handler (default: the schedule's name, or the group of its key).
+    /// Job kind, which selects the worker's handler (default: the schedule's name, or GROUP if that is GROUP=KEY).
     #[arg(long)]
     kind: Option<String>,
     /// Queue for the schedule's executions.
