@@ -37,7 +37,8 @@ type AcknowledgedProblems struct {
 	// The number of further matching problems, beyond the limit of one request. Send a new request for them.
 	More int64 `json:"more"`
 
-	// The number of matching problems that are always listed, or that the token may not acknowledge.
+	// The number of matching problems that were skipped, because they cannot be acknowledged or the token lacks
+	// permission.
 	Skipped int64 `json:"skipped"`
 }
 
@@ -221,8 +222,8 @@ type AuditRecord struct {
 	// When the change was made, by the cluster's clock.
 	At time.Time `json:"at"`
 
-	// The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
-	// if the token cannot read payloads.
+	// Further information, depending on the action: the provider's error, the fields that a write replaced, or a
+	// schedule's new generation and changed fields. `null` if the token cannot read payloads.
 	Detail *string `json:"detail"`
 
 	// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
@@ -304,13 +305,14 @@ type BackupStatus struct {
 	// The age of that backup in milliseconds.
 	AgeMS *int64 `json:"age_ms"`
 
-	// The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known.
+	// The directory that contains the last good backup, on the node that took it. `null` if that node keeps no copy, or
+	// if the directory is not known.
 	Directory *string `json:"directory,omitempty"`
 
 	// Why the latest attempt failed; `null` if it succeeded.
 	Error *string `json:"error"`
 
-	// Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem.
+	// Whether the cluster expects scheduled backups. If so, it reports a missing backup as a problem.
 	Expected *bool `json:"expected,omitempty"`
 
 	// The name of that backup.
@@ -322,7 +324,7 @@ type BackupStatus struct {
 	// The node that took that backup.
 	Node *int64 `json:"node"`
 
-	// When an admin asked for a backup that has no result yet.
+	// When an admin requested a backup that has not yet succeeded or failed; `null` if there is no such request.
 	RequestedAt *time.Time `json:"requested_at,omitempty"`
 
 	// Whether the responding node's configuration has a backup schedule.
@@ -1092,11 +1094,11 @@ type ContinueRestore struct {
 	// `run` or `skip`: what happens to the work from the backup. Required.
 	Action *string `json:"action,omitempty"`
 
-	// Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`.
+	// Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`.
 	ExceptQueues []string `json:"except_queues,omitempty"`
 
-	// Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
-	// 1,000. Default: `[]`.
+	// Schedules that get the opposite of `action`: they are skipped if it is `run`, and run if it is `skip`. Write each
+	// as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
 	ExceptSchedules []string `json:"except_schedules,omitempty"`
 
 	// Never skip a delayed job that was not yet due at the restore.
@@ -1172,7 +1174,8 @@ type CreateInvitation struct {
 	// For a host: its name.
 	Host *string `json:"host,omitempty"`
 
-	// For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough.
+	// For a person: their name, their permissions, and when their access expires. To invite the same person again, give
+	// only the name.
 	Person *CreateToken `json:"person,omitempty"`
 
 	// `node`, `host` or `person`. An invitation for a node grants full control of the cluster.
@@ -1411,15 +1414,16 @@ type DeadLetterStats struct {
 	Max *int64 `json:"max"`
 }
 
-// Deadline: Something that stops working within two weeks, or has stopped.
+// Deadline: An expiry, such as a token's, that is less than two weeks away or has passed.
 type Deadline struct {
-	// When it ends.
+	// When it expires.
 	At time.Time `json:"at"`
 
-	// The notice, as a sentence.
+	// A sentence that describes the expiry, for display to users.
 	Detail string `json:"detail"`
 
-	// What ends: `token`, `calendar` or `tzdata`. More may be added.
+	// What expires: `token`, `calendar` (its list of dates ends) or `tzdata` (the time zone data becomes outdated).
+	// More kinds may be added.
 	Kind string `json:"kind"`
 
 	// The name of the token, the calendar or the time zone release.
@@ -1633,7 +1637,7 @@ type Execution struct {
 	// The types that the worker's library needs to restore `result`, if JSON alone does not say.
 	ResultTypes json.RawMessage `json:"result_types,omitempty"`
 
-	// How often and when a failed attempt is tried again.
+	// How many times a failed attempt is retried, and how long to wait before each retry.
 	Retry RetryPolicy `json:"retry"`
 
 	// The execution's ETag, an opaque value that changes when a user modifies the execution.
@@ -2050,8 +2054,9 @@ type Host struct {
 	// worker's labels and queues.
 	Shared bool `json:"shared"`
 
-	// `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
-	// connected. More may be added.
+	// The host's state: `online`, `draining` (all its active workers were asked to stop claiming), `offline` (no worker
+	// has been seen for three minutes) or `joined` (the host was invited, but its worker has not connected). More
+	// states may be added.
 	State *string `json:"state,omitempty"`
 
 	// The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one.
@@ -2212,23 +2217,24 @@ type JobRuns struct {
 
 // JoinSettings: The settings of a machine that joins.
 type JoinSettings struct {
-	// With `node`: the certificate authority's certificate and private key, in PEM.
+	// The certificate authority's certificate and private key, in PEM. Set only if `node` is set.
 	Authority *string `json:"authority"`
 
-	// With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
-	// uses its default one.
+	// The `[backup]` table for the new node's configuration, in TOML. Set only if `node` is set and the cluster has
+	// backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
 	Backup *string `json:"backup,omitempty"`
 
-	// With `node`: the `cluster_name`.
+	// The `cluster_name`. Set only if `node` is set.
 	ClusterName *string `json:"cluster_name"`
 
-	// With `node`: the keys of `[http_calls]`, in TOML.
+	// The keys of `[http_calls]`, in TOML. Set only if `node` is set.
 	HTTPCalls *string `json:"http_calls"`
 
-	// With `node`: the files that the settings refer to, which must be copied by hand.
+	// The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set.
 	LeftOutFiles []string `json:"left_out_files,omitempty"`
 
-	// With `node`: the leader's other configuration keys that do not have their default values.
+	// The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
+	// unless `node` is set.
 	LeftOutSettings []string `json:"left_out_settings,omitempty"`
 
 	// For a node, except in a check: its `node_id`.
@@ -2565,20 +2571,21 @@ const LostReasonUnknown LostReason = "unknown"
 
 // LostRun: A run or one-off job that belongs to a problem.
 type LostRun struct {
-	// The reason in words.
+	// An explanation of `reason`, for display to users.
 	Detail *string `json:"detail,omitempty"`
 
-	// Its execution; `null` for a skipped time.
+	// The id of its execution; `null` if the scheduled time was skipped and so has no execution.
 	ExecutionID *string `json:"execution_id"`
 
 	// Its scheduled time; `null` for a one-off job or a triggered run.
 	NominalAt *time.Time `json:"nominal_at"`
 
-	// Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
-	// `done_elsewhere`. More may be added.
+	// Why the run or job is not repeated: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`,
+	// `not_kept` or `done_elsewhere`. More reasons may be added.
 	Reason *string `json:"reason,omitempty"`
 
-	// Whether the run is still open with an earlier definition, so that repeating it cancels it.
+	// Whether the run is unfinished and uses an earlier definition of its schedule. If so, the rerun cancels it and
+	// creates a new run in its place.
 	Replaces bool `json:"replaces"`
 
 	// Its schedule; `null` for a one-off job.
@@ -2610,8 +2617,9 @@ type Manifest struct {
 	// For an external job: fields of `spec` that may differ at the provider without counting as drift.
 	IgnoreFields []string `json:"ignore_fields,omitempty"`
 
-	// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
-	// `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
+	// The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, objects of
+	// these three kinds have no `kind`. Instead, their `name` starts with the kind, as in `Channel/tenant/name`.
+	// Requests can use that form too.
 	Kind *ResourceKind `json:"kind"`
 
 	// The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`.
@@ -2663,7 +2671,8 @@ type Member struct {
 	// `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one.
 	Status *string `json:"status,omitempty"`
 
-	// Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`.
+	// Why the node avoids being the leader: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. Absent if
+	// there is no such reason.
 	Unfit *string `json:"unfit,omitempty"`
 
 	// Whether the node votes in elections and counts towards the majority.
@@ -2697,7 +2706,7 @@ type MisfirePolicy struct {
 
 // MissedRuns: The scheduled times that a schedule has missed.
 type MissedRuns struct {
-	// Whether counting stopped early.
+	// Whether counting stopped early, so that the counts are lower bounds.
 	AtLeast bool `json:"at_least"`
 
 	// How many of them were due before the restore, and so may already have run. Only these can be skipped.
@@ -2709,7 +2718,7 @@ type MissedRuns struct {
 	// The last missed time.
 	LastAt *time.Time `json:"last_at"`
 
-	// The number of times that are due.
+	// The number of scheduled runs that the schedule has missed.
 	Missed int64 `json:"missed"`
 
 	// The schedule's queue.
@@ -2977,7 +2986,7 @@ const OnConflictReturnExisting OnConflict = "return_existing"
 const OnConflictReplace OnConflict = "replace"
 const OnConflictBufferOne OnConflict = "buffer_one"
 
-// OnFailure: What a sequence does when one of its members becomes a dead letter.
+// OnFailure: What happens to the later executions of a sequence when one of its executions becomes a dead letter.
 type OnFailure string
 
 const OnFailureHold OnFailure = "hold"
@@ -3021,7 +3030,7 @@ type OpenProblem struct {
 	// The execution that shows the problem, if there is one.
 	ExecutionID *string `json:"execution_id"`
 
-	// Identifies the problem in a request to acknowledge it, or to repeat its lost work.
+	// Identifies the problem in a request to acknowledge it, or to repeat its failed or missed work.
 	ID string `json:"id"`
 
 	// The name of the schedule, queue or other object; empty for the cluster or a whole tenant.
@@ -3039,7 +3048,8 @@ type OpenProblem struct {
 	// Whether the problem is so new that it may end by itself. Channels are notified only if it lasts.
 	Pending *bool `json:"pending,omitempty"`
 
-	// The schedule group, if the problem stands for all its schedules with the same cause and error.
+	// The name of a schedule group. Present only if this problem combines all schedules of that group that have the
+	// same cause and error.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// Up to ten of the affected schedules.
@@ -3057,7 +3067,8 @@ type OpenProblems struct {
 	// The number of open problems that are acknowledged, whether or not they are listed.
 	Acknowledged *int64 `json:"acknowledged,omitempty"`
 
-	// The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none.
+	// Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest ones, up
+	// to `limit`. Absent if there are none.
 	Deadlines []Deadline `json:"deadlines,omitempty"`
 
 	// The problems, most severe first.
@@ -3066,7 +3077,7 @@ type OpenProblems struct {
 	// The number of further problems that are not listed.
 	More int64 `json:"more"`
 
-	// The number of further deadlines. Absent if there are none.
+	// The number of expiries that did not fit in `deadlines`. Absent if there are none.
 	MoreDeadlines *int64 `json:"more_deadlines,omitempty"`
 
 	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
@@ -3140,7 +3151,8 @@ type Operation struct {
 	// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
 	Paused *Paused `json:"paused"`
 
-	// The id of the problem whose lost work the operation repeats. It then matches nothing else.
+	// The id of the problem whose failed or missed work the operation repeats. If set, the operation matches only that
+	// work.
 	Problem *string `json:"problem,omitempty"`
 
 	// Time over which the operation ramps up to `rate`; `null`: no ramp.
@@ -3236,8 +3248,8 @@ type OperationFilter struct {
 	// Only objects with this label: `name=value`, or `name` for any value.
 	Label *string `json:"label,omitempty"`
 
-	// Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
-	// nobody has paused individually since.
+	// Only executions created by the operation with this id. For the action `resume_schedules`, it selects the
+	// schedules which that operation paused, except any that somebody has paused individually since.
 	Operation *string `json:"operation,omitempty"`
 
 	// Only executions or schedules in this queue.
@@ -3325,7 +3337,8 @@ type Overview struct {
 	// The 20 most severe problems.
 	Concerns []Concern `json:"concerns"`
 
-	// The nearest deadlines that are not listed as problems, up to 20. Absent if there are none.
+	// Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest 20 at
+	// most. Absent if there are none.
 	Deadlines []Deadline `json:"deadlines,omitempty"`
 
 	// The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
@@ -3342,7 +3355,7 @@ type Overview struct {
 	// Number of further problems that are not listed.
 	More int64 `json:"more"`
 
-	// The number of further deadlines. Absent if there are none.
+	// The number of expiries that did not fit in `deadlines`. Absent if there are none.
 	MoreDeadlines *int64 `json:"more_deadlines,omitempty"`
 
 	// The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level
@@ -4198,7 +4211,7 @@ type RedeemInvitation struct {
 	// The argument of `punctual join`.
 	Invitation *string `json:"invitation,omitempty"`
 
-	// For a person: makes the token a browser's session, which ends after 30 days.
+	// For a person: if true, `token` becomes a browser session, which expires after at most 30 days.
 	Session *bool `json:"session,omitempty"`
 
 	// A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
@@ -4387,7 +4400,7 @@ type ReportStatus string
 const ReportStatusOk ReportStatus = "ok"
 const ReportStatusLeaseLost ReportStatus = "lease_lost"
 
-// RerunProblem: A request to repeat the lost work of a problem.
+// RerunProblem: A request to repeat a problem's lost work: its runs and one-off jobs that failed or were missed.
 type RerunProblem struct {
 	// Maximum number of runs to start each second, as in a bulk operation.
 	Rate *int64 `json:"rate,omitempty"`
@@ -4399,15 +4412,16 @@ type RerunProblem struct {
 	Resume *bool `json:"resume,omitempty"`
 }
 
-// RerunResult: The lost work of a problem.
+// RerunResult: The result of a request to repeat a problem's failed or missed runs and one-off jobs.
 type RerunResult struct {
-	// Whether counting stopped early. The operations still repeat all lost work.
+	// Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
+	// was not counted.
 	AtLeast bool `json:"at_least"`
 
 	// The number of runs and jobs to repeat.
 	Count int64 `json:"count"`
 
-	// The first 1,000 of those, each with its reason.
+	// The first 1,000 runs and jobs that are not repeated, each with the reason.
 	LeftOut []LostRun `json:"left_out"`
 
 	// The number of runs and jobs that are not repeated.
@@ -4636,10 +4650,12 @@ type RestoreStatus struct {
 	// Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`.
 	Acknowledged bool `json:"acknowledged"`
 
-	// Whether an admin has continued. The hold ends once the choice is applied to all work.
+	// Whether an admin has chosen to run or skip the work from the backup, and the cluster is still applying that
+	// choice. The hold ends once the choice is applied to all work.
 	Continuing bool `json:"continuing"`
 
-	// Whether the cluster is held, so that no job starts.
+	// Whether the cluster is on hold after the restore. No job starts until an admin ends the hold with `POST
+	// /v1/cluster/restore:continue`.
 	Held bool `json:"held"`
 
 	// The number of jobs that were running in the backup. Their leases end, and their retry policies apply.
@@ -4648,7 +4664,7 @@ type RestoreStatus struct {
 	// When the cluster was last restored; `null` if no restore is recorded.
 	RestoredAt *time.Time `json:"restored_at"`
 
-	// The number of jobs that continuing has cancelled.
+	// The number of jobs from the backup that were cancelled because an admin chose to skip them.
 	SkippedJobs int64 `json:"skipped_jobs"`
 
 	// The time of the restored state. Writes between this time and `restored_at` are lost.
@@ -4658,8 +4674,8 @@ type RestoreStatus struct {
 	Work *RestoredWork `json:"work"`
 }
 
-// RestoredWork: The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all
-// its items.
+// RestoredWork: The work that a restored cluster would start. Each list has at most `limit` items, and a separate
+// field gives its total count.
 type RestoredWork struct {
 	// Whether counting stopped early, so that more schedules may have missed runs.
 	AtLeast bool `json:"at_least"`
@@ -4682,7 +4698,7 @@ type RestoredWork struct {
 	// The plans that were approved or partly applied.
 	Plans []UnfinishedChange `json:"plans"`
 
-	// The number of such pairs of a tenant and a queue.
+	// The total number of entries for `queues`, including those beyond `limit`.
 	QueueCount int64 `json:"queue_count"`
 
 	// The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
@@ -5035,7 +5051,7 @@ type Schedule struct {
 	// Labels that a worker must have to claim the schedule's executions, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
-	// How often and when a failed attempt of its executions is tried again.
+	// How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
 	// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
@@ -5048,8 +5064,8 @@ type Schedule struct {
 	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
 
-	// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-	// listed and changed together.
+	// The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can
+	// be listed and changed together. Those that fail in the same way are reported as one problem.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
@@ -5268,7 +5284,7 @@ type SchedulePatch struct {
 	// Labels that a worker must have to claim the schedule's executions, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
-	// How often and when a failed attempt of its executions is tried again.
+	// How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
 	// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
@@ -5282,8 +5298,8 @@ type SchedulePatch struct {
 	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
 
-	// The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-	// listed and changed together.
+	// The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can
+	// be listed and changed together. Those that fail in the same way are reported as one problem.
 	ScheduleGroup *string `json:"schedule_group,omitempty"`
 
 	// The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
@@ -5414,7 +5430,7 @@ type Sequence struct {
 	// Names the sequence: any text of 1 to 256 bytes.
 	Key string `json:"key"`
 
-	// What the sequence does if this execution becomes a dead letter. Default: `hold`.
+	// What happens to the later executions of the sequence if this execution becomes a dead letter. Default: `hold`.
 	OnFailure *OnFailure `json:"on_failure,omitempty"`
 }
 
@@ -5625,7 +5641,7 @@ type SubmitExecution struct {
 	// Labels that a worker must have to claim the execution, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
-	// How often and when a failed attempt is tried again.
+	// How many times a failed attempt is retried, and how long to wait before each retry.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
 	// How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
@@ -5845,7 +5861,8 @@ type Token struct {
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
 
-	// The token or person who created this token, or its invitation. Absent if that is not known.
+	// The name of the token or person that created this token, or that created the invitation for it. Absent if that is
+	// not known.
 	CreatedBy *string `json:"created_by,omitempty"`
 
 	// When the token expires. `null` if it does not.
@@ -5863,7 +5880,7 @@ type Token struct {
 	// Whether the token can read payloads, results, progress and errors.
 	Payloads bool `json:"payloads"`
 
-	// `true` if the token stands for an invited person, whose sessions are derived from it.
+	// `true` if the token represents an invited person. That person's sessions are tokens derived from this one.
 	Person *bool `json:"person,omitempty"`
 
 	// External providers that the token can use in those collections, in the same format.
@@ -5944,8 +5961,8 @@ type TriggerResult struct {
 
 // TriggerSchedule: Request body of `:trigger`; optional.
 type TriggerSchedule struct {
-	// Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
-	// policy allows both, the new run waits until they have stopped. Needs feature level 8.
+	// Cancels the unfinished runs that use an earlier definition of the schedule, but only if the new run is created.
+	// The new run waits until they have stopped, unless the overlap policy lets runs overlap. Needs feature level 8.
 	CancelOutdated *bool `json:"cancel_outdated,omitempty"`
 
 	// Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
@@ -6012,13 +6029,13 @@ type UnfinishedJobs struct {
 	// The queue.
 	Queue string `json:"queue"`
 
-	// Jobs that wait only for a worker.
+	// The number of jobs that are due and wait for a worker, or for a free slot of their concurrency key.
 	Ready int64 `json:"ready"`
 
 	// Jobs that wait for another attempt.
 	Retrying int64 `json:"retrying"`
 
-	// Jobs whose old lease has not ended yet.
+	// The number of jobs that were running in the backup, and whose leases have not ended yet.
 	Running int64 `json:"running"`
 
 	// The tenant.

@@ -35,7 +35,10 @@ export interface AcknowledgedProblems {
   acknowledged: number;
   /** The number of further matching problems, beyond the limit of one request. Send a new request for them. */
   more: number;
-  /** The number of matching problems that are always listed, or that the token may not acknowledge. */
+  /**
+   * The number of matching problems that were skipped, because they cannot be acknowledged or the token lacks
+   * permission.
+   */
   skipped: number;
 }
 
@@ -192,8 +195,8 @@ export interface AuditRecord {
   /** When the change was made, by the cluster's clock. */
   at: Instant;
   /**
-   * The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
-   * if the token cannot read payloads.
+   * Further information, depending on the action: the provider's error, the fields that a write replaced, or a
+   * schedule's new generation and changed fields. `null` if the token cannot read payloads.
    */
   detail: string | null;
   /** For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`. */
@@ -261,11 +264,14 @@ export interface Backlog {
 export interface BackupStatus {
   /** The age of that backup in milliseconds. */
   age_ms: number | null;
-  /** The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known. */
+  /**
+   * The directory that contains the last good backup, on the node that took it. `null` if that node keeps no copy, or
+   * if the directory is not known.
+   */
   directory?: string | null;
   /** Why the latest attempt failed; `null` if it succeeded. */
   error: string | null;
-  /** Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem. */
+  /** Whether the cluster expects scheduled backups. If so, it reports a missing backup as a problem. */
   expected?: boolean;
   /** The name of that backup. */
   name: string | null;
@@ -273,7 +279,7 @@ export interface BackupStatus {
   next_at?: Instant | null;
   /** The node that took that backup. */
   node: number | null;
-  /** When an admin asked for a backup that has no result yet. */
+  /** When an admin requested a backup that has not yet succeeded or failed; `null` if there is no such request. */
   requested_at?: Instant | null;
   /** Whether the responding node's configuration has a backup schedule. */
   scheduled: boolean;
@@ -876,11 +882,11 @@ export type ConcernObject =
 export interface ContinueRestore {
   /** `run` or `skip`: what happens to the work from the backup. Required. */
   action?: string;
-  /** Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`. */
+  /** Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`. */
   except_queues?: string[];
   /**
-   * Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
-   * 1,000. Default: `[]`.
+   * Schedules that get the opposite of `action`: they are skipped if it is `run`, and run if it is `skip`. Write each
+   * as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
    */
   except_schedules?: string[];
   /** Never skip a delayed job that was not yet due at the restore. */
@@ -940,7 +946,10 @@ export interface CreateInvitation {
   accept_existing_jobs?: boolean | null;
   /** For a host: its name. */
   host?: string | null;
-  /** For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough. */
+  /**
+   * For a person: their name, their permissions, and when their access expires. To invite the same person again, give
+   * only the name.
+   */
   person?: CreateToken | null;
   /** `node`, `host` or `person`. An invitation for a node grants full control of the cluster. */
   purpose?: string;
@@ -1134,13 +1143,16 @@ export interface DeadLetterStats {
   max: number | null;
 }
 
-/** Something that stops working within two weeks, or has stopped. */
+/** An expiry, such as a token's, that is less than two weeks away or has passed. */
 export interface Deadline {
-  /** When it ends. */
+  /** When it expires. */
   at: Instant;
-  /** The notice, as a sentence. */
+  /** A sentence that describes the expiry, for display to users. */
   detail: string;
-  /** What ends: `token`, `calendar` or `tzdata`. More may be added. */
+  /**
+   * What expires: `token`, `calendar` (its list of dates ends) or `tzdata` (the time zone data becomes outdated). More
+   * kinds may be added.
+   */
   kind: string;
   /** The name of the token, the calendar or the time zone release. */
   name: string;
@@ -1282,7 +1294,7 @@ export interface Execution {
   result: Json;
   /** The types that the worker's library needs to restore `result`, if JSON alone does not say. */
   result_types?: Json;
-  /** How often and when a failed attempt is tried again. */
+  /** How many times a failed attempt is retried, and how long to wait before each retry. */
   retry: RetryPolicy;
   /** The execution's ETag, an opaque value that changes when a user modifies the execution. */
   revision: string;
@@ -1624,8 +1636,9 @@ export interface Host {
    */
   shared: boolean;
   /**
-   * `online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
-   * connected. More may be added.
+   * The host's state: `online`, `draining` (all its active workers were asked to stop claiming), `offline` (no worker
+   * has been seen for three minutes) or `joined` (the host was invited, but its worker has not connected). More states
+   * may be added.
    */
   state?: string | null;
   /** The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one. */
@@ -1768,20 +1781,23 @@ export interface JobRuns {
 
 /** The settings of a machine that joins. */
 export interface JoinSettings {
-  /** With `node`: the certificate authority's certificate and private key, in PEM. */
+  /** The certificate authority's certificate and private key, in PEM. Set only if `node` is set. */
   authority: string | null;
   /**
-   * With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
-   * uses its default one.
+   * The `[backup]` table for the new node's configuration, in TOML. Set only if `node` is set and the cluster has
+   * backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
    */
   backup?: string | null;
-  /** With `node`: the `cluster_name`. */
+  /** The `cluster_name`. Set only if `node` is set. */
   cluster_name: string | null;
-  /** With `node`: the keys of `[http_calls]`, in TOML. */
+  /** The keys of `[http_calls]`, in TOML. Set only if `node` is set. */
   http_calls: string | null;
-  /** With `node`: the files that the settings refer to, which must be copied by hand. */
+  /** The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set. */
   left_out_files?: string[];
-  /** With `node`: the leader's other configuration keys that do not have their default values. */
+  /**
+   * The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty unless
+   * `node` is set.
+   */
   left_out_settings?: string[];
   /** For a node, except in a check: its `node_id`. */
   node: number | null;
@@ -2063,18 +2079,21 @@ export type LostReason =
 
 /** A run or one-off job that belongs to a problem. */
 export interface LostRun {
-  /** The reason in words. */
+  /** An explanation of `reason`, for display to users. */
   detail?: string | null;
-  /** Its execution; `null` for a skipped time. */
+  /** The id of its execution; `null` if the scheduled time was skipped and so has no execution. */
   execution_id: string | null;
   /** Its scheduled time; `null` for a one-off job or a triggered run. */
   nominal_at: Instant | null;
   /**
-   * Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
-   * `done_elsewhere`. More may be added.
+   * Why the run or job is not repeated: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`,
+   * `not_kept` or `done_elsewhere`. More reasons may be added.
    */
   reason?: string | null;
-  /** Whether the run is still open with an earlier definition, so that repeating it cancels it. */
+  /**
+   * Whether the run is unfinished and uses an earlier definition of its schedule. If so, the rerun cancels it and
+   * creates a new run in its place.
+   */
   replaces: boolean;
   /** Its schedule; `null` for a one-off job. */
   schedule: string | null;
@@ -2103,8 +2122,9 @@ export interface Manifest {
   /** For an external job: fields of `spec` that may differ at the provider without counting as drift. */
   ignore_fields?: string[] | null;
   /**
-   * The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, those have no
-   * `kind`, and their `name` starts with it, as in `Channel/tenant/name`; requests can use that form too.
+   * The kind of object. A request can also use `Channel`, `ConcurrencyKey` or `JobKind`. In responses, objects of these
+   * three kinds have no `kind`. Instead, their `name` starts with the kind, as in `Channel/tenant/name`. Requests can
+   * use that form too.
    */
   kind: ResourceKind | null;
   /** The object's name. For a schedule, a calendar, a channel or a concurrency key, write `tenant/name`. */
@@ -2144,7 +2164,10 @@ export interface Member {
   replicated_index: number | null;
   /** `up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one. */
   status?: string | null;
-  /** Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. */
+  /**
+   * Why the node avoids being the leader: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. Absent if
+   * there is no such reason.
+   */
   unfit?: string | null;
   /** Whether the node votes in elections and counts towards the majority. */
   voter: boolean;
@@ -2169,7 +2192,7 @@ export interface MisfirePolicy {
 
 /** The scheduled times that a schedule has missed. */
 export interface MissedRuns {
-  /** Whether counting stopped early. */
+  /** Whether counting stopped early, so that the counts are lower bounds. */
   at_least: boolean;
   /** How many of them were due before the restore, and so may already have run. Only these can be skipped. */
   before_restore: number;
@@ -2177,7 +2200,7 @@ export interface MissedRuns {
   first_at: Instant | null;
   /** The last missed time. */
   last_at: Instant | null;
-  /** The number of times that are due. */
+  /** The number of scheduled runs that the schedule has missed. */
   missed: number;
   /** The schedule's queue. */
   queue: string;
@@ -2391,7 +2414,7 @@ export interface OnCompleted {
 /** What to do when the unique key is held by an open execution. */
 export type OnConflict = "reject" | "return_existing" | "replace" | "buffer_one";
 
-/** What a sequence does when one of its members becomes a dead letter. */
+/** What happens to the later executions of a sequence when one of its executions becomes a dead letter. */
 export type OnFailure = "hold" | "continue";
 
 /** Open executions by state. The counts by state cover at most the first 100; `total` is exact. */
@@ -2422,7 +2445,7 @@ export interface OpenProblem {
   detail: string;
   /** The execution that shows the problem, if there is one. */
   execution_id: string | null;
-  /** Identifies the problem in a request to acknowledge it, or to repeat its lost work. */
+  /** Identifies the problem in a request to acknowledge it, or to repeat its failed or missed work. */
   id: string;
   /** The name of the schedule, queue or other object; empty for the cluster or a whole tenant. */
   name: string;
@@ -2434,7 +2457,10 @@ export interface OpenProblem {
   object: ConcernObject;
   /** Whether the problem is so new that it may end by itself. Channels are notified only if it lasts. */
   pending?: boolean;
-  /** The schedule group, if the problem stands for all its schedules with the same cause and error. */
+  /**
+   * The name of a schedule group. Present only if this problem combines all schedules of that group that have the same
+   * cause and error.
+   */
   schedule_group?: string | null;
   /** Up to ten of the affected schedules. */
   schedules: string[];
@@ -2448,13 +2474,16 @@ export interface OpenProblem {
 export interface OpenProblems {
   /** The number of open problems that are acknowledged, whether or not they are listed. */
   acknowledged?: number;
-  /** The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none. */
+  /**
+   * Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest ones, up to
+   * `limit`. Absent if there are none.
+   */
   deadlines?: Deadline[];
   /** The problems, most severe first. */
   items: OpenProblem[];
   /** The number of further problems that are not listed. */
   more: number;
-  /** The number of further deadlines. Absent if there are none. */
+  /** The number of expiries that did not fit in `deadlines`. Absent if there are none. */
   more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
@@ -2507,7 +2536,10 @@ export interface Operation {
   operation: string | null;
   /** Who paused the operation, when and why. If it paused itself, `by` is `operation`. */
   paused: Paused | null;
-  /** The id of the problem whose lost work the operation repeats. It then matches nothing else. */
+  /**
+   * The id of the problem whose failed or missed work the operation repeats. If set, the operation matches only that
+   * work.
+   */
   problem?: string | null;
   /** Time over which the operation ramps up to `rate`; `null`: no ramp. */
   ramp: Span | null;
@@ -2586,8 +2618,8 @@ export interface OperationFilter {
   /** Only objects with this label: `name=value`, or `name` for any value. */
   label?: string | null;
   /**
-   * Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
-   * nobody has paused individually since.
+   * Only executions created by the operation with this id. For the action `resume_schedules`, it selects the schedules
+   * which that operation paused, except any that somebody has paused individually since.
    */
   operation?: string | null;
   /** Only executions or schedules in this queue. */
@@ -2653,7 +2685,10 @@ export interface OverlapPolicy {
 export interface Overview {
   /** The 20 most severe problems. */
   concerns: Concern[];
-  /** The nearest deadlines that are not listed as problems, up to 20. Absent if there are none. */
+  /**
+   * Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest 20 at most.
+   * Absent if there are none.
+   */
   deadlines?: Deadline[];
   /**
    * The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
@@ -2669,7 +2704,7 @@ export interface Overview {
   minutes: Activity[];
   /** Number of further problems that are not listed. */
   more: number;
-  /** The number of further deadlines. Absent if there are none. */
+  /** The number of expiries that did not fit in `deadlines`. Absent if there are none. */
   more_deadlines?: number | null;
   /** The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6. */
   paused_schedules?: number | null;
@@ -3341,7 +3376,7 @@ export interface RedeemInvitation {
   check_only?: boolean | null;
   /** The argument of `punctual join`. */
   invitation?: string;
-  /** For a person: makes the token a browser's session, which ends after 30 days. */
+  /** For a person: if true, `token` becomes a browser session, which expires after at most 30 days. */
   session?: boolean | null;
   /**
    * A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
@@ -3495,7 +3530,7 @@ export interface ReportResults {
 /** Whether a renewal or report was accepted. */
 export type ReportStatus = "ok" | "lease_lost";
 
-/** A request to repeat the lost work of a problem. */
+/** A request to repeat a problem's lost work: its runs and one-off jobs that failed or were missed. */
 export interface RerunProblem {
   /** Maximum number of runs to start each second, as in a bulk operation. */
   rate?: number | null;
@@ -3505,13 +3540,16 @@ export interface RerunProblem {
   resume?: boolean | null;
 }
 
-/** The lost work of a problem. */
+/** The result of a request to repeat a problem's failed or missed runs and one-off jobs. */
 export interface RerunResult {
-  /** Whether counting stopped early. The operations still repeat all lost work. */
+  /**
+   * Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that was
+   * not counted.
+   */
   at_least: boolean;
   /** The number of runs and jobs to repeat. */
   count: number;
-  /** The first 1,000 of those, each with its reason. */
+  /** The first 1,000 runs and jobs that are not repeated, each with the reason. */
   left_out: LostRun[];
   /** The number of runs and jobs that are not repeated. */
   left_out_count: number;
@@ -3675,15 +3713,21 @@ export interface ResourceSpec {
 export interface RestoreStatus {
   /** Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`. */
   acknowledged: boolean;
-  /** Whether an admin has continued. The hold ends once the choice is applied to all work. */
+  /**
+   * Whether an admin has chosen to run or skip the work from the backup, and the cluster is still applying that choice.
+   * The hold ends once the choice is applied to all work.
+   */
   continuing: boolean;
-  /** Whether the cluster is held, so that no job starts. */
+  /**
+   * Whether the cluster is on hold after the restore. No job starts until an admin ends the hold with `POST
+   * /v1/cluster/restore:continue`.
+   */
   held: boolean;
   /** The number of jobs that were running in the backup. Their leases end, and their retry policies apply. */
   interrupted_jobs: number;
   /** When the cluster was last restored; `null` if no restore is recorded. */
   restored_at: Instant | null;
-  /** The number of jobs that continuing has cancelled. */
+  /** The number of jobs from the backup that were cancelled because an admin chose to skip them. */
   skipped_jobs: number;
   /** The time of the restored state. Writes between this time and `restored_at` are lost. */
   state_at: Instant | null;
@@ -3691,7 +3735,10 @@ export interface RestoreStatus {
   work: RestoredWork | null;
 }
 
-/** The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items. */
+/**
+ * The work that a restored cluster would start. Each list has at most `limit` items, and a separate field gives its
+ * total count.
+ */
 export interface RestoredWork {
   /** Whether counting stopped early, so that more schedules may have missed runs. */
   at_least: boolean;
@@ -3707,7 +3754,7 @@ export interface RestoredWork {
   plan_count: number;
   /** The plans that were approved or partly applied. */
   plans: UnfinishedChange[];
-  /** The number of such pairs of a tenant and a queue. */
+  /** The total number of entries for `queues`, including those beyond `limit`. */
   queue_count: number;
   /**
    * The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
@@ -3991,7 +4038,7 @@ export interface Schedule {
   queue?: string | null;
   /** Labels that a worker must have to claim the schedule's executions, at most 32. */
   requires?: Record<string, string> | null;
-  /** How often and when a failed attempt of its executions is tried again. */
+  /** How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry. */
   retry?: RetryPolicy | null;
   /**
    * The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
@@ -4003,8 +4050,8 @@ export interface Schedule {
   /** How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state. */
   run_if?: RunIf | null;
   /**
-   * The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-   * listed and changed together.
+   * The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can be
+   * listed and changed together. Those that fail in the same way are reported as one problem.
    */
   schedule_group?: string | null;
   /**
@@ -4196,7 +4243,7 @@ export interface SchedulePatch {
   queue?: string | null;
   /** Labels that a worker must have to claim the schedule's executions, at most 32. */
   requires?: Record<string, string> | null;
-  /** How often and when a failed attempt of its executions is tried again. */
+  /** How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry. */
   retry?: RetryPolicy | null;
   /**
    * The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
@@ -4208,8 +4255,8 @@ export interface SchedulePatch {
   /** How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state. */
   run_if?: RunIf | null;
   /**
-   * The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-   * listed and changed together.
+   * The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can be
+   * listed and changed together. Those that fail in the same way are reported as one problem.
    */
   schedule_group?: string | null;
   /**
@@ -4305,7 +4352,7 @@ export interface SendResult {
 export interface Sequence {
   /** Names the sequence: any text of 1 to 256 bytes. */
   key: string;
-  /** What the sequence does if this execution becomes a dead letter. Default: `hold`. */
+  /** What happens to the later executions of the sequence if this execution becomes a dead letter. Default: `hold`. */
   on_failure?: OnFailure | null;
 }
 
@@ -4477,7 +4524,7 @@ export interface SubmitExecution {
   queue?: string | null;
   /** Labels that a worker must have to claim the execution, at most 32. */
   requires?: Record<string, string> | null;
-  /** How often and when a failed attempt is tried again. */
+  /** How many times a failed attempt is retried, and how long to wait before each retry. */
   retry?: RetryPolicy | null;
   /**
    * How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in any
@@ -4664,7 +4711,10 @@ export interface Token {
   collections?: string[] | null;
   /** When it was created. */
   created_at: Instant | null;
-  /** The token or person who created this token, or its invitation. Absent if that is not known. */
+  /**
+   * The name of the token or person that created this token, or that created the invitation for it. Absent if that is
+   * not known.
+   */
   created_by?: string | null;
   /** When the token expires. `null` if it does not. */
   expires_at: Instant | null;
@@ -4676,7 +4726,7 @@ export interface Token {
   parent: string | null;
   /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
-  /** `true` if the token stands for an invited person, whose sessions are derived from it. */
+  /** `true` if the token represents an invited person. That person's sessions are tokens derived from this one. */
   person?: boolean | null;
   /** External providers that the token can use in those collections, in the same format. */
   providers?: string[] | null;
@@ -4743,8 +4793,8 @@ export interface TriggerResult {
 /** Request body of `:trigger`; optional. */
 export interface TriggerSchedule {
   /**
-   * Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
-   * policy allows both, the new run waits until they have stopped. Needs feature level 8.
+   * Cancels the unfinished runs that use an earlier definition of the schedule, but only if the new run is created. The
+   * new run waits until they have stopped, unless the overlap policy lets runs overlap. Needs feature level 8.
    */
   cancel_outdated?: boolean | null;
   /**
@@ -4798,11 +4848,11 @@ export interface UnfinishedJobs {
   delayed: number;
   /** The queue. */
   queue: string;
-  /** Jobs that wait only for a worker. */
+  /** The number of jobs that are due and wait for a worker, or for a free slot of their concurrency key. */
   ready: number;
   /** Jobs that wait for another attempt. */
   retrying: number;
-  /** Jobs whose old lease has not ended yet. */
+  /** The number of jobs that were running in the backup, and whose leases have not ended yet. */
   running: number;
   /** The tenant. */
   tenant: string;

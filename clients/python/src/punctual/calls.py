@@ -36,7 +36,9 @@ class AcknowledgedProblems(TypedDict):
     more: int
     """The number of further matching problems, beyond the limit of one request. Send a new request for them."""
     skipped: int
-    """The number of matching problems that are always listed, or that the token may not acknowledge."""
+    """The number of matching problems that were skipped, because they cannot be acknowledged or the token lacks
+    permission.
+    """
 
 
 # Counts of executions in a period of one or more minutes.
@@ -193,8 +195,8 @@ class AuditRecord(TypedDict):
     at: Instant
     """When the change was made, by the cluster's clock."""
     detail: str | None
-    """The provider's error, the fields that a write replaced, or a schedule's new generation and changed fields. `null`
-    if the token cannot read payloads.
+    """Further information, depending on the action: the provider's error, the fields that a write replaced, or a
+    schedule's new generation and changed fields. `null` if the token cannot read payloads.
     """
     filter: str | None
     """For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`."""
@@ -250,11 +252,13 @@ class BackupStatus(TypedDict):
     age_ms: int | None
     """The age of that backup in milliseconds."""
     directory: NotRequired[str | None]
-    """The directory in which its node keeps that backup; `null` if it keeps no copy, or if that is not known."""
+    """The directory that contains the last good backup, on the node that took it. `null` if that node keeps no copy, or
+    if the directory is not known.
+    """
     error: str | None
     """Why the latest attempt failed; `null` if it succeeded."""
     expected: NotRequired[bool]
-    """Whether the cluster expects scheduled backups. If so, a backup that does not happen is a problem."""
+    """Whether the cluster expects scheduled backups. If so, it reports a missing backup as a problem."""
     name: str | None
     """The name of that backup."""
     next_at: NotRequired[Instant | None]
@@ -262,7 +266,7 @@ class BackupStatus(TypedDict):
     node: int | None
     """The node that took that backup."""
     requested_at: NotRequired[Instant | None]
-    """When an admin asked for a backup that has no result yet."""
+    """When an admin requested a backup that has not yet succeeded or failed; `null` if there is no such request."""
     scheduled: bool
     """Whether the responding node's configuration has a backup schedule."""
     succeeded_at: Instant | None
@@ -844,10 +848,10 @@ class ContinueRestore(TypedDict):
     action: NotRequired[str]
     """`run` or `skip`: what happens to the work from the backup. Required."""
     except_queues: NotRequired[list[str]]
-    """Queues whose jobs and schedules get the other action. At most 1,000. Default: `[]`."""
+    """Queues whose jobs and schedules get the opposite of `action`. At most 1,000. Default: `[]`."""
     except_schedules: NotRequired[list[str]]
-    """Schedules that get the other action, each as `TENANT/SCHEDULE`, or as `SCHEDULE` in the tenant `default`. At most
-    1,000. Default: `[]`.
+    """Schedules that get the opposite of `action`: they are skipped if it is `run`, and run if it is `skip`. Write each
+    as `TENANT/SCHEDULE`, or as `SCHEDULE` for the tenant `default`. At most 1,000. Default: `[]`.
     """
     keep_future_jobs: NotRequired[bool | None]
     """Never skip a delayed job that was not yet due at the restore."""
@@ -909,7 +913,9 @@ class CreateInvitation(TypedDict):
     host: NotRequired[str | None]
     """For a host: its name."""
     person: NotRequired[CreateToken | None]
-    """For a person: the name, permissions and expiry. For somebody who was invited before, the name is enough."""
+    """For a person: their name, their permissions, and when their access expires. To invite the same person again, give
+    only the name.
+    """
     purpose: NotRequired[str]
     """`node`, `host` or `person`. An invitation for a node grants full control of the cluster."""
     tenant: NotRequired[str | None]
@@ -1109,14 +1115,16 @@ class DeadLetterStats(TypedDict):
 
 
 class Deadline(TypedDict):
-    """Something that stops working within two weeks, or has stopped."""
+    """An expiry, such as a token's, that is less than two weeks away or has passed."""
 
     at: Instant
-    """When it ends."""
+    """When it expires."""
     detail: str
-    """The notice, as a sentence."""
+    """A sentence that describes the expiry, for display to users."""
     kind: str
-    """What ends: `token`, `calendar` or `tzdata`. More may be added."""
+    """What expires: `token`, `calendar` (its list of dates ends) or `tzdata` (the time zone data becomes outdated).
+    More kinds may be added.
+    """
     name: str
     """The name of the token, the calendar or the time zone release."""
     next_step: str
@@ -1259,7 +1267,7 @@ class Execution(TypedDict):
     result_types: NotRequired[Json]
     """The types that the worker's library needs to restore `result`, if JSON alone does not say."""
     retry: RetryPolicy
-    """How often and when a failed attempt is tried again."""
+    """How many times a failed attempt is retried, and how long to wait before each retry."""
     revision: str
     """The execution's ETag, an opaque value that changes when a user modifies the execution."""
     run_if: RunIf | None
@@ -1612,8 +1620,9 @@ class Host(TypedDict):
     worker's labels and queues.
     """
     state: NotRequired[str | None]
-    """`online`, `offline` after three minutes without a worker, or `joined` if an invited host's worker has not
-    connected. More may be added.
+    """The host's state: `online`, `draining` (all its active workers were asked to stop claiming), `offline` (no worker
+    has been seen for three minutes) or `joined` (the host was invited, but its worker has not connected). More
+    states may be added.
     """
     version: NotRequired[str | None]
     """The release of `punctual worker` on the host. Other workers, and releases before 0.5.0, do not report one."""
@@ -1751,19 +1760,21 @@ class JoinSettings(TypedDict):
     """The settings of a machine that joins."""
 
     authority: str | None
-    """With `node`: the certificate authority's certificate and private key, in PEM."""
+    """The certificate authority's certificate and private key, in PEM. Set only if `node` is set."""
     backup: NotRequired[str | None]
-    """With `node`, if the cluster takes scheduled backups: the table `[backup]`, in TOML. Without `directory`, the node
-    uses its default one.
+    """The `[backup]` table for the new node's configuration, in TOML. Set only if `node` is set and the cluster has
+    backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
     """
     cluster_name: str | None
-    """With `node`: the `cluster_name`."""
+    """The `cluster_name`. Set only if `node` is set."""
     http_calls: str | None
-    """With `node`: the keys of `[http_calls]`, in TOML."""
+    """The keys of `[http_calls]`, in TOML. Set only if `node` is set."""
     left_out_files: NotRequired[list[str]]
-    """With `node`: the files that the settings refer to, which must be copied by hand."""
+    """The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set."""
     left_out_settings: NotRequired[list[str]]
-    """With `node`: the leader's other configuration keys that do not have their default values."""
+    """The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
+    unless `node` is set.
+    """
     node: int | None
     """For a node, except in a check: its `node_id`."""
     peers: list[str]
@@ -2054,17 +2065,19 @@ class LostRun(TypedDict):
     """A run or one-off job that belongs to a problem."""
 
     detail: NotRequired[str | None]
-    """The reason in words."""
+    """An explanation of `reason`, for display to users."""
     execution_id: str | None
-    """Its execution; `null` for a skipped time."""
+    """The id of its execution; `null` if the scheduled time was skipped and so has no execution."""
     nominal_at: Instant | None
     """Its scheduled time; `null` for a one-off job or a triggered run."""
     reason: NotRequired[str | None]
-    """Why it is left out: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`, `not_kept` or
-    `done_elsewhere`. More may be added.
+    """Why the run or job is not repeated: `already_repeated`, `paused`, `deleted`, `moved`, `running`, `awaits_parent`,
+    `not_kept` or `done_elsewhere`. More reasons may be added.
     """
     replaces: bool
-    """Whether the run is still open with an earlier definition, so that repeating it cancels it."""
+    """Whether the run is unfinished and uses an earlier definition of its schedule. If so, the rerun cancels it and
+    creates a new run in its place.
+    """
     schedule: str | None
     """Its schedule; `null` for a one-off job."""
     tenant: str
@@ -2111,7 +2124,9 @@ class Member(TypedDict):
     status: NotRequired[str | None]
     """`up`, `unreachable`, `disk_stalled` or `cannot_reach_leader`. Only the leader reports the last one."""
     unfit: NotRequired[str | None]
-    """Why the node lets others lead, if it does: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`."""
+    """Why the node avoids being the leader: `low_space`, `no_space`, `clock`, `damaged` or `disk_stalled`. Absent if
+    there is no such reason.
+    """
     voter: bool
     """Whether the node votes in elections and counts towards the majority."""
 
@@ -2139,7 +2154,7 @@ class MissedRuns(TypedDict):
     """The scheduled times that a schedule has missed."""
 
     at_least: bool
-    """Whether counting stopped early."""
+    """Whether counting stopped early, so that the counts are lower bounds."""
     before_restore: int
     """How many of them were due before the restore, and so may already have run. Only these can be skipped."""
     first_at: Instant | None
@@ -2147,7 +2162,7 @@ class MissedRuns(TypedDict):
     last_at: Instant | None
     """The last missed time."""
     missed: int
-    """The number of times that are due."""
+    """The number of scheduled runs that the schedule has missed."""
     queue: str
     """The schedule's queue."""
     schedule: str
@@ -2371,7 +2386,7 @@ class OnCompleted(TypedDict):
 # What to do when the unique key is held by an open execution.
 OnConflict = Literal["reject", "return_existing", "replace", "buffer_one"]
 
-# What a sequence does when one of its members becomes a dead letter.
+# What happens to the later executions of a sequence when one of its executions becomes a dead letter.
 OnFailure = Literal["hold", "continue"]
 
 
@@ -2406,7 +2421,7 @@ class OpenProblem(TypedDict):
     execution_id: str | None
     """The execution that shows the problem, if there is one."""
     id: str
-    """Identifies the problem in a request to acknowledge it, or to repeat its lost work."""
+    """Identifies the problem in a request to acknowledge it, or to repeat its failed or missed work."""
     name: str
     """The name of the schedule, queue or other object; empty for the cluster or a whole tenant."""
     next_step: str
@@ -2418,7 +2433,9 @@ class OpenProblem(TypedDict):
     pending: NotRequired[bool]
     """Whether the problem is so new that it may end by itself. Channels are notified only if it lasts."""
     schedule_group: NotRequired[str | None]
-    """The schedule group, if the problem stands for all its schedules with the same cause and error."""
+    """The name of a schedule group. Present only if this problem combines all schedules of that group that have the
+    same cause and error.
+    """
     schedules: list[str]
     """Up to ten of the affected schedules."""
     since: Instant | None
@@ -2433,13 +2450,15 @@ class OpenProblems(TypedDict):
     acknowledged: NotRequired[int]
     """The number of open problems that are acknowledged, whether or not they are listed."""
     deadlines: NotRequired[list[Deadline]]
-    """The nearest deadlines that are not listed as problems, up to `limit`. Absent if there are none."""
+    """Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest ones, up
+    to `limit`. Absent if there are none.
+    """
     items: list[OpenProblem]
     """The problems, most severe first."""
     more: int
     """The number of further problems that are not listed."""
     more_deadlines: NotRequired[int | None]
-    """The number of further deadlines. Absent if there are none."""
+    """The number of expiries that did not fit in `deadlines`. Absent if there are none."""
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
     warnings: NotRequired[list[Warning]]
@@ -2529,8 +2548,8 @@ class OperationFilter(TypedDict):
     label: NotRequired[str | None]
     """Only objects with this label: `name=value`, or `name` for any value."""
     operation: NotRequired[str | None]
-    """Only executions that this operation made. With `resume_schedules`: only the schedules that it paused, and that
-    nobody has paused individually since.
+    """Only executions created by the operation with this id. For the action `resume_schedules`, it selects the
+    schedules which that operation paused, except any that somebody has paused individually since.
     """
     queue: NotRequired[str | None]
     """Only executions or schedules in this queue."""
@@ -2599,7 +2618,9 @@ class Overview(TypedDict):
     concerns: list[Concern]
     """The 20 most severe problems."""
     deadlines: NotRequired[list[Deadline]]
-    """The nearest deadlines that are not listed as problems, up to 20. Absent if there are none."""
+    """Upcoming or past expiries, such as a token's, that are not listed as problems. The list has the nearest 20 at
+    most. Absent if there are none.
+    """
     differing_settings: NotRequired[list[DifferingSettings]]
     """The nodes whose cluster-wide settings differ from the leader's. Absent if there are none, or if the token is
     limited to some tenants or queues.
@@ -2613,7 +2634,7 @@ class Overview(TypedDict):
     more: int
     """Number of further problems that are not listed."""
     more_deadlines: NotRequired[int | None]
-    """The number of further deadlines. Absent if there are none."""
+    """The number of expiries that did not fit in `deadlines`. Absent if there are none."""
     paused_schedules: NotRequired[int | None]
     """The number of paused schedules that the token may see, up to 10,000 for each tenant. Absent below feature level 6."""
     warnings: NotRequired[list[Warning]]
@@ -3313,7 +3334,7 @@ class RedeemInvitation(TypedDict):
     invitation: NotRequired[str]
     """The argument of `punctual join`."""
     session: NotRequired[bool | None]
-    """For a person: makes the token a browser's session, which ends after 30 days."""
+    """For a person: if true, `token` becomes a browser session, which expires after at most 30 days."""
     token: NotRequired[str]
     """A random secret that becomes the machine's API token. A request with the same secret counts as a repeat. With an
     existing token, the request uses the invitation up and grants nothing.
@@ -3475,7 +3496,7 @@ ReportStatus = Literal["ok", "lease_lost"]
 
 
 class RerunProblem(TypedDict):
-    """A request to repeat the lost work of a problem."""
+    """A request to repeat a problem's lost work: its runs and one-off jobs that failed or were missed."""
 
     rate: NotRequired[int | None]
     """Maximum number of runs to start each second, as in a bulk operation."""
@@ -3486,14 +3507,16 @@ class RerunProblem(TypedDict):
 
 
 class RerunResult(TypedDict):
-    """The lost work of a problem."""
+    """The result of a request to repeat a problem's failed or missed runs and one-off jobs."""
 
     at_least: bool
-    """Whether counting stopped early. The operations still repeat all lost work."""
+    """Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
+    was not counted.
+    """
     count: int
     """The number of runs and jobs to repeat."""
     left_out: list[LostRun]
-    """The first 1,000 of those, each with its reason."""
+    """The first 1,000 runs and jobs that are not repeated, each with the reason."""
     left_out_count: int
     """The number of runs and jobs that are not repeated."""
     operations: list[str]
@@ -3660,15 +3683,19 @@ class RestoreStatus(TypedDict):
     acknowledged: bool
     """Whether an admin has acknowledged the restore. Until then, `/v1/overview` has the warning `cluster_restored`."""
     continuing: bool
-    """Whether an admin has continued. The hold ends once the choice is applied to all work."""
+    """Whether an admin has chosen to run or skip the work from the backup, and the cluster is still applying that
+    choice. The hold ends once the choice is applied to all work.
+    """
     held: bool
-    """Whether the cluster is held, so that no job starts."""
+    """Whether the cluster is on hold after the restore. No job starts until an admin ends the hold with `POST
+    /v1/cluster/restore:continue`.
+    """
     interrupted_jobs: int
     """The number of jobs that were running in the backup. Their leases end, and their retry policies apply."""
     restored_at: Instant | None
     """When the cluster was last restored; `null` if no restore is recorded."""
     skipped_jobs: int
-    """The number of jobs that continuing has cancelled."""
+    """The number of jobs from the backup that were cancelled because an admin chose to skip them."""
     state_at: Instant | None
     """The time of the restored state. Writes between this time and `restored_at` are lost."""
     work: RestoredWork | None
@@ -3676,7 +3703,9 @@ class RestoreStatus(TypedDict):
 
 
 class RestoredWork(TypedDict):
-    """The work that a restored cluster would start. Each list is cut at `limit`, and has a count of all its items."""
+    """The work that a restored cluster would start. Each list has at most `limit` items, and a separate field gives its
+    total count.
+    """
 
     at_least: bool
     """Whether counting stopped early, so that more schedules may have missed runs."""
@@ -3693,7 +3722,7 @@ class RestoredWork(TypedDict):
     plans: list[UnfinishedChange]
     """The plans that were approved or partly applied."""
     queue_count: int
-    """The number of such pairs of a tenant and a queue."""
+    """The total number of entries for `queues`, including those beyond `limit`."""
     queues: list[UnfinishedJobs]
     """The unfinished jobs of each tenant and queue, largest first. They include jobs submitted since the restore, which
     are never skipped.
@@ -3983,7 +4012,7 @@ class Schedule(TypedDict):
     requires: NotRequired[dict[str, str] | None]
     """Labels that a worker must have to claim the schedule's executions, at most 32."""
     retry: NotRequired[RetryPolicy | None]
-    """How often and when a failed attempt of its executions is tried again."""
+    """How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry."""
     revision: NotRequired[str | None]
     """The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
     matches.
@@ -3993,8 +4022,8 @@ class Schedule(TypedDict):
     run_if: NotRequired[RunIf | None]
     """How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state."""
     schedule_group: NotRequired[str | None]
-    """The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-    listed and changed together.
+    """The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can
+    be listed and changed together. Those that fail in the same way are reported as one problem.
     """
     schedule_id: NotRequired[str | None]
     """The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
@@ -4182,7 +4211,7 @@ class SchedulePatch(TypedDict):
     requires: NotRequired[dict[str, str] | None]
     """Labels that a worker must have to claim the schedule's executions, at most 32."""
     retry: NotRequired[RetryPolicy | None]
-    """How often and when a failed attempt of its executions is tried again."""
+    """How many times a failed attempt of the schedule's executions is retried, and how long to wait before each retry."""
     revision: NotRequired[str | None]
     """The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
     matches.
@@ -4192,8 +4221,8 @@ class SchedulePatch(TypedDict):
     run_if: NotRequired[RunIf | None]
     """How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state."""
     schedule_group: NotRequired[str | None]
-    """The schedule group, spelled like a job kind. Schedules of one group that fail alike are one problem, and can be
-    listed and changed together.
+    """The name of the schedule's group, which follows the same naming rules as a job kind. Schedules of one group can
+    be listed and changed together. Those that fail in the same way are reported as one problem.
     """
     schedule_id: NotRequired[str | None]
     """The schedule's name, unique in the tenant. It must match the name in the path. If it is omitted, `POST` derives
@@ -4295,7 +4324,7 @@ class Sequence(TypedDict):
     key: str
     """Names the sequence: any text of 1 to 256 bytes."""
     on_failure: NotRequired[OnFailure | None]
-    """What the sequence does if this execution becomes a dead letter. Default: `hold`."""
+    """What happens to the later executions of the sequence if this execution becomes a dead letter. Default: `hold`."""
 
 
 class SignedOff(TypedDict):
@@ -4470,7 +4499,7 @@ class SubmitExecution(TypedDict):
     requires: NotRequired[dict[str, str] | None]
     """Labels that a worker must have to claim the execution, at most 32."""
     retry: NotRequired[RetryPolicy | None]
-    """How often and when a failed attempt is tried again."""
+    """How many times a failed attempt is retried, and how long to wait before each retry."""
     run_if: NotRequired[RunIf | None]
     """How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
     any state.
@@ -4668,7 +4697,9 @@ class Token(TypedDict):
     created_at: Instant | None
     """When it was created."""
     created_by: NotRequired[str | None]
-    """The token or person who created this token, or its invitation. Absent if that is not known."""
+    """The name of the token or person that created this token, or that created the invitation for it. Absent if that is
+    not known.
+    """
     expires_at: Instant | None
     """When the token expires. `null` if it does not."""
     grants: NotRequired[list[TokenGrant] | None]
@@ -4680,7 +4711,7 @@ class Token(TypedDict):
     payloads: bool
     """Whether the token can read payloads, results, progress and errors."""
     person: NotRequired[bool | None]
-    """`true` if the token stands for an invited person, whose sessions are derived from it."""
+    """`true` if the token represents an invited person. That person's sessions are tokens derived from this one."""
     providers: NotRequired[list[str] | None]
     """External providers that the token can use in those collections, in the same format."""
     queues: list[str] | None
@@ -4752,8 +4783,8 @@ class TriggerSchedule(TypedDict):
     """Request body of `:trigger`; optional."""
 
     cancel_outdated: NotRequired[bool | None]
-    """Cancels the open runs that have an earlier definition, but only if the new run is created. Unless the overlap
-    policy allows both, the new run waits until they have stopped. Needs feature level 8.
+    """Cancels the unfinished runs that use an earlier definition of the schedule, but only if the new run is created.
+    The new run waits until they have stopped, unless the overlap policy lets runs overlap. Needs feature level 8.
     """
     command: NotRequired[Json]
     """Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
@@ -4809,11 +4840,11 @@ class UnfinishedJobs(TypedDict):
     queue: str
     """The queue."""
     ready: int
-    """Jobs that wait only for a worker."""
+    """The number of jobs that are due and wait for a worker, or for a free slot of their concurrency key."""
     retrying: int
     """Jobs that wait for another attempt."""
     running: int
-    """Jobs whose old lease has not ended yet."""
+    """The number of jobs that were running in the backup, and whose leases have not ended yet."""
     tenant: str
     """The tenant."""
 
