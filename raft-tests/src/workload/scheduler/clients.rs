@@ -430,7 +430,7 @@ impl Client {
     /// Runs a worker, which claims jobs and then randomly completes, fails, releases, renews or abandons them.
     async fn work(mut self, number: u64, stop: &Mutex<bool>) {
         let worker = name(WorkerId::new(&format!("worker-{number}")));
-        let mut calls = 0_u64;
+        let (mut calls, mut hung_up_at) = (0_u64, None);
         let mut reports: Vec<ReportItem> = Vec::new();
         while !*stop.lock() {
             let Some((leader, replica)) = self.leader() else {
@@ -468,14 +468,17 @@ impl Client {
                         let WorkloadState {
                             stranded, witness, ..
                         } = &*self.workload.shared;
-                        stranded.check(&self.world, witness, &replica, &worker);
+                        stranded.check(&self.world, witness, &replica, (&worker, hung_up_at));
                     }
                     for granted in &claimed.leases {
                         self.handle(&leader, &worker, granted, &mut reports).await;
                     }
                 }
                 Ok(Err(_)) => self.pause(10..80).await,
-                Err(_) => self.world.counters().add("hang_ups", 1),
+                Err(_) => {
+                    hung_up_at = Some(replica.view().2);
+                    self.world.counters().add("hang_ups", 1);
+                }
             }
         }
     }

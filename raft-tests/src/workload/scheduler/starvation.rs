@@ -29,14 +29,19 @@ pub(super) struct StarvationChecker(Mutex<BTreeMap<WaitingExecution, (u64, u64)>
 
 impl StarvationChecker {
     /// Checks for starved executions after a claim by `worker` returned nothing. `replica` is the leader's state.
+    /// `hung_up_at` is the log index at which the worker last disconnected during a claim.
     pub(super) fn check(
         &self,
         world: &World,
         witness: &EntryChecker,
         replica: &Replica,
-        worker: &WorkerId,
+        (worker, hung_up_at): (&WorkerId, Option<u64>),
     ) {
         let (view, _, index) = replica.view();
+        // The leases for the abandoned claim take up the worker's slots before the state shows them.
+        if hung_up_at.is_some_and(|at| index < at + ENTRIES) {
+            return;
+        }
         let memory = replica.memory();
         let held = memory
             .leases_by_worker
