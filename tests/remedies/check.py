@@ -88,8 +88,14 @@ class Trial:
         self.transcript.append(
             f"{self.scene.tick(0):%H:%M:%S} {problem['cause']}: {problem['detail']}\n  {problem['next_step']}"
         )
-        if self.operator.follow(problem, commands):
-            self.commands += commands.values()
+        try:
+            if self.operator.follow(problem, commands):
+                self.commands += commands.values()
+        except WrongRemedyError as error:
+            # An earlier rerun works in the background, so it can end this problem after the operator has read the advice.
+            if "no open problem has the id" not in str(error) or problem["id"] in [it["id"] for it in self.problems()]:
+                raise
+            self.transcript.append("the problem had already ended")
         if len(self.commands) > COMMANDS_MAX or len(self.transcript) > 5 * COMMANDS_MAX:
             raise WrongRemedyError("the advice does not end")
         return True
