@@ -13,8 +13,9 @@ use std::time::Duration;
 const STEP: Duration = Duration::from_millis(10);
 /// The largest factor by which the limits grow.
 const SCALE_MAX: usize = 16;
-/// Commit time is measured on log entries up to this size. That includes the first entry of a burst, so the measurement
-/// is current when it matters. For larger entries, the time depends too much on the link's bandwidth.
+/// Commit time is measured on log entries up to this size. For larger entries, the time depends too much on the link's
+/// bandwidth. The first entry of a burst fits unless its schedules have long ids. If it does not fit, the burst uses the
+/// commit time of the latest small write.
 const MEASURED_ENTRY_BYTES: usize = 32 << 10;
 /// The factor rises by one after this many entries that did not queue up. Several entries commit in each round trip, so
 /// faster growth would overshoot before the first queued entry is noticed, and other tenants would wait.
