@@ -99,8 +99,8 @@ fn issuer(api: &Api) -> SecretHash {
     hash(&format!("{cluster} {}", authority_fingerprint(api)))
 }
 
-/// The fingerprint of the cluster's certificate authority. Empty if the cluster has no authority of
-/// its own; it can then invite people, but no machines.
+/// The fingerprint of the cluster's certificate authority, or "" if the cluster has no authority of its own. Such a
+/// cluster can invite people, but not machines.
 fn authority_fingerprint(api: &Api) -> &str {
     api.inviter.get().map_or("", |it| &it.fingerprint)
 }
@@ -261,10 +261,12 @@ async fn restrict_queue(
         .map(drop)
 }
 
-/// Generates an invitation's secret. The cluster stores only the secret's hash, so a repeated request must compute the
-/// secret again. If the request has an idempotency key and the cluster has a certificate authority, the secret is
-/// derived from the authority's private key, and any node can recompute it. Otherwise the secret is random, so a
-/// repeated request fails in a cluster without an authority.
+/// Generates an invitation's secret.
+///
+/// A retried request must return the same secret, but the cluster stores only its hash. So if the request has an
+/// idempotency key, the secret is derived from the private key of the cluster's certificate authority, and any node can
+/// compute it again. Without an idempotency key or an authority, the secret is random. In a cluster without an
+/// authority, a retry therefore fails.
 fn secret_for(
     api: &Api,
     purpose: &WriteContext,

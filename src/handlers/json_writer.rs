@@ -10,7 +10,7 @@ use punctual_validate::problem::{self, serialisation_error};
 pub(crate) const EXECUTION_BYTES: usize = 1_280;
 /// The usual size of a lease without its payload.
 pub(crate) const LEASE_BYTES: usize = 640;
-/// The usual size of the result of a report or of a batch's item.
+/// The usual JSON size of one result in the response to a worker's report or to a batch request.
 pub(crate) const RESULT_BYTES: usize = 256;
 
 /// Builds a JSON response like [`Reply::json`], in a buffer that is preallocated to `capacity` bytes.

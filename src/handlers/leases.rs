@@ -161,8 +161,8 @@ fn authorise(api: &Api, call: &Call, claim: &mut Claim) -> Result<(), Error> {
     Ok(())
 }
 
-/// Validates a claim, and limits it to what the caller may access. A claim can also report finished jobs, so this also
-/// returns the log output that it carries.
+/// Validates a claim (a worker's request for jobs), and limits it to what the caller may access. Also returns the job
+/// logs that the worker sent with the claim.
 fn read_claim(api: &Api, call: &Call) -> Result<(Claim, Vec<JobOutput>), Error> {
     let queue = call.path.contains_key("queue").then(|| call.queue());
     let queue = queue.transpose()?;

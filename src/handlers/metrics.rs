@@ -204,7 +204,8 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     let mut omitted: u64 = memory.usage.values().map(|it| it.schedules).sum();
     drop(memory);
     let mut schedules_left = SCHEDULES_MAX;
-    // Schedules in groups come last, because one large group could use up `SCHEDULES_MAX`.
+    // Only `SCHEDULES_MAX` schedules get metrics. List the ungrouped schedules first, so that one large schedule group
+    // cannot use up that limit.
     let mut scopes = Vec::from_iter(tenants.iter().map(|it| (it, None)));
     for (tenant, no) in &tenants {
         if scopes.len() < tenants.len() + SCHEDULES_MAX {
@@ -261,8 +262,8 @@ fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let busy = api.leader.busy_queues();
     let omitted = Value::Whole(width::to_u64(busy.omitted.len()));
     all.push(NodeMetric::BusyQueuesOmitted.sample(&[], omitted));
-    // The `_other` series sums up the queues beyond the first `QUEUES_MAX`. Export it whenever there are such queues,
-    // even while all of them are busy and so have series of their own.
+    // Queues beyond the first `QUEUES_MAX` are summed under the label `_other`, except while they are busy and have
+    // their own series. Start `_other` at zero, so that it is still exported when all of those queues are busy.
     if queues.len() > QUEUES_MAX {
         open.extend(STATES.map(|state| ((OTHER, state), 0)));
         waits.insert(OTHER, 0);

@@ -200,8 +200,8 @@ fn survey(
     let mut warnings = owners.warnings(api, spec);
     warnings.extend(risks.finish());
     warnings.extend(pauses.warning(spec));
-    // Skip this warning if the operation changes jitter. That operation has its own warnings, which already list the
-    // manifest collections that manage the schedules.
+    // Warn about matching schedules that stay unchanged because manifests manage them. An operation that changes jitter
+    // is exempt, because its own warnings already name those manifests' collections.
     if managed > 0 && spec.jitter().is_none() {
         warnings.push(wire::Warning {
             code: "managed_by_manifest".to_owned(),
@@ -225,8 +225,8 @@ fn survey(
     Ok((MatchCount { managed, ..found }, warnings))
 }
 
-/// Whether a manifest manages the schedule and so forbids `action`. Returns `false` if the lookup fails, because the
-/// result is only informational.
+/// Whether `action` is forbidden on the schedule because a manifest manages it. Returns `false` if the lookup fails,
+/// because the answer is used only to inform the user.
 fn is_managed(api: &Api, row: &Schedule, action: OperationAction) -> bool {
     let now = api.leader.now();
     let reader = api.replica.read();

@@ -72,8 +72,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let listing = Listing {
             restored_at: restore.restored_at,
             restored_index: restore.log_index,
-            // While the leader does not trust its clock, the cluster's time can be earlier than the time of the
-            // restore. Still list the runs missed up to the restore, because `restore continue` would skip them too.
+            // List missed runs at least up to the time of the restore, because `restore continue` skips that far.
+            // `leader.now()` can be earlier than the restore while the leader does not trust its clock.
             now: api.leader.now().max(restore.restored_at),
             limit: width::to_usize(limit),
         };
@@ -163,8 +163,8 @@ fn choice_of(api: &Api, call: &Call, body: &ContinueRestore) -> Result<RestoreCh
             .map(|(tenant, id)| reader.schedule(tenant, &id))
             .transpose()?;
         match found.flatten() {
-            // A schedule that its parents trigger misses no run times of its own. So listing it in `except_schedules`
-            // has an effect only if it has unfinished runs.
+            // A chained schedule is triggered by its parent schedules, so it has no missed times to run or skip. Reject
+            // it in `except_schedules` unless it has unfinished runs, because the exception would do nothing.
             Some((row, status)) => match row.spec.rule.parents() {
                 Some((parents, _)) if status.open.is_empty() => {
                     let parents = Vec::from_iter(parents.iter().map(ScheduleId::as_str)).join(", ");

@@ -253,8 +253,8 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
-/// The name to store as a new token's creator. Returns `None` while an unfinished upgrade keeps the cluster from
-/// storing creators, so that tokens can still be created during the upgrade.
+/// The name to store as a new token's creator. Returns `None` until the cluster's feature level supports that field.
+/// During an upgrade, tokens are therefore created without a creator instead of being rejected.
 pub(super) fn creator(api: &Api, rights: &CallerPermissions) -> Option<TokenId> {
     let is_stored = api.replica.memory().cluster.has(feature::TOKEN_RECORDS);
     let token = rights.token.as_ref().filter(|_| is_stored)?;

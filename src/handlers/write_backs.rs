@@ -11,9 +11,9 @@ pub(crate) fn has_revision_header(call: &Call) -> bool {
     matches!(call.expect(None), Ok(Expect::Revision(_)))
 }
 
-/// Logs the settings that a request to the `PUT` route `route` has removed from `object`, such as "queue mail". The
-/// warning is not added to the response, because programs send that response back as their next request, where an
-/// unknown field would be rejected.
+/// Logs a warning if an older client's `PUT` request to `route` has removed settings from `object`, such as "queue
+/// mail". The warning is not added to the response: clients edit that response and send it back as a request, and the
+/// server would then reject the warning as an unknown field.
 pub(crate) fn log_removed<T: Serialize>(
     call: &Call,
     route: &str,

@@ -90,8 +90,9 @@ impl RequestFramer {
         };
     }
 
-    /// Consumes the next piece of a text line, and returns its length in bytes. A line that has arrived whole is one
-    /// piece. Otherwise, a piece is the text before the line ending, or a single CR or LF.
+    /// Consumes input from the start of `bytes` while parsing a line, such as a header, and returns how many bytes it
+    /// consumed. If the whole line is in `bytes`, it consumes the line and its CRLF. Otherwise it consumes either the
+    /// text up to the line ending, or a single CR or LF.
     fn text(&mut self, bytes: &mut [u8]) -> usize {
         let was_returned = std::mem::take(&mut self.after_cr);
         match bytes {

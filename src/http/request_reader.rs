@@ -373,8 +373,8 @@ pub(super) fn page_request(request: Request, head: &Parts) -> PageRequest {
     let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
     // Over HTTP/2, browsers send each cookie in a header of its own.
     let cookies = head.headers.get_all("cookie").iter();
-    // Decode the cookies lossily. Another site of the same domain may have set one with any bytes,
-    // and over HTTP/1.1 it shares a header with ours.
+    // Tolerate invalid UTF-8. Another site on the same domain may have set a cookie with arbitrary bytes, and over
+    // HTTP/1.1 that cookie arrives in the same header as Punctual's.
     let cookies = Vec::from_iter(cookies.map(|value| String::from_utf8_lossy(value.as_bytes())));
     PageRequest {
         cookies: cookies.join("; "),

@@ -102,8 +102,8 @@ fn cron_job(
     let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
         .map_err(|why| expression.line_error(&why));
     entry.schedule["rule"] = draft.ok_or_record(rule).unwrap_or_default();
-    // With `--by-name`, do not convert the history limits. The live CronJob still applies them to
-    // the Jobs that it owns.
+    // With `--by-name`, the CronJob stays in Kubernetes, and its history limits still remove old Jobs. So do not
+    // convert those limits into schedule settings.
     let stays = |member: &&YamlNode| {
         context.names_cronjobs && HISTORY_LIMITS.contains(&member.name.as_str())
     };
@@ -134,8 +134,8 @@ fn metadata(
             name @ ("labels" | "annotations" | "ownerReferences" | "finalizers" | "uid"
             | "resourceVersion" | "generation" | "creationTimestamp" | "managedFields"
             | "selfLink" | "generateName") => {
-                // With `--by-name`, the CronJob stays in use, so these fields are not lost and need
-                // no note.
+                // Tell the user that this field is left out of the import. With `--by-name` nothing is lost, because
+                // the CronJob stays in Kubernetes.
                 if !context.names_cronjobs {
                     draft.leave_out(
                         member.lines(),

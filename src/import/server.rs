@@ -214,9 +214,9 @@ pub async fn changes<'a>(
     Ok(changes)
 }
 
-/// Whether the entry's id is already used by a schedule that was not imported from the same origin. Returns `false` if
-/// a manifest manages that schedule: the manifest may have dropped the origin label, and the server will reject just
-/// this entry anyway.
+/// Whether the id of `entry` belongs to an existing schedule whose origin label shows that it was not imported from the
+/// same source. Returns `false` if a manifest manages that schedule, because the manifest may have removed the label.
+/// That is safe: the server rejects a write to a managed schedule, and only this entry fails.
 async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
     let labels = match client.v1().get_schedule(entry.id()).await {
         Err(error) if error.status() == Some(404) => return Ok(false),

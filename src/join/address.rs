@@ -106,9 +106,9 @@ pub(crate) struct Ports {
     pub(crate) peer_port: u16,
 }
 
-/// Chooses whether to listen on `0.0.0.0` or `[::]`, given the addresses `found` that the node's host name resolves to
-/// on this machine. A loopback address does not show which IP version other machines use, so `has_only_ipv6` decides in
-/// that case.
+/// Chooses the address to listen on: `0.0.0.0` if `found`, the addresses of the node's host name, include an IPv4
+/// address, and otherwise `[::]`. On a machine that `has_only_ipv6`, an IPv4 loopback address does not count, because
+/// other machines cannot connect over IPv4.
 fn wildcard(mut found: impl Iterator<Item = IpAddr>, has_only_ipv6: bool) -> IpAddr {
     match found.any(|ip| ip.is_ipv4() && !(ip.is_loopback() && has_only_ipv6)) {
         true => Ipv4Addr::UNSPECIFIED.into(),

@@ -46,11 +46,12 @@ pub struct InitArgs {
     /// and the settings, so hosts and applications reconnect by themselves.
     #[arg(long, value_name = "FILE", requires = "restore")]
     recovery_key_file: Option<PathBuf>,
-    /// Accept a backup that this machine's certificate authority did not sign. Needed only if it has a recovery key.
+    /// Accept a backup that this machine's certificate authority did not sign. Needed only if this machine was set up
+    /// with a recovery key, because the signature is not checked otherwise.
     #[arg(long, requires = "restore", conflicts_with = "recovery_key_file")]
     allow_unsigned: bool,
-    /// After the restore, start no job until you have looked at `punctual restore show`, and run `punctual restore
-    /// continue`.
+    /// After the restore, start no job until you run `punctual restore continue`. Review the restored work first with
+    /// `punctual restore show`.
     #[arg(long, requires = "restore")]
     hold: bool,
     /// Replace this node's certificate authority after a theft. Afterwards, copy authority.pem and ca.pem to the other
@@ -109,8 +110,8 @@ pub async fn init(args: &InitArgs, output: &Output) -> Result<(), Failure> {
         }
     };
     let started = node.start(&machine, has_changed, output).await;
-    // Print a new recovery key in JSON even if the node failed to start, because running the
-    // command again cannot show it.
+    // With JSON output, print a newly created recovery key even if the node failed to start. The key is not stored, so
+    // this is the user's only chance to see it.
     let new_key = machine.result_fields.get("recovery_key");
     if started.is_err() && output.is_json() && new_key.is_some_and(|it| it.is_string()) {
         output.json(&machine.result_fields);

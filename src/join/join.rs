@@ -33,7 +33,8 @@ pub struct JoinArgs {
     address: Option<Address>,
     #[command(flatten)]
     ports: Ports,
-    /// For a host or a laptop that has joined before: replace its token, and accept another certificate authority, name or tenant.
+    /// Join again on a host or laptop that has joined before. This replaces its token, even if the invitation has a
+    /// different certificate authority, name or tenant.
     #[arg(long)]
     replace: bool,
 }
@@ -192,8 +193,8 @@ async fn set_up_node(
         (id, name),
         settings.http_calls.as_deref().unwrap_or_default(),
     )?;
-    // If the leader runs an earlier release, its response does not list the files that the user must copy to this node.
-    // Warn about the secrets of HTTP jobs here instead.
+    // The leader normally lists the files that the user must copy to this node, but a leader on an earlier release does
+    // not. If that list is empty, still remind the user to copy the secrets that HTTP jobs use.
     if let (Some(secrets), []) = (&config.http_calls.secrets, &settings.left_out_files[..]) {
         output.note(&format!(
             "warning: HTTP jobs need the secrets in {}; copy them from another node",
@@ -220,8 +221,8 @@ async fn set_up_node(
     Ok(node)
 }
 
-/// Whether the cluster confirms that its feature level supports `auto_repair`. Until it does, the key must stay out of
-/// the configuration, because the node may be downgraded to a release that rejects it.
+/// Asks the cluster whether its feature level supports the setting `auto_repair`. Until it does, that setting must stay
+/// out of the configuration file, because the node could still be downgraded to a release that rejects it.
 async fn can_repair(node: &Node, servers: &str) -> bool {
     let Ok(client) = admin_client(&node.config, servers, &node.authority.certificate()) else {
         return false;

@@ -55,8 +55,8 @@ pub(crate) async fn join(
         Ok(settings) => {
             let line = format!("{}\n", redemption.token);
             if machine.read(PERSON_TOKEN)?.as_ref() != Some(&line) {
-                // Revoke the old token, which would otherwise stay valid with no owner. Also delete its file before the
-                // server addresses change, so that it is never sent to another cluster.
+                // Revoke the token that this one replaces, so that it does not stay valid unused. Delete the old
+                // token's file before saving the new server addresses, so that it is never sent to another cluster.
                 if let Some((token, client)) = &current {
                     let _admins_can_revoke_it = client.revoke_token(&token.token).await;
                 }

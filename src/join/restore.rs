@@ -1,6 +1,6 @@
-//! Restores a backup for `punctual init`, and says who must reconnect.
+//! Restores a backup for `punctual init`, and tells the user which hosts and applications must be reconnected.
 //!
-//! Invariant: the key and the whole backup are checked before any file is written.
+//! Invariant: the recovery key and the whole backup are checked before any file is written.
 
 mod files;
 mod settings;

@@ -10,11 +10,11 @@ use crate::Settings;
 use crate::api::{array, text};
 use punctual_wire::{Instant, v1::Lease};
 
-/// The key of the label that allows Punctual to run a CronJob. The value is the tenant that may run it. Each Job
-/// records its tenant under the same key, but in an annotation, because the name can be too long for a label.
+/// The CronJob label whose value names the tenant that may run the CronJob. Punctual runs no CronJob without it. Jobs
+/// record their tenant in an annotation with the same key, because a tenant's name can be too long for a label.
 pub(crate) const TENANT: &str = "punctual/tenant";
-/// The label that marks a Job until a worker has seen its execution end. The value is the CronJob's name,
-/// [`Job::cronjob`].
+/// The label by which workers find the Jobs that still need cleanup. A Job has it until a worker sees that the Job's
+/// execution has ended. The value is the CronJob's name, [`Job::cronjob`].
 pub(crate) const OPEN: &str = "punctual/open";
 /// The annotation with the id of the Job's execution.
 pub(crate) const EXECUTION: &str = "punctual/execution";
@@ -158,8 +158,9 @@ impl Job {
     /// Builds the Job from `template`, a payload that is a complete Job manifest.
     pub(crate) fn manifest_from_template(&self, template: &Value, lease: &Lease) -> Value {
         let mut job = self.manifest(template, Some(TEMPLATE_TTL_SECONDS), lease);
-        // Without `--by-name`, the importer turns a CronJob's `backoffLimit` into retries of the execution. Turn them
-        // back into a `backoffLimit`, because a retried execution does not create another Job.
+        // When the importer copies a CronJob's Job into a payload, it moves `backoffLimit` into the execution's retry
+        // policy, and leaves 0 in the Job. But a retried execution does not create another Job, so Kubernetes must do
+        // the retrying. Convert the execution's retries back into a `backoffLimit`.
         if job["spec"]["backoffLimit"] == 0 {
             job["spec"]["backoffLimit"] = json!(lease.max_attempts.saturating_sub(1));
         }
@@ -216,8 +217,9 @@ fn add_variable(spec: &mut Value, name: &str, value: &str) {
     }
 }
 
-/// Returns a patch that copies the pod template's labels to `job`, or `None` if none is needed. The labels were first
-/// copied before the Job was created, so they lack the two in which Kubernetes stores the Job's uid.
+/// Returns a patch that copies the pod template's labels to `job` again, or `None` if none is needed. When Kubernetes
+/// creates a Job, it adds two labels with the Job's uid to the pod template. The worker copied the template's labels
+/// before that, so the Job lacks those two.
 pub(crate) fn labels_patch(job: &Value) -> Option<Value> {
     let own = &job["metadata"]["labels"];
     let of_pods = &job["spec"]["template"]["metadata"]["labels"];

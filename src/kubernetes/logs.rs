@@ -1,7 +1,7 @@
 //! Copies the output of a Job's containers to the attempt's log while they run.
 //!
-//! Invariant: a stream that breaks continues after the last line that it copied. Kubernetes puts a timestamp before
-//! each line for that purpose, and it is removed here.
+//! Invariant: a broken log stream resumes after the last line that was copied. To find that line, the worker asks
+//! Kubernetes to put a timestamp before each line. The timestamps are not copied to the attempt's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -94,7 +94,8 @@ impl<'a> Log<'a> {
 struct Position {
     /// The newest timestamp so far, and the number of lines that had it.
     newest: Option<(Timestamp, u64)>,
-    /// Identifies the container's latest run whose output is fully copied, by the restart count during that run.
+    /// The container's restart count when its output was last copied to the end. A higher count means that the
+    /// container has restarted since, and may have new output.
     complete: Option<u64>,
     failures: u32,
 }

@@ -121,7 +121,7 @@ pub(crate) fn reason(object: &Value) -> String {
     }
 }
 
-/// Whether any pod is running. A stopping pod counts only while no replacement is pending.
+/// Whether any pod is running. A pod that is shutting down counts as running, unless another pod is waiting to start.
 pub(crate) fn any_runs(pods: &[Pod]) -> bool {
     let has = |stage| pods.iter().any(|pod| pod.stage == stage);
     has(Stage::Running) || (has(Stage::Stopping) && !has(Stage::Pending))

@@ -13,8 +13,8 @@ use punctual_client::worker::Outcome;
 use punctual_wire::{Cause, Json, v1::Lease};
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long the worker retries a request that gets 403, because an API server denies every request just after it
-/// starts.
+/// How long the worker retries a request that gets 403. The error may be temporary, because a Kubernetes API server
+/// denies every request for a moment after it starts.
 const FORBIDDEN_WAIT: Duration = Duration::from_secs(20);
 
 /// Why a Job has not been created.
@@ -187,8 +187,8 @@ impl JobRunner {
         };
         let (spec, status) = (&cronjob["spec"], &cronjob["status"]);
         let last_time = serde_json::from_value(status["lastScheduleTime"].clone()).ok();
-        // Check whether Kubernetes has already run this scheduled time or a later one. Several scheduled times may have
-        // passed while this run waited for a worker.
+        // Check whether Kubernetes itself has already started a Job for this run's scheduled time. A later
+        // `lastScheduleTime` counts too, because the CronJob may have fired again while this run waited for a worker.
         let has_run = lease.nominal_at.is_some() && last_time >= lease.nominal_at;
         let is_scheduled = matches!(lease.cause, Cause::Due | Cause::CatchUp);
         let fix = if is_scheduled && spec["suspend"] != true {

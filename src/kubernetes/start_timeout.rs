@@ -1,4 +1,4 @@
-//! Decides when a Job has waited too long for a pod, and finds Kubernetes' reason.
+//! Decides when a Job has waited too long for a pod to start, and asks Kubernetes why none has started.
 
 use std::time::Duration;
 
@@ -111,8 +111,8 @@ impl<'a> StartTimeout<'a> {
             self.log
                 .note(&format!("{no_pod} has started yet: {reason}"));
         }
-        // If the Job has never run a container, also count the time before this attempt. Otherwise,
-        // each restart of the worker would reset the timeout.
+        // If the Job has never run a container, the time that it waited before this attempt also counts towards the
+        // start timeout. Otherwise each restart of the worker would reset the timeout.
         let is_age_wasted = !self.has_run
             && !waits_for_capacity
             && pods.iter().all(|pod| pod.containers.is_empty());
@@ -154,9 +154,9 @@ impl<'a> StartTimeout<'a> {
         ))
     }
 
-    /// Remembers whether the Job has ever run a pod. `shows_run` is whether Kubernetes still shows a pod that has run.
-    /// Kubernetes can delete that evidence, for example after a pod failure that the Job ignores. In that case, this
-    /// method records the run in the execution's progress, for later attempts.
+    /// Remembers whether the Job has ever run a pod. `shows_run` is whether the Job's current status or pods show that
+    /// one has run. Kubernetes can forget a pod, for example a failed one that the Job's failure policy ignores. When
+    /// that happens, this method saves the fact in the execution's progress, so that later attempts know it too.
     fn remember_runs(&mut self, shows_run: bool) {
         if self.has_run && !shows_run {
             let mut progress = self.job.reference();

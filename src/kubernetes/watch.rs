@@ -1,6 +1,6 @@
-//! Follows a Job until it ends, and turns its end into an outcome.
+//! Polls a Job until it finishes, and converts its final status into the attempt's outcome.
 //!
-//! It polls, so an API server's restart needs no special handling. The longer nothing changes, the less often it asks.
+//! Because it polls, a restart of the API server needs no special handling. It polls less often while nothing changes.
 
 use std::time::Duration;
 

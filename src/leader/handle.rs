@@ -70,7 +70,8 @@ pub struct LeaderSettings {
     /// Maximum number of queues that get temporary metric series while they have work, besides those with permanent
     /// series.
     pub busy_queues_max: usize,
-    /// Maximum number of log entries in flight on a local network. It [grows with the commit time](crate::window).
+    /// Maximum number of log entries in flight while commits are fast, as on a local network. The leader [raises this
+    /// limit](crate::window) when commits are slow.
     pub in_flight_max: usize,
     pub memory: MemoryLimit,
     /// How long before their due time the rows of a burst are prefetched.
@@ -84,8 +85,8 @@ pub struct LeaderSettings {
     pub purge_after: Option<Millis>,
     /// A queue, and the id of its only worker. Any other lease of that queue belongs to a process that has died.
     pub only_worker: Option<(&'static str, &'static str)>,
-    /// Job outcomes that earlier, now dead processes of `only_worker` had saved. The leader records these outcomes
-    /// before it revokes the remaining leases of those processes.
+    /// Job outcomes that the worker `only_worker` saved before its process died. The leader records these outcomes
+    /// first, and then revokes the leases that the worker's dead processes still hold.
     pub saved_outcomes: &'static [punctual_model::command::leases::ReportLeases],
 }
 
@@ -298,10 +299,10 @@ impl Leader {
         }
     }
 
-    /// Encodes one command of a request. Also returns the weight (cost) of the stored rows that the command refers to.
+    /// Encodes one command of a request. Also returns the estimated cost of loading the stored rows that it refers to.
     ///
-    /// If the command or its rows are large, sets `pacing` so that the command is rate-limited. The request's later
-    /// commands are rate-limited under the same key, so that they stay in order.
+    /// If the command or those rows are large, the command is rate-limited, and `pacing` is set to the key of that rate
+    /// limit. Pass the same `pacing` for the request's later commands, so that they cannot overtake this one.
     fn encode(
         &self,
         envelope: &Envelope,

@@ -406,8 +406,9 @@ impl Leadership {
         let others = [
             self.claims.next_deadline(),
             self.claims.next_load(),
-            // Nothing is proposed while a full log has paused the pipeline, or during the batch delay. So wake at the
-            // end of that wait if there is one, and otherwise when the next proposal is due.
+            // The leader proposes nothing while it backs off because Raft is overloaded, or while it waits for more
+            // commands to fill a log entry. Wake when that wait ends or, if there is none, when the next proposal is
+            // due.
             self.pipeline
                 .hold_until()
                 .or(batch_delay)

@@ -139,9 +139,9 @@ pub struct BusyQueues {
     pub limit: usize,
 }
 
-/// The totals of all temporary metric series that have ended. Whenever another series is added to the totals, they are
-/// exported under a new label value. Under the old label, Prometheus would read the increase as new events, and alert
-/// again.
+/// The summed counts of all temporary metric series that have ended, exported under the label value `_idle_N`. N goes
+/// up whenever another ended series is added. If the label stayed the same, Prometheus would read the higher sums as
+/// new events, and alert on them again.
 #[derive(Debug, Default)]
 struct EndedSeries {
     additions: u64,
@@ -166,8 +166,9 @@ pub struct OutcomeMetrics {
     /// those over the series limit.
     pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
     busy_max: usize,
-    /// Outcome counters for the queues that appear in `/metrics` only while they have work. A queue can be both here
-    /// and in `queues`. Its counts are then in `queues`, and the entry here only keeps its gauges exported.
+    /// Outcome counters for the queues that appear in `/metrics` only while they have work. A queue that has permanent
+    /// counters in `queues` can be listed here too. That entry counts nothing, and only marks the queue as busy so that
+    /// its gauges are exported.
     busy_queues: BusySeries<QueueNo, OutcomeCounts>,
     busy_pairs: BusySeries<(QueueNo, TenantNo), [u64; 4]>,
     ended: EndedSeries,

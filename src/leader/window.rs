@@ -1,33 +1,35 @@
-//! Widens the leader's limits on work in flight when commits take long, as they do between regions.
+//! Raises the leader's limits on work in flight when commits are slow, as they are between regions.
 //!
-//! The limits suit a local network. With a round trip of 60 ms, they would leave every CPU idle for most of a burst.
-//! Limits that are always wide would instead make other tenants wait behind a burst's commands.
+//! The base limits suit a local network. With a round trip of 60 ms, they would leave every CPU idle for most of a
+//! burst of due jobs. But permanently high limits would make other tenants wait behind a burst's commands.
 //!
-//! Like TCP's window, the limits start small and grow only while entries do not queue up. So a narrow link or a saturated
-//! CPU keeps them small, however far apart the nodes are.
+//! Like TCP's window, the limits start small, and grow only while log entries commit without queueing delay. A slow
+//! link or a saturated CPU causes such delay, so it keeps the limits small however far apart the nodes are.
 
 use std::time::Duration;
 
-/// The in-flight limits may be multiplied by the commit time divided by this step: by 6 for 60 ms. One node takes about
-/// this long to apply the work that the base limits allow.
+/// The factor on the in-flight limits is at most the commit time divided by `STEP`: 6 for a commit time of 60 ms.
+/// `STEP` is roughly the time that a node needs to apply all the work that the base limits let be in flight.
 const STEP: Duration = Duration::from_millis(10);
-/// The largest factor by which the limits grow.
+/// The largest factor by which the in-flight limits are multiplied.
 const SCALE_MAX: usize = 16;
-/// Commit time is measured on log entries up to this size. For larger entries, the time depends too much on the link's
-/// bandwidth. The first entry of a burst fits unless its schedules have long ids. If it does not fit, the burst uses the
-/// commit time of the latest small write.
+/// Commit time is measured on log entries up to this size, because for larger ones it depends too much on the link's
+/// bandwidth. When many schedules fire at once, the first entry is normally small enough to measure. If long schedule
+/// ids make it too large, the commit time of the latest small write stays in use.
 const MEASURED_ENTRY_BYTES: usize = 32 << 10;
-/// The factor rises by one after this many entries that did not queue up. Several entries commit in each round trip, so
-/// faster growth would overshoot before the first queued entry is noticed, and other tenants would wait.
+/// The factor on the in-flight limits rises by one for every this many log entries that commit without queueing delay.
+/// Several entries commit in each round trip, so faster growth would raise the limits too far before the first delay is
+/// noticed. Other tenants would then wait.
 const ENTRIES_PER_STEP: usize = 8;
-/// An entry that queued up undoes the growth from this many entries.
+/// How much `Window::credit` falls when a log entry takes more than twice the usual time to commit.
 const QUEUED_PENALTY: usize = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     /// How long an entry takes to commit when it waits for no other.
     commit_time: Duration,
-    /// The number of entries that did not queue up, less the penalties for those that did.
+    /// The score from which `scale` is computed. It rises by one for each log entry that commits within twice
+    /// `commit_time`, and falls by `QUEUED_PENALTY` for each slower entry.
     credit: usize,
 }
 

@@ -26,8 +26,8 @@ use punctual_model::lease::Lease;
 const ENTRY_BYTES: usize = 1_024;
 /// Approximate memory of a name in a set, besides its text.
 const NAME_OVERHEAD: usize = 32;
-/// Silent workers are forgotten only while the list has more entries than this. A short list costs
-/// little, so it keeps showing dead workers.
+/// Workers that have stopped sending requests are removed from the worker list only while it has more entries than
+/// this. A shorter list uses little memory, so dead workers stay in it for users to see.
 const KEPT_MIN: usize = 100;
 /// How often the list is searched for workers to forget.
 const FORGET_EVERY: Millis = Millis::minutes(10);

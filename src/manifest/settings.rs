@@ -178,9 +178,9 @@ pub fn current(state: &MemoryState, name: &ResourceName, setting: Setting) -> Re
     })
 }
 
-/// Prepares `spec`, an older version of a resource, to be applied as a rollback of the change from `before` to `after`.
-/// If that change altered a setting that `spec` omits, copies the setting from `before` into `spec`. Otherwise the
-/// rollback would leave the new value in place.
+/// Completes `spec`, the older version of a resource that a rollback will apply. `before` and `after` are the resource
+/// before and after the change that is being undone. If that change altered a setting that `spec` omits, this copies
+/// the setting from `before` into `spec`. Otherwise the rollback would leave the new value in place.
 pub fn restore_into(spec: &mut String, kind: ResourceKind, before: &str, after: &str) {
     let (known, mut taken) = (
         Setting::managed_by(kind, spec),

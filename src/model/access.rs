@@ -13,8 +13,8 @@ pub use punctual_base::vocabulary::Role;
 /// Users are warned of a token's expiry only if the token was used within this time before the expiry. The time is long
 /// enough that a token used once a month still gets the full two weeks of warning.
 const IN_USE_WITHIN: Millis = Millis::days(49);
-/// The minimum time for which a warning stays after a token has expired. The warning stays for as long as the token was
-/// valid, clamped between this and `REPORTED_MAX`.
+/// The minimum time for which the warning about an expired token is shown. The warning lasts as long as the token's
+/// lifetime did, but at least this long and at most `REPORTED_MAX`.
 const REPORTED_MIN: Millis = Millis::hours(1);
 const REPORTED_MAX: Millis = Millis::days(14);
 
@@ -55,8 +55,8 @@ pub struct TokenSpec {
     pub grants: Vec<TokenGrant>,
     /// Set if this row is an invitation. It then has no roles and no `secrets`.
     pub invitation: Option<Box<Invitation>>,
-    /// The [holder](Token::holder) who created this token. If the token came from an invitation, the invitation's
-    /// creator.
+    /// Who created this token: the [holder](Token::holder) of the token that made the request. For a token that came
+    /// from an invitation, this is whoever created the invitation.
     pub created_by: Option<TokenId>,
     /// Whether this token stands for an invited person. It needs no secret, because the person uses tokens derived from it.
     pub is_person: bool,
@@ -141,8 +141,8 @@ impl Token {
         self.spec.expires_at.is_none_or(|end| now < end)
     }
 
-    /// The identity that acts with this token: the parent for a session or derived token, and
-    /// otherwise the token itself.
+    /// The name to which this token's actions are attributed. For a session or a derived token, it is the parent
+    /// token's id. For any other token, it is the token's own id.
     #[must_use]
     pub fn holder(&self) -> &TokenId {
         self.spec.parent.as_ref().unwrap_or(&self.id)

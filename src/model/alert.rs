@@ -12,8 +12,8 @@ use punctual_base::time::Timestamp;
 pub const QUEUE: &str = "punctual.alerts";
 /// The source of an alert's notification is this prefix and the problem's id.
 pub const SOURCE_PREFIX: &str = "problem/";
-/// The alert id of the "news" message, which lists the affected jobs and errors that a channel has not yet been
-/// notified of. An alert about a single problem uses that problem's id.
+/// The alert id of a "news" message. Such a message tells a notification channel about further jobs and errors of open
+/// problems, which no earlier message to it mentioned. (An alert about one problem uses that problem's id.)
 pub const NEWS: &str = "news";
 /// The alert id of the daily digest.
 pub const DIGEST: &str = "digest";

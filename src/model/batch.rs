@@ -49,8 +49,8 @@ pub struct Links {
     /// For one host's job in a run on every host: until when a pause or limit held the job back, on the cluster's
     /// replicated clock. `timeouts.start` counts from this time.
     pub held_until: Option<Timestamp>,
-    /// The hosts to skip when a run on every host is repeated to fix a problem. Their failures belong to a different
-    /// problem, so they keep their outcomes from the original run.
+    /// Set when a problem's rerun repeats a run that executes on every host. These hosts failed because of a different
+    /// problem, so they are not run again, and keep their outcomes from the original run.
     pub kept_hosts: std::collections::BTreeSet<String>,
 }
 

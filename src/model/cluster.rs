@@ -164,9 +164,9 @@ impl ClusterState {
         self.hold().is_some()
     }
 
-    /// Resuming a schedule skips the times that it missed. This returns the calendar time up to which they are skipped,
-    /// which is normally `now`. Nothing is skipped for a schedule that was paused during the current hold after a
-    /// restore, because the admin has yet to choose whether its missed times run.
+    /// Returns the calendar time up to which a schedule's missed times are skipped when the schedule is resumed. This
+    /// is normally `now`. But if the cluster is on hold after a restore, and the schedule was paused during that hold,
+    /// nothing is skipped: the admin has yet to choose whether the missed times run.
     #[must_use]
     pub fn skipped_until(&self, status: &ScheduleStatus, now: Timestamp) -> Timestamp {
         let held = self.restore.as_ref().filter(|it| it.hold.is_some());

@@ -121,9 +121,9 @@ pub struct UniqueHolder {
     pub execution: ExecutionId,
     /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
-    /// When the current burst of debounced submissions began, on the cluster's replicated clock. Each submission in the
-    /// burst replaces the previous one, and `max_wait` counts from this time. It applies to `next` if that is set, and
-    /// otherwise to `execution`.
+    /// When the first of the current series of debounced submissions arrived, on the cluster's replicated clock. Each
+    /// later submission replaces the one before it, but `max_wait` still counts from this time. The debounced job is
+    /// `next` if that is set, and otherwise `execution`.
     pub series_began: Option<Timestamp>,
 }
 

@@ -104,7 +104,7 @@ pub struct SetMember {
     pub since: Timestamp,
 }
 
-/// Counts the schedules of one schedule group that may have a problem.
+/// Summarises the failing schedules of one schedule group, with one count for each way in which they fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProblems {
     pub sets: BTreeMap<String, AffectedSet>,
@@ -152,8 +152,8 @@ pub struct FailedJobs {
     pub error: String,
     /// When `execution` ended, on the replicated clock, if that is known.
     pub last_at: Option<Timestamp>,
-    /// The job kinds of the earlier failed one-off jobs that this row counts. A kind is added here when a job of a
-    /// different kind fails after it.
+    /// The other job kinds among the failed one-off jobs that this row counts. `job` holds only the latest kind, so its
+    /// old value is added here when a job of a different kind fails.
     pub earlier_kinds: BTreeSet<String>,
 }
 

@@ -80,7 +80,7 @@ pub struct MissedRun {
     pub run_count: u64,
     /// See [`Links::kept_hosts`](crate::batch::Links::kept_hosts).
     pub kept_hosts: BTreeSet<String>,
-    /// An unfinished run that is already repeating the same scheduled time on other hosts. The new run inherits the
-    /// outcomes of those hosts.
+    /// If the schedule runs on every host: an unfinished run that is already repeating this scheduled time on some
+    /// hosts. The new run takes those hosts' outcomes from it.
     pub follows: Option<ExecutionId>,
 }

@@ -67,7 +67,8 @@ impl Restore {
 /// is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreHold {
-    /// Presents the hold as a pause, so that it blocks leases and appears in explanations as other pauses do.
+    /// A pause record that stands for the hold. With it, the code for ordinary pauses also blocks leases during the
+    /// hold, and tells users why their jobs wait.
     pub pause: PauseInfo,
     /// The admin's choice to run or skip the restored work, or `None` before the admin has chosen. The hold ends once
     /// the choice has been applied to all restored work.

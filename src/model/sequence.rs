@@ -16,8 +16,8 @@ pub struct SequenceSpec {
     /// Names the sequence in its tenant.
     pub key: String,
     pub on_failure: OnFailure,
-    /// The idempotency key of the previous job that the same request submits to this sequence. If that job was
-    /// rejected, this one is rejected too. Otherwise a retry of the request would add the two jobs in the wrong order.
+    /// If one request submits several jobs to this sequence, the idempotency key of the job before this one. If that
+    /// job was rejected, this one is rejected too. Otherwise a retry of the request would add that job after this one.
     pub previous: Option<Idempotency>,
 }
 
@@ -72,7 +72,7 @@ pub struct WaitingMember {
     pub execution: ExecutionId,
     /// The position of the previous waiting job. The value is meaningless for the first waiting job.
     pub previous: u64,
-    /// The position of the next waiting job. The last job points to [`Sequence::end`], where the next submission will
-    /// go, so appending rewrites no other job's row.
+    /// The position of the next waiting job. For the last job, it is [`Sequence::end`], the position that the next
+    /// submitted job will get. Appending a job therefore needs no update to this row.
     pub next: u64,
 }

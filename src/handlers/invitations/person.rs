@@ -1,7 +1,7 @@
 //! Creates the token that stands for an invited person, and the tokens of that person's devices.
 //!
-//! The person's token has the permissions, but no secret. Invitations, browser sessions and laptops' tokens are derived from
-//! it, so revoking it ends them all.
+//! The person's token has the permissions, but no secret. The person's invitations, browser sessions and laptop tokens
+//! are all derived from that token, so revoking it ends them all.
 //!
 //! Invariant: neither creating nor using an invitation changes or replaces an existing token.
 

@@ -225,8 +225,8 @@ impl Redemption<'_> {
     /// Creates the machine's token, and returns its node id if it is a node. A repeat continues after the last write.
     async fn grant(&self) -> Result<Option<u64>, Error> {
         let _one_node_id_at_a_time = self.api.locks.hold("invitations".to_owned()).await;
-        // Lock out a rotation of the person's token. Otherwise the rotation could miss the session
-        // that is created here, and leave it valid.
+        // Take a lock so that the invited person's token cannot be rotated meanwhile. A rotation must end all of the
+        // person's sessions, and could miss the one that is created here.
         let person = self.find()?.1.person;
         let _no_rotation = match &person {
             Some(person) => Some(lock_children(self.api, person).await),

@@ -50,8 +50,8 @@ pub(super) fn check(
     }))
 }
 
-/// Records how an operation's matching schedules were paused: the latest bulk pause among them, and
-/// how many were paused individually.
+/// Records how the schedules that match a bulk operation were paused. `latest` is the newest bulk operation that paused
+/// any of them, and `individual` counts those that no bulk operation paused.
 #[derive(Default)]
 pub(super) struct MatchedPauses {
     latest: Option<OperationId>,

@@ -63,8 +63,8 @@ struct Part {
 struct Survey {
     parts: Vec<Part>,
     result: RerunResult,
-    /// The number of jobs that will run out of order, because their sequences have continued
-    /// without them.
+    /// How many of the jobs to rerun will run out of order, because later jobs of their sequence have already gone
+    /// ahead.
     overtaken: u64,
 }
 

@@ -38,8 +38,8 @@ pub(super) fn warning(api: &Api, rights: &CallerPermissions) -> Option<Warning> 
     })
 }
 
-/// The tokens that came from the backup, which an admin should review. Sessions and derived tokens
-/// are left out because they end with their parent, and invitations because a restore ends them.
+/// The tokens that came from the backup, which an admin should review. Sessions and derived tokens are left out,
+/// because revoking their parent token revokes them too. Invitations are left out, because a restore invalidates them.
 fn to_review<'a>(state: &'a MemoryState, restore: &'a Restore) -> impl Iterator<Item = &'a Token> {
     let own = state.cluster.restore_token_name();
     let all = state.tokens.values().map(Arc::as_ref);

@@ -40,8 +40,8 @@ pub(crate) fn warnings(
     all
 }
 
-/// Warns about tenants that have more than [`EXAMINED_MAX`] paused schedules, because the check for
-/// forgotten pauses does not read them all.
+/// Warns about tenants that have more than [`EXAMINED_MAX`] paused schedules. Problem detection reads only that many,
+/// so it may miss a schedule that somebody forgot to resume.
 fn unexamined_pauses(api: &Api, rights: &CallerPermissions, only: Option<&str>) -> Option<Warning> {
     let tenants = {
         let memory = api.replica.memory();

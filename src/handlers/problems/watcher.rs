@@ -94,8 +94,8 @@ async fn run_round(api: &Arc<Api>) -> Duration {
         // after the hold, when they are outdated.
         Ok(_) if api.replica.memory().cluster.is_held() => {}
         Ok(commands) => {
-            // Once a command has failed, its alert may not have been created. So skip the later commands that record
-            // alerts as sent to a channel. The next round tries again.
+            // Some commands create alerts, and later ones record that a channel has been notified. After any command
+            // fails, skip the second kind, because the alert may not exist. The next check for problems tries again.
             let mut has_failed = false;
             for command in commands {
                 if has_failed && !command.heard.is_empty() {

@@ -151,8 +151,8 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
     written_reply(&done, &shown)
 }
 
-/// If the write created or changed the schedule, adds the warnings about that change, such as
-/// `past_time`. `shown` already has the warnings that every read returns.
+/// If the write created or changed the schedule, adds warnings about that change, such as `past_time`, to the response
+/// `shown`. Warnings that `shown` already has are not repeated.
 fn add_warnings(
     api: &Api,
     call: &Call,
@@ -306,9 +306,11 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }
 
-/// Returns, for each item of a batch, whether to check it for warnings even if it is new or unchanged. Each check reads
-/// the schedule again, which would slow down a large import. So in a large batch, only two kinds of item are checked:
-/// the first item with each distinct rule, and one-time schedules whose time may be long past.
+/// Returns, for each item of a batch, whether to check it for warnings if it turns out to be new or unchanged. (Updated
+/// items are always checked.)
+///
+/// Each check reads the schedule again, which would slow down a large import. So in a large batch, only two kinds of
+/// item are checked: the first item with each distinct rule, and one-time schedules whose time may be long past.
 fn worth_checking(items: &[v1::Schedule], creates_old: bool, now: Timestamp) -> Vec<bool> {
     let is_old = |at: &String| {
         !at.parse::<wire::Instant>()

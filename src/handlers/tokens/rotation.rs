@@ -1,4 +1,4 @@
-//! Replaces a token's secret, and ends the tokens that were derived with the old one.
+//! Rotates a token: replaces its secret, and makes the tokens derived from it expire with the old secret.
 
 use std::sync::Arc;
 
@@ -49,8 +49,9 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     };
     let mut spec = row.spec;
-    // For a person's token, ignore `keep_old`, and end all sign-in links and sessions at once. Otherwise somebody could
-    // still use an unused link to get a token for a laptop, and that token would never expire.
+    // `old_end` is when the old secret and the derived tokens stop working. For a person's token, that is now, whatever
+    // `keep_old` asks for. Otherwise somebody could still exchange an unused sign-in link for a laptop token, which
+    // would never expire.
     let mut old_end = if spec.is_person { now } else { now.plus(keep) };
     if let Some(life) = life {
         let parent = spec
@@ -59,8 +60,7 @@ pub(super) async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .map(|it| find(&api, &call, it.as_str()));
         let parent_end = parent.transpose()?.and_then(|it| it.spec.expires_at);
         let end = now.plus(life).min(parent_end.unwrap_or(Timestamp::MAX));
-        // The old secret, and the tokens derived with it, must expire no later than the earlier of the token's previous
-        // and new expiry times.
+        // The old secret and the derived tokens must not outlast the token's previous expiry time, nor its new one.
         old_end = old_end.min(end).min(spec.expires_at.unwrap_or(end));
         spec.expires_at = Some(end);
     }

@@ -44,8 +44,8 @@ pub(crate) fn settings(
     };
     let backup = Table::from_iter(table.remove("backup").map(|it| ("backup".to_owned(), it)));
     let (own, _) = render_config(machine, endpoints, (1, &old.cluster_name), &http_calls)?;
-    // Split the generated configuration before its first section, and insert the backup's settings there. TOML requires
-    // top-level keys to precede all sections.
+    // Insert the restored settings just before the first `[section]` of the generated configuration. They include
+    // top-level keys, which TOML requires to come before all sections.
     let (top, http_calls) = own.split_at(own.find("\n[").unwrap_or(own.len()));
     let text = format!("{top}\n# These settings come from the backup.\n{table}{http_calls}");
     let config = ServeConfig::parse(&format!("{text}\n{backup}")).map_err(|_| invalid())?;

@@ -129,7 +129,7 @@ impl<'a> BulkTargetSearch<'a> {
         }
     }
 
-    /// How many of the executions matched so far belong to a sequence, and let its later jobs continue if they fail.
+    /// How many of the executions matched so far are in a sequence and set to let that sequence continue if they fail.
     #[must_use]
     pub fn continuing_members(&self) -> u64 {
         self.continuing.get()
@@ -313,8 +313,8 @@ impl<'a> BulkTargetSearch<'a> {
             OperationAction::ResumeSchedules => match &status.state {
                 ScheduleState::Paused(pause) => {
                     let is_old = |made: &Operation| pause.since <= made.created_at;
-                    // A bulk resume accepts only one state filter, `dead_lettered`. If it is set, match only the
-                    // schedules that paused themselves.
+                    // Skip schedules that were paused after the operation was created. A non-empty `states` filter can
+                    // only be `dead_lettered` here. It selects the schedules that paused themselves.
                     self.operation.is_none_or(is_old)
                         && (self.spec.selection.states.is_empty() || pause.by == PAUSED_BY_ITSELF)
                 }

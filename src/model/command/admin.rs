@@ -106,7 +106,7 @@ pub enum AdminCommand {
     ExpectBackups(ExpectBackups),
     /// Records an admin's choice to run or skip the work restored from a backup, while the cluster is on hold.
     ContinueRestore(crate::restore::ContinueRestore),
-    /// Applies the decision of `ContinueRestore` to the next part of the restored work.
+    /// Runs or skips the next part of the work restored from a backup, as the admin chose with `ContinueRestore`.
     StepRestore(crate::restore::StepRestore),
     /// Records that an admin has reviewed the latest restore.
     AcknowledgeRestore(crate::restore::AcknowledgeRestore),

@@ -275,7 +275,8 @@ pub struct RemoveSchedule {
     pub id: ScheduleId,
     /// Distinguishes the schedule from a deleted one with the same name.
     pub incarnation: u64,
-    /// Whether somebody has acknowledged the schedule's problem; `None` if it has no problem, or below feature level 8.
+    /// Whether somebody has acknowledged the problem that this schedule has. `None` if the schedule has no problem, or
+    /// if the cluster's feature level is below 8.
     pub is_acknowledged: Option<bool>,
 }
 

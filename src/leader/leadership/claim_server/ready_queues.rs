@@ -59,8 +59,8 @@ impl ClaimServer {
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(memory, tenant, key);
                 }
-                // Record the worker once for consecutive reports, because one check of its free
-                // slots covers them all.
+                // Remember to check this worker for free slots. If several of its leases end in a row, one check is
+                // enough.
                 if self.freed_workers.last() != Some(&worker) {
                     self.freed_workers.push(worker);
                 }
