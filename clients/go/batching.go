@@ -42,7 +42,7 @@ type batcher struct {
 }
 
 // oneOfBatch is the body of a batch request that has a single item and is safe to retry. Its envelope is the JSON
-// before the item. The batcher merges concurrent bodies with the same envelope into one request.
+// before the item, such as `{"items":[`. The batcher merges concurrent bodies with the same envelope into one request.
 type oneOfBatch struct {
 	envelope string // the body's JSON up to its item
 	item     []byte
@@ -236,8 +236,8 @@ func (b *batcher) tryEnveloped(batch []*submission, hold *time.Duration) (outcom
 	}
 	r := &request{Request: batch[0].request.Request, write: write{callers, *hold}}
 	r.content, _ = oneOfBatch{r.envelope(), bytes.Join(items, []byte(","))}.MarshalJSON() // it cannot fail
-	// Send no idempotency key, because the server would store a row for each item. The request's X-Write-Epoch header
-	// already lets the server reject a delayed copy of it.
+	// Send no idempotency key, because the server would store a record for each item in the request. The X-Write-Epoch
+	// header already lets the server reject a delayed copy of this request.
 	r.Header = http.Header{}
 	content, err := b.client.try(context.Background(), r, least(b.client.tryTime(batch[0].request), b.client.timeout))
 	*hold = r.write.hold

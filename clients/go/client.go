@@ -146,7 +146,7 @@ func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
 }
 
 // call sends a request and decodes the response into out. A request that submits jobs to a sequence first waits for the
-// earlier requests to that sequence. The optional function before runs after that wait, just before sending.
+// earlier requests to that sequence. If `before` is not nil, it is called after that wait, just before sending.
 func (c *Client) call(ctx context.Context, given api.Request, out any, before func() error) (receipt, error) {
 	r, err := newRequest(given)
 	if err != nil {

@@ -22,12 +22,14 @@ var (
 	errCallerGone = errors.New("a caller of the batch has stopped waiting")
 )
 
-// writeEpoch prevents a write whose caller has given up from arriving late and undoing a later write. Each write
-// carries a number, its epoch, which the client increases whenever a caller gives up. Once the server has seen an
-// epoch, it rejects writes of earlier ones. docs/reference/http-api.md has the protocol.
+// writeEpoch stops an abandoned write, such as one that timed out, from reaching the server late and undoing a newer
+// write. Each write carries a number, its epoch, which the client increases whenever it abandons a write. Once the
+// server has seen an epoch, it rejects this client's writes with lower numbers. docs/reference/http-api.md has the
+// protocol.
 //
-// This can also reject a write whose caller is still waiting, so the client resends that write in the current epoch.
-// Writes of later epochs wait while the resend is in flight. Otherwise they could get it rejected again and again.
+// The server may thus also reject a write whose caller is still waiting. The client resends that write in the current
+// epoch, and holds back writes of later epochs meanwhile. Otherwise they could overtake every resend, and the server
+// would reject it each time.
 type writeEpoch struct {
 	mu       sync.Mutex
 	value    string
@@ -36,7 +38,8 @@ type writeEpoch struct {
 	holding  map[*attempt]bool // the resent writes in flight, which writes of later epochs wait for
 }
 
-// write holds the details of a request that writeEpoch needs.
+// write holds what writeEpoch needs to know about a write request: which callers wait for it, and how long newer writes
+// must wait while it is resent.
 type write struct {
 	callers []<-chan struct{} // for a batch: one channel for each caller, closed when it stops waiting
 	hold    time.Duration     // how long writes of later epochs wait for the next attempt
@@ -91,8 +94,8 @@ func (e *writeEpoch) admit(a *attempt) bool {
 		e.holding = map[*attempt]bool{}
 		e.start(randomID(), 0)
 	}
-	// Start a new epoch if a write in flight was cancelled. The cancelled write's own goroutine may do so too late, after
-	// the program has sent its next write.
+	// Start a new epoch if any write in flight was cancelled. The cancelled write's goroutine also starts one, but it
+	// may not run until the program has already sent its next write.
 	for other := range e.inFlight {
 		if other.isAbandoned() {
 			e.advance()

@@ -63,7 +63,8 @@ type httpResult struct {
 	*http.Response
 	content []byte
 	err     error
-	// The write was sent twice, and one of the two got no response.
+	// Whether two copies of the write were sent. This result is for only one of them, so the other may still reach the
+	// server.
 	isCopied bool
 }
 

@@ -11,8 +11,9 @@ import (
 
 const (
 	defaultOutboxTable = "punctual_outbox"
-	// An outbox row with this label counts as a duplicate only of a job of the same task. If a job of another task holds
-	// the row's unique key, the relay keeps the row in the outbox and records an error in it.
+	// This label on an outbox row makes the relay check which job already holds the row's unique key. If that job
+	// belongs to the same task, the row is an ordinary duplicate. If it belongs to another task, the relay keeps the
+	// row in the outbox and records an error in the row.
 	sameTaskLabel, sameTask = "punctual.unique", "same-task"
 )
 

@@ -290,8 +290,9 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	others := filter(replaced, func(hash string) bool { return hash != mine })
 	switch {
 	case current.Labels[appLabel] != w.config.App && !options.Force:
-		// The schedule lacks this app's label. Either someone else created it, or a manifest took it over and dropped the
-		// label. A dry run shows which, because the server rejects it if a manifest manages the schedule.
+		// The schedule lacks this app's label. Either someone else created it, or a manifest took it over and dropped
+		// the label. To tell which, write the schedule as a dry run: the server rejects that write if a manifest
+		// manages the schedule.
 		if _, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{DryRun: true}); isManaged(err) || isUnavailable(err) {
 			return "", err
 		}

@@ -21,8 +21,9 @@ const (
 	relayRowsMax     = 200
 	relayRequestsMax = 16
 	relayInterval    = 200 * time.Millisecond
-	// How long the relay may keep starting requests for one batch of rows. This must be shorter than the time after which
-	// the database disconnects an idle relay.
+	// The time limit for submitting one batch of outbox rows. After it, the relay starts no more requests for that
+	// batch. It must be shorter than the database's timeout for idle transactions, because the relay's transaction is
+	// idle while it submits.
 	relaySubmitTime = 30 * time.Second
 	// The timeout for relaying one batch of rows. Without it, the relay would wait for ever on a database connection that
 	// a failover or a firewall has silently dropped.
@@ -38,13 +39,15 @@ const (
 
 var traceOfRow = regexp.MustCompile(`^([0-9a-f-]{55})(?: ([ -~]+))?$`)
 
-// isErrorOfOldKey matches the errors after which an outbox row is retried without its idempotency key, because the
-// server would answer that key with the same error for a day. The row's execution id still prevents a duplicate job.
-// One such error, idempotency_conflict, occurs if a relay in another language has sent the same row with a different
-// encoding.
+// isErrorOfOldKey matches the errors after which the relay retries an outbox row without its idempotency key. The
+// server remembers the response to an idempotency key for a day, so a retry with the same key would fail in the same
+// way. The row's execution id still prevents a duplicate job.
+//
+// idempotency_conflict occurs if a relay written in another language has already sent the row, encoded differently.
 var isErrorOfOldKey = regexp.MustCompile(`^(unique_key_held|idempotency_conflict)`).MatchString
 
-// RelayConfig makes a [Worker] submit the committed rows of the outbox, Config.OutboxTable. Any number of relays may run at once.
+// RelayConfig makes a [Worker] run a relay, which reads committed jobs from the outbox table (Config.OutboxTable) and
+// submits them to the server. Any number of relays may run at once.
 type RelayConfig struct {
 	// DB is the application's PostgreSQL database. For a pool of pgx 5, pass stdlib.OpenDBFromPool(pool).
 	DB *sql.DB
@@ -53,15 +56,15 @@ type RelayConfig struct {
 }
 
 // relay moves jobs from the outbox table to the server. It locks rows, submits them, deletes them and commits. If it
-// dies before the commit, another relay submits the rows again. That creates no duplicates, because a row's id serves
-// as both the idempotency key and the execution id.
+// dies before the commit, another relay submits the rows again. That creates no duplicates, because the row's id is the
+// idempotency key, and the job's default execution id is derived from it too.
 type relay struct {
 	RelayConfig
 	client *Client
 	log    Logger
-	// The rows that were submitted, but whose results are not committed yet. The next transaction records these results
-	// instead of submitting the rows again. Otherwise a batch that takes longer than the database's idle timeout would be
-	// resubmitted for ever.
+	// The rows that were sent to the server, but whose results are not yet committed to the database. The next
+	// transaction records these results instead of sending the rows again. Otherwise, if sending a batch took so long
+	// that the database closed the idle transaction, the relay would resend that batch for ever.
 	unrecorded []outboxRow
 }
 
@@ -156,8 +159,8 @@ func (r *relay) lock(ctx context.Context, tx *sql.Tx) (locked []outboxRow, err e
 	return locked, rows.Err()
 }
 
-// submitAll tries each row once. It does not wait to retry a row that exceeds a quota, because all rows of the batch
-// stay locked meanwhile.
+// submitAll tries once to submit each row. If the server rejects a row because of a quota, submitAll does not wait and
+// retry, because waiting would keep all rows of the batch locked in the database.
 func (r *relay) submitAll(ctx context.Context, rows []outboxRow) {
 	var outage atomic.Pointer[UnavailableError]
 	var submitting sync.WaitGroup

@@ -71,7 +71,8 @@ func (m *outboxMonitor) createSchedule(ctx context.Context) error {
 		"description": "Checks the outbox " + client.outboxTable + ". If this job has no worker, start the relay.",
 		"rule":        map[string]any{"every": "5m"},
 		"timeouts":    map[string]any{"start": "5m"},
-		// Marks the schedule as declared by a program, so that exports can leave it out.
+		// This label marks the schedule as defined in application code, so that an export of the cluster's schedules
+		// can leave it out.
 		"labels": map[string]any{"punctual.app": m.id},
 		// Retry the check before it counts as failed. Just after an outage, even a healthy outbox briefly has rows with
 		// errors.

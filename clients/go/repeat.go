@@ -46,8 +46,8 @@ func repeatOf(method, target string) repeat {
 	return found
 }
 
-// isStale reports whether the server rejected a write because it has seen a later write epoch. The server then rejects
-// every delayed copy of that write too.
+// isStale reports whether the server rejected a write as outdated, because it has already seen a higher X-Write-Epoch
+// number from this client. If so, it will also reject any delayed copy of that write.
 func isStale(got httpResult) bool {
 	return got.err == nil && got.StatusCode == http.StatusConflict && bytes.Contains(got.content, []byte(`"stale_epoch"`))
 }

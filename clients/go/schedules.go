@@ -29,8 +29,8 @@ var (
 	isNewField  = regexp.MustCompile(`/(schedule_group|schedule_key|skip_past|delete|create_paused|cancel_open)$`).MatchString
 )
 
-// When says when a schedule created by [Task.Schedule] runs. Set exactly one of Cron, Every, At and Rrule, or give the
-// times in Rule instead.
+// When is the timing of a schedule that [Task.Schedule] creates. Set exactly one of Cron, Every, At and Rrule, or give
+// the times in Rule instead.
 type When struct {
 	Cron     string
 	Every    time.Duration
@@ -105,7 +105,8 @@ func ScheduleID(task, key string) (string, error) {
 
 // Schedule creates or replaces the task's schedule for this key, which is any text of up to 512 bytes. The schedule's
 // jobs get the task's options and these arguments. Repeating the same call changes nothing. A paused schedule stays
-// paused when it is replaced. Concurrent calls share requests, and calls for the same key take effect in order.
+// paused when it is replaced. Concurrent calls are batched into shared HTTP requests, and calls for the same key take
+// effect in order.
 func (t Task[Args, Result]) Schedule(ctx context.Context, client *Client, key string, when When, args Args) (Scheduled, error) {
 	t.defaults = client.withDefaults(t.defaults)
 	id, err := ScheduleID(t.name, key)
@@ -150,7 +151,8 @@ func (t Task[Args, Result]) ScheduleMany(ctx context.Context, client *Client, ro
 	results, errs := make([]Scheduled, least(len(rows), rowsAtOnce)), make([]error, least(len(rows), rowsAtOnce))
 	for start := 0; start < len(rows); {
 		var running sync.WaitGroup
-		// Start rows concurrently, but stop before a key repeats, so that rows with the same key are written in order.
+		// Write the next group of rows concurrently. End the group before any row whose key is already in it, so that
+		// rows with the same key are written in order.
 		keys := map[string]bool{}
 		for i := 0; i < rowsAtOnce && start+i < len(rows) && !keys[rows[start+i].Key]; i++ {
 			keys[rows[start+i].Key] = true
@@ -366,8 +368,8 @@ func (w When) check(o Options) error {
 	return nil
 }
 
-// turns makes the calls for each schedule run one at a time, so that the batcher can regroup and retry writes without
-// reordering them.
+// turns holds a lock for each schedule, so that only one call at a time writes to it. The batcher can then merge and
+// retry requests without reordering the writes to any schedule.
 type turns struct {
 	mu     sync.Mutex
 	byName map[string]*turn

@@ -14,12 +14,13 @@ import (
 
 var submitPath = regexp.MustCompile(`^/v1/tenants/([^/?]+)/executions(?::batch)?$`)
 
-// sequenceLines makes a client send the submissions to each sequence in the order in which they started. A "line" is
-// the list of a sequence's unfinished calls.
+// sequenceLines makes a client send the jobs of each sequence in the order in which the program submitted them. A
+// "line" is the list of a sequence's unfinished calls.
 //
-// The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next
-// one proceeds, unless Config.StrictSequences makes the waiting calls fail too. A late copy of the failed call cannot
-// break the order, because the server rejects it (see writeEpoch).
+// A sequence is a set of jobs that run one at a time, in order. The server orders them as they arrive, so the client
+// keeps at most one request in flight for each sequence. When a call fails, the next one proceeds, unless
+// Config.StrictSequences makes the waiting calls fail too. A late copy of the failed call cannot break the order,
+// because the server rejects it (see writeEpoch).
 type sequenceLines struct {
 	mu   sync.Mutex
 	last map[string]*place // by tenant and key
@@ -34,7 +35,10 @@ type place struct {
 }
 
 // sequences returns the names of the sequences to which the request submits jobs. Requests that share a name are sent
-// in order. A debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
+// in order.
+//
+// The unique key of a debounced job (KeepLatest) is treated as a sequence name too. Order matters there because each
+// submission replaces the one that reached the server before it.
 func (r *request) sequences() map[string]bool {
 	isDebounced := r.Query.Get("keep_latest") == "true"
 	if r.Method != http.MethodPost || !isDebounced && !bytes.Contains(r.content, []byte(`"sequence"`)) {
@@ -61,8 +65,8 @@ func (r *request) sequences() map[string]bool {
 }
 
 // wait blocks until the earlier calls to the named sequences have ended. If it returns no error, the caller must send
-// its request and then call leave, passing whether the request failed. A call joins all its sequences at once, so calls
-// cannot deadlock.
+// its request and then call leave, passing whether the request failed. The call takes its place in all the named
+// sequences in one atomic step, so two calls can never wait for each other.
 func (s *sequenceLines) wait(ctx context.Context, names map[string]bool, isStrict bool) (leave func(hasFailed bool), err error) {
 	var earlier []*place
 	own := &place{done: make(chan struct{}), gap: make(chan struct{})}

@@ -69,8 +69,8 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;
   /**
-   * Makes the worker also submit the jobs that `addToOutbox` has stored. Any number of relays may run at once. Without
-   * this option, another process must relay them.
+   * Makes the worker also run a relay, which submits the jobs that `addToOutbox` has stored in the outbox table. Any
+   * number of relays may run at once. Without this option, another process must submit those jobs.
    */
   relay?: RelayOptions;
 }

@@ -66,7 +66,7 @@ type ItemResult = Partial<SubmitResult> | undefined;
  * (the JSON before the item) are merged into one request.
  */
 export class OneOfBatch {
-  /** The start of the body's JSON, before the item. Items with the same envelope can share a request. */
+  /** The body's JSON before the item, such as `{"items":[`. Items with the same envelope can share a request. */
   readonly envelope: string;
   readonly item: unknown;
   readonly onEncoded: ((characters: number) => void) | undefined;
@@ -92,11 +92,14 @@ class Lane {
   readonly path: string;
   readonly batchPath: string;
   readonly isMinimal: boolean;
-  /** If this lane holds `OneOfBatch` items, the JSON that precedes them in the request body. Otherwise empty. */
+  /**
+   * The JSON that precedes the items in the request body, such as `{"items":[`. Empty unless the queued items are
+   * `OneOfBatch` bodies.
+   */
   readonly envelope: string;
   /**
-   * The sequence that all of this lane's items belong to, or "" if there is none. A lane with a sequence sends one
-   * request at a time, to keep its items in order.
+   * The name of the job sequence that all the queued items belong to, or "" if there is none. If it is set, only one
+   * request is sent at a time, to keep the items in order.
    */
   readonly line: string;
 
@@ -303,8 +306,9 @@ export class Batcher {
 
   /** Sends several `OneOfBatch` items in one request, and gives each the response that it would have got alone. */
   async #sendEnveloped(lane: Lane, items: Pending[], deadline: number): Promise<void> {
-    // Send an idempotency key only for a single item. For several, the server would store a row for each, and the
-    // `X-Write-Epoch` header already lets it reject a delayed copy of the request.
+    // Send an idempotency key only if the request has a single item. With several items, a key would make the server
+    // store a record for each item. The `X-Write-Epoch` header already lets the server reject a delayed copy of the
+    // request.
     const headers: Record<string, string> = items.length === 1 ? { "idempotency-key": this.#keyOf(items[0]!) } : {};
     const body = `${lane.envelope}${items.map((item) => item.body).join(",")}]}`;
     const response = await this.#connection.send({ method: "POST", target: lane.path, headers, body }, { deadline });

@@ -48,7 +48,7 @@ class OneOfBatch(dict[str, Any]):
     def __init__(self, shared: Mapping[str, Any], field: str, item: Any) -> None:
         super().__init__({**shared, field: [item]})
         self.item = item
-        #: The start of the body's JSON, before the item. Items with the same envelope can share a request.
+        #: The body's JSON before the item, such as `{"items":[`. Items with the same envelope can share a request.
         self.envelope = json_text({**shared, field: []}).decode().removesuffix("]}")
 
 
@@ -154,7 +154,7 @@ class BatchRequest(Request):
         return self.rest
 
     def outcomes(self, result: Any) -> list[Any]:
-        """An outcome for each item of the batch. `result` is the response or the error."""
+        """Splits `result`, the whole request's response or error, into one outcome for each item of the batch."""
         if not self._sent:
             found = []
         elif isinstance(result, (Refused, Unavailable)):
@@ -173,8 +173,8 @@ def _enveloped(batch: Sequence[Item]) -> bytes:
 
 def _content_and_headers(client: Settings, batch: Sequence[Item]) -> tuple[bytes, dict[str, str]]:
     if batch[0].envelope:
-        # Send no idempotency key, because the server would store a row for each item. The request's `X-Write-Epoch`
-        # header already lets the server reject a delayed copy of it.
+        # Send no idempotency key, because the server would store a record for each item in the request. The
+        # `X-Write-Epoch` header already lets the server reject a delayed copy of this request.
         return _enveloped(batch), {}
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = os.urandom(16).hex()

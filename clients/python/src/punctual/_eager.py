@@ -16,10 +16,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _EagerMethod(functools.partial):  # type: ignore[type-arg]
-    """Makes a method look like a coroutine function before Python 3.12.
+    """Makes a plain method look like a coroutine function, on Python versions older than 3.12.
 
-    `inspect` examines this partial's `func`, which is an `async def` stand-in. Calls bypass `func` and go to the real
-    method, `__wrapped__`.
+    `inspect` decides whether a partial is a coroutine function by looking at its `func`, so `func` is a dummy `async
+    def`. Calling this object skips the dummy and runs the real method, `__wrapped__`.
     """
 
     __wrapped__: Callable[..., Any]

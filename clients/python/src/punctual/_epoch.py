@@ -49,15 +49,19 @@ class Epoch:
 class Epochs:
     """Tracks a client's current write epoch, and the writes that the client is resending.
 
-    If the server rejects a write because its epoch is old, the client resends it in the current epoch. Writes of later
-    epochs wait while the resend is in flight. Otherwise they could get it rejected again and again.
+    If the server rejects a write because its epoch is old, the client resends it in the current epoch, and holds back
+    writes of later epochs meanwhile. Otherwise they could overtake every resend, and the server would reject it each
+    time.
     """
 
     def __init__(self) -> None:
         self.restart()
 
     def __reduce__(self) -> tuple[type[Epochs], tuple[()]]:
-        """Gives a copy or pickle a new client id. Two clients with the same id would end each other's epochs."""
+        """Gives a copy or pickle a new client id.
+
+        If two clients shared an id, the server would reject the writes of the one with the lower epoch number.
+        """
         return Epochs, ()
 
     def restart(self) -> None:
@@ -91,11 +95,13 @@ def hold_after(seconds: float) -> float:
 
 
 class Caller:
-    """A caller that waits while another thread or task sends its write.
+    """Represents code that waits for a write which another thread or task sends on its behalf.
 
-    If the caller gives up before the write is sent, the write is dropped. If it gives up later, the write's epoch ends,
-    so that the write cannot undo a later one. This needs no lock, because `give_up` and `join` each set their own field
-    before they read the other's.
+    If the caller gives up before the write is sent, the write is dropped. If it gives up later, the client moves to a
+    new epoch, so that the abandoned write cannot undo a newer one.
+
+    No lock is needed: `give_up` sets `is_gone` and then reads `_epoch`, while `join` sets `_epoch` and then reads
+    `is_gone`. In a race, at least one of them sees the other's change.
     """
 
     __slots__ = ("_epoch", "_outer", "is_gone")
@@ -126,9 +132,9 @@ remote_caller: ContextVar[Caller | None] = ContextVar("remote_caller", default=N
 
 @contextmanager
 def awaiting_thread() -> Iterator[None]:
-    """Wraps code that awaits a thread, and abandons the thread's writes if that code is cancelled.
+    """Wraps async code that waits for a thread. If that code is cancelled, the thread's API writes are abandoned.
 
-    The thread keeps running after the cancellation, so its writes could otherwise undo later ones.
+    Cancellation does not stop the thread, so its writes could otherwise reach the server late and undo newer ones.
     """
     caller = Caller()
     token = remote_caller.set(caller)

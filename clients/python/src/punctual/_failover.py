@@ -21,7 +21,8 @@ from ._epoch import Epoch, Epochs, hold_after
 from ._http import AsyncPool, Closed, NotSent, Pool, Response, Wait
 from ._repeat import READ, Kind, Repeat, is_rejection, is_stale
 
-#: Takes the epoch of a write's next attempt, and returns the bytes to send after the request line.
+#: A callback that runs before each attempt to send a write. It receives the attempt's write epoch (see `_epoch`), and
+#: returns the HTTP headers and body to send.
 Bind = Optional[Callable[[Epoch], bytes]]
 
 _QUIET_SECONDS = 0.5
@@ -123,7 +124,10 @@ class Failover:
             hold = watch.next_hold
 
     def _send(self, server: str, watch: _Watch) -> Response | None:
-        """Sends the request to `server`. Returns None if it is a write that must be resent at once, in a later epoch."""
+        """Sends the request to `server` and returns the response.
+
+        Returns None if the request is a write that the caller must resend at once, with a newer `X-Write-Epoch` header.
+        """
         while True:
             route = watch.route = self._route(server)
             try:
@@ -220,13 +224,17 @@ class Failover:
         raise error
 
     def _settle(self, watch: _Watch, response: Response) -> Response | None:
-        """Returns the response, or None if the write must be resent in a later epoch to learn its outcome."""
+        """Returns `response`, or None if the server rejected a write because its `X-Write-Epoch` is outdated.
+
+        After None, the caller must resend the write with the current epoch to learn its outcome.
+        """
         if not (epoch := watch.unsettled):
             return response
         if is_stale(response):
             if not epoch.is_over:
-                # The server has seen a later epoch than this client's newest. So another process uses the same client
-                # id, perhaps one restored from the same snapshot. Switch to a new id.
+                # The server rejected this client's newest epoch as outdated, so another process must be sending higher
+                # epochs under the same client id. That can happen if both processes were restored from one snapshot.
+                # Switch to a new id.
                 epoch.change_id()
             elif (now := monotonic()) < watch.until:
                 watch.next_hold = hold_after(now - watch.began)

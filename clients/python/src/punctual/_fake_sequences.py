@@ -10,7 +10,10 @@ if TYPE_CHECKING:
 
 
 class FakeSequences:
-    """The jobs of each sequence in order. The first is the job that may run, or the dead letter that blocks the rest."""
+    """Keeps the jobs of each sequence in order, for the fake client.
+
+    The first job of a sequence is either the only one that may run, or a dead letter that blocks the rest.
+    """
 
     def __init__(self) -> None:
         self._lines: dict[tuple[str, str], deque[Enqueued]] = {}
@@ -32,7 +35,7 @@ class FakeSequences:
         self.advance(one)
 
     def first(self, one: Enqueued) -> list[Enqueued]:
-        """Returns the job at the front of `one`'s sequence, in a list.
+        """Returns a list that holds only the first job of the sequence that the job `one` belongs to.
 
         The list is empty if no job is ahead of `one`.
         """

@@ -88,7 +88,8 @@ class Wait:
 class Waiter(asyncio.Future[Any]):
     """A future that calls `on_cancel` as soon as the task that awaits it is cancelled.
 
-    Catching `CancelledError` in the task would be too late: the program may have sent its next write by then.
+    The client must mark a cancelled write as abandoned before the program sends its next write. Catching
+    `CancelledError` in the task would be too late, because the task may not run again until after that next write.
     """
 
     on_cancel: Callable[[], None] | None = None

@@ -63,7 +63,8 @@ class Monitor:
             "rule": {"every": "5m"},
             "queue": self._id,
             "kind": _KIND,
-            # Marks the schedule as declared by a program, so that exports can leave it out.
+            # This label marks the schedule as defined in application code, so that an export of the cluster's schedules
+            # can leave it out.
             "labels": {"punctual.app": self._id},
             # Retry the check before it counts as failed. Just after an outage, even a healthy outbox briefly has rows
             # with errors.

@@ -210,9 +210,10 @@ class Request:
         self.caller: Caller | None = remote_caller.get()
 
     def bind(self, epoch: Epoch) -> bytes:
-        """Records that the write's next attempt is sent in `epoch`. Returns the bytes that follow the request line.
+        """Prepares the next attempt to send this write, and returns the HTTP headers and body to send.
 
-        Raises `Unavailable` if the caller has given up.
+        If another thread or task waits for the write, this tells that caller the attempt's `epoch` (see `_epoch`).
+        Raises `Unavailable` if that caller has already given up.
         """
         if self.caller and not self.caller.join(epoch):
             self.is_retried = False
@@ -326,9 +327,9 @@ class Settings:
         _clients[id(self)] = self
 
     def __getstate__(self) -> dict[str, Any]:
-        """Returns the settings for a deep copy or pickle. The copy gets its own connections and write epoch.
+        """Returns the client's settings for a deep copy or pickle, without its connection state.
 
-        A forked child process gets its own too.
+        The copy gets its own connections and write epoch, just as a client in a forked child process does.
         """
         return {name: value for name, value in vars(self).items() if name not in _CONNECTION_STATE}
 

@@ -50,7 +50,11 @@ def _routes(method: str, depth: int) -> list[tuple[str, Repeat]]:
 
 
 def is_stale(response: Response) -> bool:
-    """Whether the server rejected a write because it has seen a later epoch. It rejects delayed copies too."""
+    """Whether the server rejected a write as outdated.
+
+    That happens once it has seen a higher `X-Write-Epoch` number from this client. It will then also reject any delayed
+    copy of that write.
+    """
     return response.status == 409 and b'"stale_epoch"' in response.body
 
 

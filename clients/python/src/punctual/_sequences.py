@@ -1,8 +1,9 @@
-"""Makes a client send the submissions to each sequence in the order in which they started.
+"""Makes a client send the jobs of each sequence in the order in which the program submitted them.
 
-The server orders jobs as they arrive, so a sequence has at most one request in flight. When a call fails, the next one
-proceeds, unless `strict_sequences` makes the waiting calls fail too. A late copy of the failed call cannot break the
-order, because the server rejects it (see `_epoch`).
+A sequence is a set of jobs that run one at a time, in order. The server orders them as they arrive, so the client keeps
+at most one request in flight for each sequence. When a call fails, the next one proceeds, unless `strict_sequences`
+makes the waiting calls fail too. A late copy of the failed call cannot break the order, because the server rejects it
+(see `_epoch`).
 
 This module decides which call may be sent next; `client` and `async_client` do the waiting.
 """
@@ -22,8 +23,8 @@ from ._batching import _ITEMS_MAX, Item, take
 from .calls import Problem
 from .errors import Refused, Unavailable
 
-#: Once this many calls of one sequence are waiting, they are sent together in one request. Fewer calls are sent one at
-#: a time, and each may share its request with calls of other sequences.
+#: Once this many calls to one sequence are waiting, they are sent together in one request. Below this number, the
+#: sequence's calls are sent one at a time, although each may be batched with calls to other sequences.
 RUN_MIN = 16
 # The interval at which a waiting thread checks whether it may send, in case the thread before it was interrupted and
 # did not wake it.
@@ -37,7 +38,8 @@ Name = tuple[str, str, str]
 def names_of(path: str, body: Any) -> Collection[Name]:
     """The names of the sequences to which a POST submits jobs. Requests that share a name are sent in order.
 
-    A debounced job's unique key also counts as a name, because the server keeps whichever call arrives last.
+    The unique key of a debounced job (`keep_latest`) is treated as a sequence name too. Order matters there because
+    each submission replaces the one that reached the server before it.
     """
     is_debounced = "keep_latest=true" in path
     if not (isinstance(body, dict) and ("sequence" in body or "items" in body or is_debounced)):
@@ -65,9 +67,10 @@ def rejects_an_item(response: Any) -> bool:
 
 
 class Entrance(asyncio.Lock):
-    """A lock that keeps async submissions to a sequence in order until they reach the client.
+    """A lock that keeps a sequence's async submissions in order while they are prepared, before `AsyncClient` has them.
 
-    `failures` counts the failed submissions, so that a waiting one can tell that an earlier one has failed.
+    `failures` counts the failed submissions. If it rises while a submission waits for the lock, an earlier submission
+    has failed.
     """
 
     failures = 0
@@ -92,7 +95,10 @@ class Turn:
 
 
 class Lines:
-    """The waiting calls of each sequence, in order. A call joins all its sequences at once, so calls cannot deadlock."""
+    """The waiting calls of each sequence, in order.
+
+    A call takes its place in all its sequences in one atomic step, so two calls can never wait for each other.
+    """
 
     def __init__(self, is_strict: bool) -> None:
         self._lines: dict[Name, deque[Turn]] = {}
@@ -179,7 +185,8 @@ class BlockingLines:
     def turn(self, names: Collection[Name], until: float) -> Iterator[Turn]:
         """Waits until the earlier calls to the named sequences have ended.
 
-        It skips a sequence whose first call belongs to this thread, because the thread would wait for itself.
+        If this thread itself made the call at the front of a sequence, it does not wait for that sequence, because it
+        would deadlock.
         """
         woken, lines = threading.Event(), self._lines
         turn = Turn((), woken.set)

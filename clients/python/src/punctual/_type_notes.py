@@ -66,7 +66,7 @@ class Scope:
         self._names: weakref.WeakKeyDictionary[type, str | None] = weakref.WeakKeyDictionary()
 
     def __deepcopy__(self, _: object) -> Scope:
-        """Returns the same scope, because copies of a task also share its function and module."""
+        """Returns `self`, not a copy. A deep copy of a task still uses the original's function and module."""
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -137,7 +137,8 @@ class App:
         )  # fmt: skip
         if like._token.text:
             client._token = like._token
-        # Share the write epoch, so that a write that one client gives up on cannot undo a later write of the other.
+        # The sync and async clients share one write epoch (see `_epoch`). If either abandons a write, that write then
+        # cannot arrive late and undo a newer write from the other client.
         client._epochs = client._failover.epochs = like._epochs
         return client
 

@@ -131,9 +131,10 @@ class AsyncClient(Settings, AsyncCalls):
         until: float,
         sending: Coroutine[Any, Any, Any],
     ) -> Any:
-        """Waits for the earlier calls to the sequences in `names`, and then awaits `sending`.
+        """Waits for the earlier calls to the sequences in `names`, then awaits `sending`, which sends this call.
 
-        If a batch request has sent `item` during the wait, this returns the item's result and discards `sending`.
+        During the wait, this call's job (`item`) may be sent in one batch with other waiting calls. In that case, this
+        method returns the job's result from that batch and never runs `sending`.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(loop=loop)

@@ -204,8 +204,8 @@ class Client(Settings, Calls):
             raise
         except BaseException:
             item.give_up()
-            # In the main thread, the exception may come from a signal handler and leave the queue inconsistent, so drop
-            # the queue.
+            # In the main thread, a signal handler may have raised this exception in the middle of an update to the
+            # queue. The queue may then be inconsistent, so stop using it.
             if threading.current_thread() is threading.main_thread():
                 queue.is_interrupted = True
                 self._queues.pop(name, None)

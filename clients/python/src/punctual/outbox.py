@@ -39,9 +39,11 @@ _LIMIT_LOCKS = (
     "as name where cast(regexp_replace(current_setting(name), '^([0-9]+)$', '\\1ms') as interval) "
     "not between '1ms' and '1min'"
 )
-# After these errors, an outbox row is retried without its idempotency key, because the server would answer that key
-# with the same error for a day. The row's execution id still prevents a duplicate job. `idempotency_conflict` occurs if
-# a relay in another language has sent the same row with a different encoding.
+# After these errors, the relay retries an outbox row without its idempotency key. The server remembers the response to
+# an idempotency key for a day, so a retry with the same key would fail in the same way. The row's execution id still
+# prevents a duplicate job.
+#
+# `idempotency_conflict` occurs if a relay written in another language has already sent the row, encoded differently.
 _ERRORS_OF_OLD_KEY = ("unique_key_held", "idempotency_conflict")
 _LABELS_MAX = 32
 # A row has no other place for `Submission.requires_same_task`, and a relay that does not know the label passes it on.

@@ -155,7 +155,7 @@ class TaskSchedules:
         """Creates or replaces the task's schedule for this key, which is any text of up to 512 bytes.
 
         The schedule's jobs get the task's options, and `args` and `kwargs`. Repeating the same call changes nothing. A
-        paused schedule stays paused when it is replaced. Concurrent calls share requests.
+        paused schedule stays paused when it is replaced. Concurrent calls are batched into shared HTTP requests.
         """
         write = self._put(key, options)
         with self._turn(write.schedule_id):
@@ -341,9 +341,9 @@ class TaskSchedules:
 
     @contextmanager
     def _turn(self, schedule_id: str) -> Iterator[None]:
-        """Runs the calls for one schedule one at a time.
+        """Holds the client's lock for this schedule, so that only one call at a time writes to it.
 
-        This lets the batcher regroup and retry writes without reordering them.
+        The batcher can then merge and retry requests without reordering the writes to any schedule.
         """
         client = self._app.client
         lock = client._turns.setdefault((None, self._tenant(), schedule_id), threading.Lock())
@@ -427,7 +427,8 @@ def _lost_zone(given: Mapping[str, Any], rule: Mapping[str, Any]) -> tuple[str, 
     start, zone = given.get("start_at"), rule.get("time_zone")
     if "rrule" not in given or "time_zone" in given or not zone or not isinstance(start, datetime):
         return ()
-    # Do not warn if `start_at` is in UTC. Databases return times in UTC, so that says nothing about the user's zone.
+    # Do not warn if `start_at` is in UTC. Databases usually return times in UTC, so a UTC time does not show which zone
+    # the user intended.
     if not start.utcoffset() or str(start.tzinfo) == zone:
         return ()
     return (f"no time_zone is given, so the recurrence takes its days and times from {zone}, not from {start.tzinfo}",)

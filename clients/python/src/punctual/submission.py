@@ -341,8 +341,8 @@ def _submit_in_turn(
                 )
                 for at, one in zip(indexes, map(submissions.__getitem__, indexes))
             )
-            # If order matters, yield only as many items as fit in one request. If one of them must be resent alone,
-            # that resend then happens before the later items are sent.
+            # If order matters, yield only as many items as fit in one request. An item that must be resent on its own
+            # is then resent before the next request goes out, so that request cannot overtake it.
             while items := take(waiting) if is_ordered else [waiting.popleft() for _ in range(len(waiting))]:
                 yield path, indexes[: len(items)], items
                 del indexes[: len(items)]

@@ -179,8 +179,8 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
     async def _send_in_order(self, one: Submission, entrance: _sequences.Entrance) -> Any:
         client, failures = self._app.async_client, entrance.failures
         try:
-            # Writing the concurrency key's limits takes a separate request. Hold the lock meanwhile, so that a later
-            # submission cannot overtake this one.
+            # If the job sets limits for its concurrency key, they are sent first, in a separate request. Hold the
+            # sequence's lock during that request, so that a later submission cannot overtake this one.
             async with entrance:
                 await self._write_limits_of(one)
             if entrance.failures > failures:
@@ -194,7 +194,7 @@ class Enqueuer(TaskSchedules, Generic[P, R]):
     async def _fail_async(self, error: Exception, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> AsyncHandle[R]:
         """Raises `error`, which occurred while a submission was being built.
 
-        With strict sequences, it first makes the submissions that wait behind that one fail too.
+        If `strict_sequences` is set, it first fails the later submissions that are waiting in the same sequence.
         """
         with contextlib.suppress(Exception):
             key = self._options.get("sequence")

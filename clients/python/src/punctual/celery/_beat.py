@@ -70,8 +70,8 @@ class Scheduler(beat.Scheduler):
         self._has_synced = False
         self._sync_at = 0.0
         self._orphans: set[str] = set()
-        # The names of the schedules that beat cannot change because a manifest manages them. Kept to warn once for
-        # each.
+        # The names of the schedules that Celery beat cannot change because a manifest manages them. They are remembered
+        # so that each causes only one warning.
         self._managed: set[str] = set()
         # When the server last saw each replica, as of the previous sync.
         self._seen: dict[str, str] = {}
