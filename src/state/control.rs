@@ -140,9 +140,9 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<(ResourceName, Edit
     })
 }
 
-/// Applies `command`, unless it edits something that a manifest manages. Such a command is rejected, because only a
-/// plan may make that change. Pauses and optional settings need no feature level check here, because manifests cannot
-/// restrict them at the feature levels that predate this rule.
+/// Applies `command`, or rejects it if it edits something that a manifest manages. Such a change must be made by
+/// applying the manifest. The rejection of pauses and optional settings needs no feature level check: at older feature
+/// levels, no manifest can manage them.
 pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
     edited: Option<(ResourceName, Edit)>,
@@ -157,7 +157,8 @@ pub(super) fn apply_unless_managed(
 }
 
 impl ResourceRegistry<'_> {
-    /// Whether a bulk operation would skip this schedule because of its manifest.
+    /// Whether a bulk operation must skip the schedule `name`, because a manifest manages the schedule and does not
+    /// allow `action`.
     pub fn blocks_operation(
         self,
         name: &ResourceName,

@@ -201,7 +201,7 @@ pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Res
     context.count(execution.queue, tenant, QueueCounterKind::Waiting, 1)
 }
 
-/// Like [`place`], for an execution that was waiting for another execution, which has now ended.
+/// Calls [`place`] again for a waiting execution, after an execution that it was waiting for has ended.
 ///
 /// # Errors
 /// As [`place`].

@@ -254,8 +254,8 @@ fn release_keys(
             true => None,
             false => context.get(Family::Keys, &key)?,
         };
-        // Two executions can share a unique key. `series_began`, the time from which `max_wait` counts, belongs to the
-        // newer one, so keep it only if the older one is finishing.
+        // If two executions share the unique key, `series_began` (the time from which `max_wait` counts) belongs to the
+        // newer execution. Keep it if the older execution is finishing, and drop it if the newer one is.
         let series_began = holder
             .as_ref()
             .filter(|row| row.execution == execution.id)

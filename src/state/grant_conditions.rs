@@ -213,8 +213,8 @@ impl GrantCondition {
         Self::KindThrottle,
         Self::KeyThrottle,
     ];
-    /// The conditions that never block the delivery of an alert, because the alert may be about that very condition.
-    /// The hold after a restore does block alerts.
+    /// The conditions that do not apply to a job that delivers an alert, because the alert may be about one of them.
+    /// The exception is the hold after a restore, which blocks alerts although it is a kind of cluster pause.
     pub const WAIVED_FOR_ALERTS: &'static [Self] = &[
         Self::ClusterPause,
         Self::ClusterThrottle,

@@ -20,8 +20,8 @@ const KEPT_CAPACITY: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTable {
-    /// The leases by execution id alone, because workers' requests do not name the tenant. The
-    /// hasher is randomly seeded.
+    /// The leases, keyed by execution id without the tenant, because workers' requests do not name the tenant. The
+    /// map's hasher is randomly seeded.
     first: foldhash::HashMap<ExecutionId, Arc<Lease>>,
     /// The leases that do not fit into `first`, because another tenant has a lease on the same execution id. This is
     /// rare.

@@ -466,7 +466,8 @@ impl MemoryState {
         settings.as_deref()
     }
 
-    /// The tenants that have a waiting execution, such as a member of a sequence.
+    /// The tenants that have an execution in the state `Waiting`, such as a delayed job or a job that waits for its
+    /// turn in a sequence.
     #[must_use]
     pub fn waiting_tenants(&self) -> BTreeSet<TenantNo> {
         let waiting = self.counts.iter().filter(|(_, it)| it.waiting > 0);

@@ -32,8 +32,8 @@ pub(super) fn fetch(
     }
 }
 
-/// For each execution in `ending`, prefetches the rows that are needed to start the next job in its sequence. Three
-/// rows are needed, and each holds the key of the next. Fetching them here takes three batched reads for the whole log
+/// For each execution in `ending`, prefetches the three rows that are needed to start the next job in its sequence: the
+/// sequence, its first waiting entry, and that entry's execution. This takes three batched reads for the whole log
 /// entry, instead of three reads for each job.
 fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault> {
     let mut sequences = LiveKeys::new();
@@ -55,7 +55,8 @@ fn fetch_successors(txn: &mut Txn<'_>, ending: &[InlineKey]) -> Result<(), Fault
     fetch_live(txn, &successors)
 }
 
-/// Fetches the rows with the keys in `from`. Calls `next` on each row, and returns the keys that it yields.
+/// Fetches the rows whose keys are in `from`, and returns the keys of the rows that they refer to. `next` extracts such
+/// a key from a fetched row.
 fn follow<T: StoredRow>(
     txn: &mut Txn<'_>,
     from: &[(TenantNo, InlineKey)],
@@ -127,8 +128,8 @@ impl PrefetchKeys<'_> {
         }
     }
 
-    /// Notes that the execution under `lease` will end, so that the next job in its sequence is
-    /// prefetched. The caller must also add the execution's own row.
+    /// Notes that the execution under `lease` will end, so that the next job in its sequence is prefetched. The caller
+    /// must separately add the ending execution's own key to the keys to prefetch.
     pub(super) fn ending(&mut self, lease: &Lease) {
         // The next job of a sequence usually waits in the same queue as this job. Skip the prefetch if no job waits in
         // that queue, so that jobs without a sequence pay nothing for it.

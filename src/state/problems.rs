@@ -217,8 +217,8 @@ pub(crate) fn note_end(
         }
         _ => MissCause::Cancelled,
     };
-    // While the cluster is on hold after a restore, cancelling a run skips it on purpose. The run may already have
-    // finished after the backup was taken, so do not advise a rerun.
+    // A run that is cancelled during the hold after a restore was skipped on purpose by an admin. It may already have
+    // finished between the backup and the restore, so do not advise the user to rerun it.
     let is_skipped = cause == MissCause::Cancelled && context.state.cluster.is_held();
     if is_skipped && miss_of_outcome(status).is_some() {
         // Keep the earlier failure on record. Recording this skipped run would hide it.
@@ -370,8 +370,9 @@ fn needs_watching(context: &Context<'_>, execution: &Execution, is_delayed: bool
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let is_wanted = match execution.occurrence {
         Some(_) => is_delayed || failures > 0 || execution.releases >= REPEATED,
-        // Workers can give a one-off job back again and again in order to poll. Index such a job only if its tenant
-        // uses the recommended alert rules, because polling jobs could otherwise fill the index.
+        // A one-off job may poll for something, by having its worker release (give back) the job again and again. So
+        // that such jobs cannot fill the index, a job is indexed for its releases only if its tenant uses the
+        // recommended alert rules.
         None => {
             failures >= REPEATED
                 || (given_back::given_back_since(execution).is_some()

@@ -166,8 +166,8 @@ impl<'a> StateReader<'a> {
         Ok(row.unwrap_or_default().schedules)
     }
 
-    /// Reads an unfinished execution, without its lease. If the row is still decoded in memory, it is shared, not
-    /// copied.
+    /// Reads an unfinished execution, without its lease. If the store has a decoded copy in memory, this returns that
+    /// copy without cloning it.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

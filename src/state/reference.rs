@@ -111,7 +111,7 @@ struct OpenExecution {
     lease: Option<Lease>,
     /// The payload, if it is larger than 1 KiB.
     body: Option<Vec<u8>>,
-    /// For a debounced job, the time of the first submission in the chain of replacements that led to it.
+    /// For a debounced job, where each submission replaces the previous one, the time of the first submission.
     series_began: Option<Timestamp>,
 }
 

@@ -36,13 +36,13 @@ use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 /// Maximum number of rows in one step.
 pub const STEP_ROWS: u32 = 200;
-/// Maximum number of direct and indirect dependencies that are read for one job. A step of ending the hold also stops
-/// once it has read this many dependencies in total.
+/// When the hold ends, at most this many direct and indirect dependencies of a job are read to decide whether to skip
+/// the job. The hold is ended in steps, and each step also stops once it has read this many dependencies in total.
 const DEPENDENCIES_MAX: usize = 1_000;
-/// The reason that skipped jobs and operations show.
+/// The reason that is shown to users for a job or bulk operation that was skipped after a restore.
 const SKIPPED: &str = "skipped after a restore";
-/// The first key bytes of the kinds of rows that are scanned when the hold ends, in scan order. Executions come first,
-/// because a batch or chained run is skipped only if none of its jobs is left.
+/// The kinds of rows that are scanned when the hold ends, in scan order. Each kind is given as the first byte of its
+/// keys. Executions come first, because a batch or chained run can be skipped only once it has no unfinished job left.
 const TAGS: [u8; 3] = [keys::EXECUTION, keys::BATCH, keys::JOIN];
 
 /// Whether a bulk operation predates the restore at log index `restored_index`, and is still running.
@@ -51,8 +51,8 @@ pub fn is_unfinished_operation(operation: &Operation, restored_index: u64) -> bo
     operation.state == OperationState::Running && Restore::precedes(operation.id.0, restored_index)
 }
 
-/// Whether `plan` predates the restore at log index `restored_index`, and a waiting `punctual apply` would still
-/// continue it.
+/// Whether `plan` predates the restore at log index `restored_index`, and is approved or partly applied. A
+/// `punctual apply` command that is still waiting for such a plan would go on to apply it.
 #[must_use]
 pub fn is_unfinished_plan(plan: &ChangePlan, restored_index: u64, now: Timestamp) -> bool {
     let is_open = matches!(
@@ -241,15 +241,15 @@ impl Pass<'_> {
         job.state == ExecutionState::Waiting && job.due_at > self.restore.restored_at
     }
 
-    /// Whether `job` depends, directly or indirectly, on a job that is not being skipped and was not yet due at the
-    /// time of the restore. If so, `job` cannot have run before the restore.
+    /// Whether `job` depends, directly or indirectly, on a delayed job that is not being skipped and was not yet due at
+    /// the restore. If so, `job` cannot already have run, so there is no reason to skip it.
     fn waits_for_kept_job(
         &mut self,
         context: &Context<'_>,
         job: &Execution,
     ) -> Result<bool, Fault> {
-        // If the admin chose `run`, only the jobs listed as exceptions are skipped. They are skipped whatever they
-        // depend on.
+        // If the admin chose `run` without `keep_future_jobs`, only the jobs that the admin listed as exceptions are
+        // skipped. Skip those regardless of their dependencies.
         if !self.choice.is_skip && !self.choice.keeps_future_jobs {
             return Ok(false);
         }
@@ -277,8 +277,8 @@ impl Pass<'_> {
     }
 
     fn skips(&self, context: &Context<'_>, job: &Execution) -> Result<bool, Fault> {
-        // Never skip a job that writes to an external scheduler. The change that it carries out is already committed,
-        // and the job checks the external scheduler's state itself.
+        // Never skip a job that writes to an external scheduler. It carries out a change that the cluster has already
+        // committed, and it is safe to repeat, because it checks the external scheduler's current state.
         if !self.is_restored(job)
             || job.template.kind.as_str() == system::STEP
             || (self.is_future(job) && self.choice.keeps_future_jobs)

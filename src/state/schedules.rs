@@ -60,7 +60,7 @@ pub(super) fn load_status(
         .ok_or_else(|| Fault::invariant(format!("schedule {} has no status row", schedule.id)))
 }
 
-/// Whether the schedule's next run is too far away to keep its rows decoded in memory. This only affects caching.
+/// Whether the schedule's next run is so far in the future that its decoded rows are not worth caching in memory.
 pub(super) fn rests(context: &Context<'_>, status: &ScheduleStatus) -> bool {
     // The store's write buffer is flushed within this time, which frees its decoded rows anyway.
     const KEPT_FOR: Millis = Millis::secs(10);

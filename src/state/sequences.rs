@@ -60,8 +60,8 @@ impl NewMember {
     }
 }
 
-/// Whether the job before this one in the same request and sequence was rejected. This job must then be rejected too,
-/// or it would run before the rejected job when the client retries.
+/// Whether this job's request had an earlier job for the same sequence, and that job was rejected. This job must then
+/// be rejected too. Otherwise, when the client resubmits the rejected job, the two would run in the wrong order.
 pub(super) fn follows_gap(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -154,8 +154,8 @@ pub(super) fn held_by(context: &Context<'_>, ended: &Execution) -> Result<Option
     Ok(row.filter(|it| it.hold.is_some() && it.first == ended.id))
 }
 
-/// Whether `done` is a dead letter that blocks its sequence. This needs no store read: a job can fail only when it is
-/// first in its sequence, and then blocks it until the job is replayed or deleted.
+/// Whether `done` is a dead letter that blocks its sequence. The sequence need not be read: only its first job can
+/// fail, and with `OnFailure::Hold` that job blocks the sequence until it is replayed or deleted.
 pub(super) fn is_holder(done: &FinalExecution) -> bool {
     let place = done.execution.sequence.as_ref();
     place.is_some_and(|place| place.on_failure == OnFailure::Hold)

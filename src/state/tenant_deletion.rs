@@ -243,8 +243,8 @@ fn next_live<T: StoredRow>(
     )))
 }
 
-/// Removes one of the tenant's batch members, batches, hosts, held sequences, or rows that track a chained run. Returns
-/// whether there was one.
+/// Removes one of the tenant's remaining rows of these kinds: batches and their members, hosts, sequences that a dead
+/// letter blocks, and chained runs that wait for their parents. Returns `false` if no such row is left.
 fn remove_group(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -280,7 +280,8 @@ impl<'a> Txn<'a> {
             origin: Origin::Prefetched,
         });
         row.value = value;
-        // Set `origin` only on a key's first write. A later write cannot tell whether the underlying store has the key.
+        // `origin` records whether the key is known to be missing from the underlying store. Set it only on the key's
+        // first write in this transaction, because later writes see the transaction's row, not the store's.
         if row.origin == Origin::Prefetched {
             row.origin = origin;
             self.touched_count += 1;

@@ -58,7 +58,8 @@ impl CachedRows {
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
         match self.buffer.get(family, &key) {
-            // The buffered row is encoded. Prefer the read-ahead cache, which may have a decoded copy for a leased job.
+            // The buffer's copy of the row would have to be decoded. Prefer the read-ahead cache, which may already
+            // hold a decoded copy if the row belongs to a leased job.
             Some(Some(row)) if !row.is_decoded() => {
                 Some(self.ahead.get(family, &key).or(Some(row)))
             }

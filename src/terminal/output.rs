@@ -322,8 +322,8 @@ impl Output {
     }
 
     fn write_line(&self, sink: &OutputSink, line: &str) {
-        // Escape Unicode's text direction controls, which can reorder the displayed text. Only JSON output still has
-        // them here, because other text has already had them replaced.
+        // Escape Unicode's text direction controls, which can reorder the displayed text. This matters only for JSON
+        // output. In all other output, these characters were replaced earlier.
         let line = escape_direction_controls(line);
         if writeln!(sink.lock(), "{line}").is_err() {
             self.is_closed.store(true, Ordering::Relaxed);

@@ -209,9 +209,9 @@ pub fn imported_fields(source: &str, imported: &Value, stored: &Value) -> Vec<St
             source == "kubernetes" && differs("/overlap/policy"),
             "/overlap",
         ),
-        // Switching an import to or from `--by-name` also replaces `retry`, because attempts mean something else. With
-        // the flag, a new attempt only reconnects to the running Kubernetes Job. Without the flag, attempts take the
-        // place of the Job's own retries.
+        // If a Kubernetes import adds or drops the flag `--by-name`, replace `retry` too, because the flag changes what
+        // a retry does. With the flag, a retry only reconnects to the running Kubernetes Job. Without it, Punctual's
+        // retries replace the Job's own retries.
         (
             source == "kubernetes" && differs("/payload/cronjob"),
             "/retry",

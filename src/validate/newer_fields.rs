@@ -1,8 +1,9 @@
 //! Decides what happens to the fields that an older client drops when it reads an object and writes it back.
 //!
-//! Such a write-back is recognised by the `revision` in its body. A field that is set to `null` was removed on purpose,
-//! and does not count as dropped. A client that sends the revision in `If-Match` instead may be replacing the object on
-//! purpose, so the dropped fields are removed and the client gets a warning.
+//! The server recognises such a write-back by the `revision` in the request body, and applies the field's `IfMissing`
+//! rule. A field that is set to `null` was removed on purpose, and does not count as dropped. If the revision is only
+//! in the `If-Match` header, the client may be replacing the object on purpose. The missing fields are then removed,
+//! and the client gets a warning.
 
 use std::collections::BTreeMap;
 
@@ -96,8 +97,9 @@ pub fn lost_by_write_back(
     lacking.collect()
 }
 
-/// Returns the warning `setting_removed` if a write has removed any of the fields in `lacking`, which its body omitted.
-/// `fix` tells the user how to get them back.
+/// Returns the warning `setting_removed` if a write has removed stored fields by omitting them. `lacking` has the JSON
+/// pointers of the omitted fields, and `before` and `after` are the object before and after the write. `fix` tells the
+/// user how to get the fields back.
 #[must_use]
 pub fn setting_removed(
     lacking: &[&str],
@@ -127,9 +129,9 @@ fn lacks(mut json: &[u8], pointer: &str) -> Option<bool> {
     Some(!members(json)?.contains_key(name))
 }
 
-/// If a client is writing back an object that it has read, copies the [`IfMissing::Keep`] fields that its body `json`
-/// lacks from the stored object into `parsed`. This cannot overwrite a concurrent change, because such a change makes
-/// the request's revision check fail.
+/// Keeps the stored values of fields that an older client dropped when it read an object and wrote it back. Each
+/// [`IfMissing::Keep`] field that the request body `json` lacks is copied from the stored object into `parsed`. The
+/// copy cannot undo a concurrent change, because such a change makes the request's revision check fail.
 ///
 /// # Errors
 /// Those of [`body::read`].

@@ -17,8 +17,8 @@ pub struct RecentActivity {
     pub is_counted: bool,
     /// Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent.
     pub schedules: Vec<ScheduleActivity>,
-    /// Whether other schedules may have had outcomes too. Only the first 200 schedules without a group, by tenant and name,
-    /// are examined.
+    /// Whether `schedules` may be incomplete. That list is limited to 15. Also, the server examines only schedules that
+    /// have no group, and only the first 200 of them, ordered by tenant and name.
     pub has_more_schedules: bool,
     /// Up to 10 running executions in the order of their ids, without payloads.
     pub running: Vec<Execution>,

@@ -48,8 +48,8 @@ pub struct CommandJob {
     pub success_codes: Option<Vec<u32>>,
 }
 
-/// The fields of a payload that every command worker understands. The others are in [`OPTIONAL_SETTINGS`], except for the
-/// host, which only selects the queue.
+/// The payload fields that every command worker understands. All other fields are in [`OPTIONAL_SETTINGS`], except for
+/// the host. Workers need not understand the host, because it only selects the queue.
 const BASIC_FIELDS: [&str; 6] = [
     "shell",
     "argv",
@@ -67,7 +67,7 @@ pub struct OptionalSetting {
     pub field: &'static str,
     /// Whether a command uses the setting.
     pub is_used: fn(&CommandJob) -> bool,
-    /// The worker label that such a command requires.
+    /// The label, as name and value, that a worker must have to run a command that uses this setting.
     pub label: (&'static str, &'static str),
     /// Whether a command worker has the label only if it was started with a particular option, such as
     /// `--command-secrets`. If false, the worker adds the label automatically.
@@ -77,15 +77,16 @@ pub struct OptionalSetting {
     /// The cluster feature that the setting requires, and the release that introduced it. `None` if every cluster that
     /// supports the field `command` also supports the setting.
     pub feature: Option<(Feature, &'static str)>,
-    /// The schedule label that shows that the setting's value came from an imported file. The next import replaces such
-    /// a value. `None` if imports always keep the value.
+    /// The name of a schedule label that marks this setting's value as imported from a file. If a schedule has the
+    /// label, the next import replaces the value. `None` if imports never replace this setting.
     pub import_label: Option<&'static str>,
 }
 
 /// The label of a schedule whose `success_codes` came from a crontab.
 pub const IMPORTED_CODES_LABEL: &str = "imported-success-codes";
 
-/// The optional settings of a command. A worker adds their labels in this order until it reaches the limit on labels.
+/// The optional settings of a command. A worker advertises each setting that it supports with a label. It adds these
+/// labels in the order of this list, until it has the maximum number of labels.
 pub const OPTIONAL_SETTINGS: &[OptionalSetting] = &[
     OptionalSetting {
         field: "secrets",

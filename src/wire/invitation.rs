@@ -76,7 +76,8 @@ pub struct RedeemInvitation {
     pub check_only: Option<bool>,
     /// For a node's check: its API port and its peer port, as `host:port`. The leader connects to both.
     pub addresses: Option<Vec<String>>,
-    /// For a person: if true, `token` becomes a browser session, which expires after at most 30 days.
+    /// Only for a person's invitation. If true, the secret in `token` becomes the token of a browser session, which
+    /// expires after at most 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<bool>,
 }
@@ -94,11 +95,11 @@ pub struct JoinSettings {
     pub peers: Vec<String>,
     /// For a node, except in a check: its `node_id`.
     pub node: Option<u64>,
-    /// The `cluster_name`. Set only if `node` is set.
+    /// The `cluster_name` setting for the new node's configuration. Set only if `node` is set.
     pub cluster_name: Option<String>,
     /// The certificate authority's certificate and private key, in PEM. Set only if `node` is set.
     pub authority: Option<String>,
-    /// The keys of `[http_calls]`, in TOML. Set only if `node` is set.
+    /// The `[http_calls]` settings for the new node's configuration, in TOML. Set only if `node` is set.
     pub http_calls: Option<String>,
     /// The `[backup]` table for the new node's configuration, in TOML. Set only if `node` is set and the cluster has
     /// backup settings to pass on. If the table has no `directory`, the new node uses its default backup directory.
@@ -106,7 +107,8 @@ pub struct JoinSettings {
     /// The configuration keys that have non-default values on the leader, but are not copied to the new node. Empty
     /// unless `node` is set.
     pub left_out_settings: Vec<String>,
-    /// The files that the settings refer to. You must copy them to the new node yourself. Empty unless `node` is set.
+    /// The paths of files that the new node's settings refer to. You must copy these files to the new node yourself.
+    /// Empty unless `node` is set.
     pub left_out_files: Vec<String>,
     /// For a person: the name and permissions.
     #[serde(skip_serializing_if = "Option::is_none")]

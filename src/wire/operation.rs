@@ -257,7 +257,8 @@ object! {
         pub rate: u32,
         /// Time over which the operation ramps up to `rate`; `null`: no ramp.
         pub ramp: Option<Span>,
-        /// The settings that `update_schedules` changes, except the jitter and the schedule group.
+        /// The new schedule settings that an `update_schedules` operation applies. A new jitter or schedule group is
+        /// not shown in this field.
         #[schema(value_type = Option<ScheduleChanges>)]
         pub set: Option<crate::ScheduleChanges>,
         /// The jitter that `update_schedules` sets.

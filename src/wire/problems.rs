@@ -118,7 +118,8 @@ pub struct AcknowledgeProblems {
     /// Only problems that began at least this long ago, such as `30d`. A problem without `since` does not match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub older_than: Option<Span>,
-    /// Must be true if the request has no `queue`, `cause` or `older_than`.
+    /// Confirms that the request is meant to acknowledge all problems, or all problems of `tenant`. Must be true if the
+    /// request has no `queue`, `cause` or `older_than`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub all: Option<bool>,
     /// A reason for the audit log, at most 1 KiB.

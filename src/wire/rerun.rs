@@ -28,10 +28,10 @@ pub struct RerunProblem {
 pub struct RerunResult {
     /// The number of runs and jobs to repeat.
     pub count: u64,
-    /// Whether counting stopped early, so that `count` is a lower bound. The bulk operations also repeat the work that
-    /// was not counted.
+    /// Whether the server stopped counting early, so that `count` is a lower bound. The runs and jobs that were not
+    /// counted are still repeated.
     pub at_least: bool,
-    /// The first 1,000 of those runs and jobs.
+    /// The first 1,000 runs and jobs to repeat.
     pub runs: Vec<LostRun>,
     /// The number of schedules to resume.
     pub resumed: u64,

@@ -1,4 +1,5 @@
-//! Defines the API types for the latest restore, and for the work that a held cluster would start.
+//! Defines the API types that describe the latest restore, and the work that a restored cluster would start once an
+//! admin ends its hold.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -74,9 +75,10 @@ pub struct MissedRuns {
     pub queue: String,
     /// The number of scheduled runs that the schedule has missed.
     pub missed: u64,
-    /// How many of them were due before the restore, and so may already have run. Only these can be skipped.
+    /// How many of the missed runs were due before the restore, and so may already have run. Only these runs can be
+    /// skipped.
     pub before_restore: u64,
-    /// How many of them the schedule's policy for missed runs would start.
+    /// How many of the missed runs would start, according to the schedule's policy for missed runs.
     pub would_start: u64,
     /// Whether counting stopped early, so that the counts are lower bounds.
     pub at_least: bool,
@@ -136,7 +138,7 @@ pub struct ContinueRestore {
     /// Queues whose jobs and schedules get the opposite of `action`. At most 1,000.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub except_queues: Vec<String>,
-    /// Never skip a delayed job that was not yet due at the restore.
+    /// If true, a delayed job that was not yet due at the time of the restore is never skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_future_jobs: Option<bool>,
     /// A reason for the audit log, at most 1 KiB.

@@ -441,8 +441,8 @@ object! {
         /// New schedules start paused, and existing ones keep their state. Needs feature level 8.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub create_paused: Option<bool>,
-        /// Also cancels the open executions of the schedules in `delete`. `request` asks the workers of running ones to stop;
-        /// `now` ends their leases.
+        /// If set, the unfinished executions of the schedules in `delete` are cancelled too. The value decides how
+        /// running executions stop: `request` asks their workers to stop, and `now` ends their leases at once.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub cancel_open: Option<crate::CancelMode>,
     }
@@ -471,7 +471,7 @@ pub struct ScheduleResult {
     /// `created`, `updated`, `unchanged` or `skipped`; for a deletion, `deleted` or `absent`. `null` if rejected.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// Its revision after the write; `null` if it was rejected, skipped or deleted.
+    /// The schedule's revision after the write; `null` if the item was rejected, skipped or deleted.
     #[serde(default)]
     pub revision: Option<String>,
     /// The item's HTTP status, and the error if it was rejected.

@@ -61,8 +61,9 @@ impl Sequence {
     }
 }
 
-/// Declares [`SubmitExecution`] and its JSON form, which also has `command`, `payload_types` and `sequence`. Released
-/// programs list all fields of the struct, so it cannot gain one.
+/// Declares the struct [`SubmitExecution`] and a second struct for its JSON form. Only the JSON form has the fields
+/// `command`, `payload_types` and `sequence`. Adding a field to `SubmitExecution` would break existing programs that
+/// build it with a struct literal.
 macro_rules! submission {
     (@convert $($(#[$_meta:meta])* pub $field:ident: $_type:ty,)+) => {
         impl From<SubmissionJson> for SubmitExecution {
@@ -225,7 +226,8 @@ impl SubmitExecution {
         Some(types)
     }
 
-    /// Makes the job a member of a sequence. Call it after setting `requires`.
+    /// Makes the job a member of a sequence. The sequence is stored inside `requires`, so assigning to `requires` after
+    /// this call would erase it.
     #[must_use]
     pub fn with_sequence(mut self, sequence: &Sequence) -> Self {
         self.set_sequence(sequence.clone());

@@ -107,7 +107,8 @@ object! {
 pub struct RotateToken {
     /// How long the old secret stays valid, so that clients can switch. Default: one hour.
     pub keep_old: Option<Span>,
-    /// How long the token is valid from now on; `null` keeps its expiry. A derived token never outlives its parent.
+    /// How long the token is valid from now on. If `null`, its expiry does not change. A token that was derived from
+    /// another token stops working when that parent token does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<Span>,
 }

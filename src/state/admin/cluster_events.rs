@@ -1,5 +1,6 @@
-//! Records events that happen outside the state machine: membership changes, repairs, scheduled backups, memory limits
-//! and clients' write epochs.
+//! Records events that happen outside the state machine, such as membership changes, repairs, scheduled backups and new
+//! memory limits. Also stores each client's write epoch, a number that lets the leader reject the client's older
+//! writes.
 
 use crate::apply::{Apply, ApplyResult, NO_TENANT, store_outcome};
 use crate::context::Context;

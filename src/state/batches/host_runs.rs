@@ -127,8 +127,8 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         None => succeeded_before(context, &run)?,
         Some(_) => BTreeMap::new(),
     };
-    // A rerun inherits the failures of the hosts that it does not run on. Raise `max_failures` by the number of those
-    // failures, so that they do not stop the rerun on the other hosts.
+    // A rerun may leave out some hosts, and those hosts keep their failures from the original run. Raise `max_failures`
+    // by the number of these failures, so that they do not stop the rerun on the other hosts.
     let is_failed = |it: &&Member| it.end == Some(ExecutionState::DeadLettered);
     let kept_failures = succeeded.values().filter(is_failed).count();
     if let Some(limit) = batch
@@ -161,8 +161,9 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     Ok(())
 }
 
-/// If `run` was created by rerunning a problem's runs, returns the original run's batch, which has one job for each
-/// host. Returns `None` for any other run, or if the original run had no hosts.
+/// If `run` comes from a request to rerun a problem's failed or missed runs, returns the batch of the run that it
+/// repeats. That batch has one job for each host. Returns `None` for any other run, or if the repeated run had no
+/// hosts.
 fn repeated_by_rerun(context: &Context<'_>, run: &Execution) -> Result<Option<JobBatch>, Fault> {
     let operation = run
         .operation

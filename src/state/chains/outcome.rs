@@ -195,8 +195,8 @@ pub(super) fn supersede(
     schedules::store_status(context, schedule, status)
 }
 
-/// After a restore, skips a chained run that waits for its parents, if the admin's `choice` skips its schedule. The run
-/// is kept if it can still follow a parent run that was not skipped.
+/// After a restore, skips the run that waits in `join` for the runs of its parent schedules, if the admin's `choice` is
+/// to skip its schedule. The run is kept if a parent run that was not skipped can still trigger it.
 pub(crate) fn skip_restored(
     context: &mut Context<'_>,
     mut join: Join,

@@ -236,9 +236,9 @@ impl ResourceRegistry<'_> {
     }
 }
 
-/// Returns the revision of the settings of a concurrency key or job kind, which is the revision of its circuit breaker.
-/// A key with limits but no breaker gets the default revision. Returns `None` if there are neither limits nor a
-/// breaker.
+/// Returns the revision number of the settings of the concurrency key or job kind `name`. If it has a circuit breaker,
+/// this is the breaker's revision. A key that has only limits gets `Revision::default()`. Returns `None` if `name` has
+/// neither limits nor a breaker.
 #[must_use]
 pub fn settings_revision(state: &MemoryState, name: &ResourceName) -> Option<Revision> {
     let limits = name.concurrency_key().and_then(|(tenant, key)| {

@@ -40,8 +40,9 @@ pub struct CurrentResources {
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
     /// The number of further resources in the collection, which the request cannot change.
     pub omitted: usize,
-    /// The current revision and canonical definition of each object in the manifests that is not yet managed, has
-    /// drifted, or has a setting that the manifest newly manages.
+    /// The current revision and canonical definition of some of the objects that the manifests name. An object is
+    /// included if no manifest manages it yet, if it has drifted from its manifest, or if its manifest is about to take
+    /// over one of its settings.
     pub observed: BTreeMap<ResourceName, (Revision, String)>,
 }
 

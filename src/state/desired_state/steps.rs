@@ -106,9 +106,9 @@ pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
         .unwrap_or(0)
 }
 
-/// Whether this cluster has made a later write to the external scheduler's `job` than `row` records. That happens after
-/// a restore from an older backup. Returns `false` if the operation in `row` began after that write, because the
-/// operation is then meant to overwrite it.
+/// Whether the external scheduler's `job` was last written by this cluster, in a write that is newer than any that
+/// `row` records. This happens when the cluster is restored from a backup taken before that write. Returns `false` if
+/// the operation in `row` began after that write, because the operation is then meant to overwrite the job.
 #[must_use]
 pub fn is_newer(row: &Reconciliation, job: &ObservedJob) -> bool {
     let (site, operation) = (row.subject(), &row.operation);

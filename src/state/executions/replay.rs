@@ -24,8 +24,8 @@ use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
 /// Replays a dead letter by creating an execution with the same payload, settings, unique key, sequence and occurrence.
-/// The new execution may run alongside its schedule's unfinished runs, but the overlap policy counts it when later runs
-/// are due. With `force`, any finished execution can be replayed.
+/// With `force`, any finished execution can be replayed. The schedule's overlap policy does not delay the new
+/// execution. However, later runs of the schedule are checked for overlap with it.
 impl Apply for ReplayExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -115,9 +115,9 @@ pub(crate) fn schedule_of(
     Ok(found.filter(|(schedule, _)| schedule.incarnation == occurrence.incarnation))
 }
 
-/// For a bulk replay of a schedule group, returns `dead` with its schedule's current queue and job,
-/// because such a replay usually follows a fix of the schedules. Returns `None` for other replays,
-/// and for a triggered run, which may have had its own payload.
+/// Returns a copy of the dead letter `dead` that uses its schedule's current queue and job definition. This applies
+/// only to a bulk replay of a schedule group, which usually follows a fix of the schedules. Returns `None` for other
+/// replays, for a run on every host, and for a triggered run, which may have had its own payload.
 fn as_now_defined(
     context: &Context<'_>,
     dead: &Execution,

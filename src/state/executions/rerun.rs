@@ -78,8 +78,9 @@ fn repeat(
         None => None,
     };
     check_quota(context, tenant, Some(schedule.queue), None)?;
-    // If a chained schedule skipped this time, there is no original run to copy the parent runs from. Create a join
-    // (the row that waits for parent runs), which looks them up.
+    // A chained schedule starts after the runs of its parent schedules. If it skipped this scheduled time, there is no
+    // original run that names those parent runs. So create a join (a row that waits for the parent runs), which looks
+    // them up.
     let is_chained = lost.is_none() && schedule.spec.rule.parents().is_some();
     if let Some(at) = missed.nominal_at.filter(|_| is_chained) {
         backfill::wait_in_join(context, schedule, (at, BackfillOptions::default()))?;
@@ -184,8 +185,9 @@ fn new_run(
     Ok((new, links))
 }
 
-/// Copies the payload and required labels of the manually triggered `run` into `template`, if the trigger had
-/// overridden them. If the run's schedule definition is no longer stored, both are assumed to be overrides.
+/// If the manual trigger that started `run` overrode the schedule's payload or required labels, copies the overrides
+/// into `template`. If the schedule definition that `run` used is no longer stored, there is nothing to compare with,
+/// so both the payload and the labels are copied.
 fn keep_overrides(
     context: &Context<'_>,
     schedule: &Schedule,
@@ -222,10 +224,10 @@ fn keep_overrides(
     Ok(())
 }
 
-/// Returns the schedule's `present` command with a manual trigger's environment overrides applied. A rerun thus gets
-/// both the overrides and any fix to the command line. The overrides are found by comparing `triggered`, the command
-/// that ran, with `former`, the schedule's command at that time. Returns `None` if those two differ in more than their
-/// environment.
+/// Builds the command for repeating a manually triggered run: the schedule's current command, `present`, plus the
+/// trigger's changes to environment variables. Those changes are the difference between `triggered` (the command that
+/// ran) and `former` (the schedule's command at that time). Returns `None` if `triggered` and `former` differ in more
+/// than their environment.
 fn with_variables(present: &[u8], former: &[u8], triggered: &[u8]) -> Option<Vec<u8>> {
     let split = |payload| {
         let mut command: Map<String, Value> = serde_json::from_slice(payload).ok()?;
@@ -271,9 +273,10 @@ fn open(
     Ok(id)
 }
 
-/// Lets the schedules downstream of `parent` follow its rerun for the time `at`. Each one that skipped `at` because of
-/// a parent starts to wait for its parents again. This is needed because a downstream schedule stops waiting some time
-/// after a parent fails, and at once after a parent is skipped.
+/// Prepares the schedules downstream of `parent` to run after `parent` repeats its run for the time `at`. Each
+/// downstream schedule that skipped `at` because of a parent is made to wait for its parents again. Otherwise the
+/// repeated run would not trigger it: a schedule stops waiting some time after a parent fails, and at once after a
+/// parent is skipped.
 fn continue_chain(
     context: &mut Context<'_>,
     parent: &Schedule,

@@ -126,8 +126,9 @@ impl Apply for SubmitExecution {
     }
 }
 
-/// For a debounced submission with `max_wait` that replaces an execution, returns the time of the
-/// first submission in that chain of replacements. `max_wait` counts from then.
+/// Returns the time from which `max_wait` counts for a debounced job. Each submission of such a job replaces the
+/// previous one, and `max_wait` counts from the first of them. Returns `None` if `command` has no `max_wait` or
+/// replaces no execution.
 fn series_began(
     context: &Context<'_>,
     command: &SubmitExecution,
@@ -143,8 +144,8 @@ fn series_began(
     Ok(Some(stored.unwrap_or(replaced.created_at)))
 }
 
-/// Returns the new execution's `due_at` and `due_offset`, with `due_at` limited to `max_wait` after `began`. If that
-/// limit applies, the offset (a clock correction) is `None`, because only times that the user gave have one.
+/// Returns the new execution's `due_at` and `due_offset`. `due_at` is capped at `began` plus `max_wait`. `due_offset`
+/// is the clock correction for a due time that the user gave, so it is `None` if the cap replaces that time.
 fn within_max_wait(command: &SubmitExecution, began: Timestamp) -> (Timestamp, Option<i64>) {
     let max_wait = command.unique.as_ref().and_then(|unique| unique.max_wait);
     match max_wait.map(|wait| began.plus(wait)) {

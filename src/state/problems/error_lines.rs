@@ -11,7 +11,8 @@ use punctual_model::execution::{AttemptOutcome, Execution};
 
 const ERROR_BYTES: usize = 200;
 
-/// The `type` and `message` of a worker's JSON error. Dead letter groups and notifications read them too.
+/// The `type` and `message` fields of the JSON error that a worker reports. It is also used to group dead letters and
+/// to write notifications.
 #[derive(Default, Deserialize)]
 pub(crate) struct ReportedError {
     #[serde(default, rename = "type")]
@@ -27,8 +28,8 @@ impl ReportedError {
     }
 }
 
-/// Describes an execution's latest error in one line. A run that was sent to every host has no attempts of its own, so
-/// its error is read from `result`.
+/// Describes an execution's latest error in one line. The error normally comes from the last attempt. A run on every
+/// host has no attempts, because each host has its own job, so that run's error is read from `result`.
 #[must_use]
 pub fn error_line(execution: &Execution, result: &[u8]) -> String {
     let json = match execution.attempts.last() {

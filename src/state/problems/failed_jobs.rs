@@ -15,8 +15,8 @@ use punctual_store::{Family, keys};
 
 /// The messages that found no channel are counted under this prefix and the channel's name.
 const MISSING_CHANNEL: &str = "channel:";
-/// Maximum number of job kinds that `FailedJobs::earlier_kinds` remembers. Once that list is full, a new kind is
-/// remembered only until a job of another kind fails.
+/// Maximum number of job kinds in `FailedJobs::earlier_kinds`. Further kinds are not added to that list, but the row
+/// still names the kind of its latest failed job.
 const EARLIER_KINDS_MAX: usize = 64;
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
@@ -86,7 +86,7 @@ fn is_expired_job(done: &FinalExecution) -> bool {
         && !job.template.labels.contains_key(UNLISTED_LABEL)
 }
 
-/// Whether the finished job `done` matches the `FailedJobs` count that is stored under the name `row`.
+/// Whether the finished job `done` is one of the failures that the `FailedJobs` row named `row` counts.
 #[must_use]
 pub fn is_counted_in(row: &str, done: &FinalExecution) -> bool {
     (is_expired_job(done) && row == name_of_expired(done.execution.queue))
@@ -101,8 +101,8 @@ fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8
     is_counted.then(|| key(job.tenant, &name_of_expired(job.queue)))
 }
 
-/// The name of the `FailedJobs` count that the dead letter `done` belongs to. `None` if it is no dead letter or is not
-/// counted, like one host's job in a run on every host.
+/// The name of the `FailedJobs` row that counts the dead letter `done`. Returns `None` if `done` is not a dead letter,
+/// or is of a type that is never counted, such as one host's part of a run on every host.
 fn name_of(done: &FinalExecution, by_target: bool) -> Option<String> {
     let job = &done.execution;
     // The test of a channel reports its failure to the person who asked for it.
@@ -167,9 +167,9 @@ pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<()
     increase(context, key, row)
 }
 
-/// Whether a user has acknowledged the problem of a completed schedule. This function overlooks problems that several
-/// schedules share, such as a queue without workers. So from feature level 8 on, the leader does the check instead, and
-/// puts the result into the `RemoveSchedule` command.
+/// Whether a user has acknowledged the problem of a completed schedule. This is only a fallback, because it overlooks
+/// problems that several schedules share, such as a queue without workers. From feature level 8 on, the leader checks
+/// for an acknowledgement and puts the result into the `RemoveSchedule` command.
 pub(crate) fn is_acknowledged(
     context: &Context<'_>,
     schedule: &Schedule,

@@ -31,16 +31,17 @@ use punctual_store::{Family, keys};
 
 pub use error_shapes::merged_error;
 
-/// A group's failing schedules are sorted into at most this many sets, each of which fails in one way. A schedule that
-/// would need a further set gets its own entry in the problem index.
+/// A group's failing schedules are sorted into at most this many sets. The schedules of one set all fail in the same
+/// way. A schedule that would need a further set gets its own entry in the problem index.
 const SETS_MAX: usize = 100;
 /// Maximum number of retried or postponed runs in a schedule's `watched_runs`. Each further run gets its own entry in
 /// the problem index.
 const WATCHED_RUNS_MAX: usize = 20;
-/// The condition of a schedule whose run has been retried or postponed, but not yet often enough to be a problem.
+/// The value that `condition` returns for a schedule whose run has been retried or postponed, but not yet often enough
+/// to be a problem.
 const WATCHED: &str = "watched";
-/// An error counts as a new outage when it affects at least [`SURGE_MIN`] schedules, and this many times as many
-/// schedules as at its low point since the last outage.
+/// An error counts as a new outage when the number of schedules that have it grows by this factor, and reaches at least
+/// [`SURGE_MIN`]. Growth is measured from the lowest number since the previous outage.
 const SURGE_FACTOR: u64 = 20;
 const SURGE_MIN: u64 = 100;
 
@@ -73,9 +74,9 @@ pub fn is_paused_by_user(status: &ScheduleStatus) -> bool {
     matches!(&status.state, ScheduleState::Paused(it) if it.by != PAUSED_BY_ITSELF)
 }
 
-/// Summarises what is wrong with a schedule as a short text, such as `failed`, and also returns the
-/// error if a job has failed. Schedules with the same text must get the same diagnosis, because
-/// only a few of them are examined.
+/// Returns a short key that classifies what is wrong with a schedule, and the error line if a job has failed. Schedules
+/// with equal keys are reported together, and only a few of them are examined. So the key must differ whenever the
+/// diagnosis would differ.
 fn condition<'a>(
     schedule: &Schedule,
     status: &ScheduleStatus,
@@ -157,8 +158,9 @@ fn store(
         return Ok(());
     }
     let (sets, now) = (&row.sets, context.now);
-    // Errors that were merged have equal `words`, and their problem's id comes from the lowest of their ids. Keep all
-    // of them while a set of schedules uses any of them, so that the problem's id does not change.
+    // Similar errors can be merged, which gives them equal `words`. They form one problem, whose id is derived from the
+    // lowest error id among them. To keep that id stable, keep all the merged errors as long as any one of them is in
+    // use.
     let used = sets.values().filter_map(|set| row.errors.get(&set.error?));
     let used = Vec::from_iter(used.map(|it| it.words.clone()));
     row.errors.retain(|id, error| {
@@ -212,8 +214,8 @@ pub(super) fn release_runs(
     }
 }
 
-/// Moves a schedule that may have a problem into the set of its group's schedules that fail in the same way, and
-/// updates the counts of the old and the new set. A schedule without a group joins no set.
+/// Assigns a schedule that may have a problem to a set. A set holds the schedules of one group that fail in the same
+/// way. Updates the counts of the schedule's old and new sets. A schedule without a group joins no set.
 pub(super) fn assign(
     context: &mut Context<'_>,
     schedule: &Schedule,

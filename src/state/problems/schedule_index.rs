@@ -1,5 +1,5 @@
-//! Updates the problem index when a schedule's pause or its evidence changes. The evidence is the
-//! stored record of its failed and missed runs.
+//! Updates the problem index when a schedule is paused or resumed, or when its evidence changes. A schedule's
+//! *evidence* is the stored record of its failed and missed runs.
 
 use super::{ProblemRow, groups};
 use crate::context::Context;
@@ -84,9 +84,9 @@ pub(crate) fn reindex_as(
     Ok(())
 }
 
-/// Puts `evidence`, the record of failed and missed runs, into `status` if it is still needed. Also adds or removes the
-/// schedule's own entry in the problem index. A schedule has that entry if it may have a problem and is not counted
-/// with its group.
+/// Stores `evidence` (the schedule's record of failed and missed runs) in `status`, or drops it if it is no longer
+/// needed. Also adds or removes the schedule's individual entry in the problem index. A schedule has that entry if it
+/// may have a problem, unless it is already counted among its group's failing schedules.
 pub(super) fn keep_evidence(
     context: &mut Context<'_>,
     tenant: TenantNo,

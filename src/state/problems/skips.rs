@@ -32,8 +32,8 @@ pub(crate) fn note_skip(
     let is_paused =
         context.state.cluster.paused.is_some() || tenant.is_some_and(|row| row.paused.is_some());
     let cause = match skip.reason {
-        // During the hold after a restore, an admin skips these times on purpose, because they may
-        // already have run. Record no miss, so that no rerun is advised.
+        // During the hold after a restore, an admin skips scheduled runs on purpose, because they may have run between
+        // the backup and the restore. Do not record them as missed, or the user would be advised to rerun them.
         SkipReason::Paused if context.state.cluster.is_held() => return Ok(()),
         SkipReason::Paused if is_paused => MissCause::Paused,
         // A user paused or edited this very schedule.

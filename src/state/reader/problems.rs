@@ -193,8 +193,8 @@ impl StateReader<'_> {
         Ok(names.iter().filter_map(id).collect())
     }
 
-    /// The hosts that missed a schedule's latest missed run, but did not fit into
-    /// `evidence.missed_hosts`. Returns at most `HOSTS_MAX` of them.
+    /// Lists further hosts that did not run a schedule's latest missed run. These are the hosts for which
+    /// `evidence.missed_hosts` had no room. Returns at most `HOSTS_MAX` of them.
     pub fn further_missed_hosts(
         &self,
         tenant: TenantNo,

@@ -381,8 +381,9 @@ impl Model {
         if matches!(outcome, Failed | AttemptTimeout | LeaseExpired | Revoked)
             && row.host().is_none()
         {
-            // The execution's lease has ended, but its next state is not yet set. It does not count towards
-            // `max_pending` at this point, so mark it as backing off while the notification is created.
+            // The execution's lease has ended, but its next state is not yet set. The real state machine does not count
+            // it towards `max_pending` at this point. To match that, mark it as `BackingOff` while the notification is
+            // created.
             let name = (row.tenant.0, row.id.to_string());
             let stored = &mut self.open.get_mut(&name).expect("open").row;
             let state = std::mem::replace(&mut stored.state, ExecutionState::BackingOff);

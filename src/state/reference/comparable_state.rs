@@ -489,8 +489,9 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 };
                 seen.sequences.insert(named(&key), sequence);
             }
-            // The row of a job that waits in a sequence. These rows sort after the sequences' own rows, in order of
-            // position. The links between them are ignored here, because `verify` checks those.
+            // The row of a job that waits in a sequence. The scan has already passed the sequence's own row, and meets
+            // the waiting jobs in order. So the links from one waiting job to the next are not needed here; `verify`
+            // checks them.
             b'o' => {
                 let member: WaitingMember = value::decode(&bytes).expect("a member");
                 let (name, position) = key.split_at(key.len() - 8);

@@ -350,8 +350,8 @@ impl Model {
             {
                 let resource = crate::control::schedule(&self.tenants[&name.0].id, &command.id);
                 let is_managed = self.control.resources.contains_key(&resource);
-                // The model need not look up acknowledgements, because the generator never
-                // acknowledges a problem that exists.
+                // The real state machine looks up whether the schedule's problem was acknowledged. The model skips that
+                // lookup, because the generated commands never acknowledge an existing problem.
                 let is_open = command.is_acknowledged.map(|it| !it);
                 let has_problem = present.row.spec.group.is_some()
                     && is_open.unwrap_or(present.status.failures_in_row > 0);

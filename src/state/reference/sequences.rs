@@ -119,7 +119,8 @@ impl Model {
         (*position != place.position).then(|| id.clone())
     }
 
-    /// Whether the previous job of the same request and sequence was rejected, so that `command` must be rejected too.
+    /// Whether `command` must be rejected because its request had an earlier job for the same sequence, and that job
+    /// was rejected.
     pub(super) fn follows_gap(&self, tenant: u32, command: &SubmitExecution) -> bool {
         let previous = command.sequence.as_ref().and_then(|it| it.previous);
         previous.is_some_and(|key| {
@@ -128,8 +129,8 @@ impl Model {
         })
     }
 
-    /// For a submission with `max_wait` that replaces `leaving`, returns the time of the first submission in that chain
-    /// of replacements.
+    /// Returns the time from which `max_wait` counts, if `command` sets `max_wait` and replaces the execution
+    /// `leaving`. Each debounced submission replaces the previous one, and this is the time of the first.
     pub(super) fn series_began(
         &self,
         command: &SubmitExecution,

@@ -26,8 +26,8 @@ use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// The interval at which the automatic removal of a completed schedule is retried. Removal is put off while a manifest
-/// manages the schedule, or while it is part of its group's problem.
+/// How often to retry the automatic removal of a completed schedule. Removal is put off while a manifest manages the
+/// schedule, or while the schedule counts towards a problem of its schedule group.
 const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 
 /// Deletes a schedule and cancels the executions that its overlap policy is holding back. Its history stays, as do its

@@ -3,7 +3,8 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Whether a newer release wrote `text`. `head` is this release's first line, which ends with the format number 1.
+/// Whether the file content `text` is in a newer format than this release knows. `head` is the first line that this
+/// release writes to such a file. It ends with the format number, 1.
 #[must_use]
 pub fn is_newer_format(text: &str, head: &str) -> bool {
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));

@@ -178,8 +178,8 @@ struct HighWaterPositions {
 pub struct LogHighWaterMark {
     directory: PathBuf,
     values: Mutex<HighWaterPositions>,
-    /// The length of the record that this process wrote last. Locked while the files are written, so that a concurrent
-    /// `raise` cannot undo a `lower`.
+    /// The length in bytes of the record that this process last wrote to disk. This mutex is held during every write,
+    /// so that a call to `raise` cannot undo a concurrent call to `lower`.
     length: Mutex<Option<usize>>,
 }
 

@@ -16,9 +16,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use crate::{InlineKey, KeyRange};
 
 const PAGE_ROWS: usize = 64;
-/// A page may always keep this many unused slots, even if it has very few rows.
+/// A page is always allowed spare capacity for this many rows, even if it holds very few rows.
 const SLOTS_MIN: usize = 4;
-/// The number of slots in `PagedMap::recent`. With 17, each kind of row that a job uses gets its own slot.
+/// The length of `PagedMap::recent`, which is indexed by a key's first byte modulo this number. With 17, the kinds of
+/// rows that a job uses all get different indexes.
 const HINTS: usize = 17;
 
 type Rows<V> = VecDeque<(InlineKey, V)>;

@@ -23,7 +23,7 @@ const DECODED_ROW_BYTES: usize = 2_560;
 #[derive(Clone)]
 struct AheadRow {
     row: Row,
-    /// When this row is dropped from the cache, as a count of the write buffer's flushes.
+    /// The row is dropped from the cache once the write buffer's total number of flushes reaches this value.
     expires_at: u64,
 }
 

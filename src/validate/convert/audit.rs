@@ -55,9 +55,9 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     }
 }
 
-/// Converts `due_from` and `due_to` in a bulk operation's filter text from the cluster's replicated clock to the time
-/// that users see. Text inside a label's value cannot be mistaken for these fields, because quotes in values are
-/// escaped.
+/// Rewrites the times `due_from` and `due_to` in the text of a bulk operation's filter. They are stored on the
+/// cluster's replicated clock, and are converted to the clock that users see. The search for `due_from="` cannot match
+/// inside a label's value, because quotes in values are escaped.
 fn filter_out(filter: &str) -> String {
     let mut filter = filter.to_owned();
     for start in [" due_from=\"", " due_to=\""] {

@@ -234,7 +234,8 @@ fn is_new(row: &Execution) -> bool {
     row.state_since == row.created_at && row.attempts.is_empty() && !row.state.is_final()
 }
 
-/// Whether the execution is still as the log entry at `index` created it, so that [`as_created`] would not change it.
+/// Whether the execution is unchanged since the log entry at `index` created it. If so, there is no need to reset it
+/// with [`as_created`].
 #[must_use]
 pub fn is_as_created(row: &Execution, index: u64) -> bool {
     row.revision < Revision::new(index + 1, 0) && is_new(row)

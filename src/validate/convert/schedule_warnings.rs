@@ -137,8 +137,9 @@ fn zone_change(
     })
 }
 
-/// Returns a warning if the retries of one run could block the schedule's runs after `next`. If a service that the job
-/// needs recovers from an outage, the schedule would then stay idle until the next retry, up to a whole backoff later.
+/// Returns a warning if the retries of a failed run can last longer than the gap between the run at `next` and the
+/// following run, and the overlap policy would block runs meanwhile. After an outage, such a schedule stays idle until
+/// the next retry, even if the outage ended long before.
 #[must_use]
 pub fn long_retries(spec: &ScheduleSpec, rule: &CompiledRule, next: Timestamp) -> Option<Warning> {
     if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)

@@ -1,4 +1,4 @@
-//! Keeps the types of earlier releases for calendars.
+//! Defines the calendar types of earlier releases, so that programs that use them still compile.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,5 +1,5 @@
-//! Decides which errors in a schedule group are the same, although each may name a different user.
-//! An error's *shape* is the list of its word hashes, with wildcards for the words that vary.
+//! Decides which errors in a schedule group are the same, even if their messages differ in details such as a user's
+//! name. An error's *shape*, or pattern, is the list of its word hashes, with wildcards for the words that vary.
 //!
 //! Invariant: shapes are stored, so at a given feature level, an error line must give the same word hashes on every
 //! node and in every release.
@@ -110,8 +110,9 @@ pub(super) fn classify(errors: &mut BTreeMap<u64, ErrorShape>, line: &str, level
     if let Some((known, _)) = errors.iter().find(|(_, it)| fits(&it.words, &words)) {
         return *known;
     }
-    // Two similar lines may still be different errors, so merge them only when a third similar line appears. The words
-    // in which the lines differ are then assumed to be a name, and become a wildcard.
+    // Two similar error lines may still be different errors, so merge them only when a third similar line appears. The
+    // words that differ between the lines are then assumed to be a detail such as a user's name, and are replaced by a
+    // wildcard.
     let similar = errors
         .iter()
         .filter_map(|(id, it)| Some((*id, &it.words, common_shape(&it.words, &words)?)));

@@ -11,8 +11,9 @@ use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, Family, KeyRange};
 
 impl ListReader {
-    /// Lists up to `max` names of a tenant's problem index rows of one `kind`. It includes only names with the prefix
-    /// `beginning`, and resumes after the position `after`. The returned names and positions omit the prefix.
+    /// Lists the names of up to `max` rows of type `kind` in a tenant's problem index. Only names that start with
+    /// `beginning` are listed, and that prefix is stripped from the returned names and cursor. `after` is the previous
+    /// page's cursor.
     ///
     /// # Errors
     /// [`Fault::Storage`].

@@ -13,7 +13,7 @@ use punctual_model::provider::{ExternalName, Reconciliation, StepStatus};
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// Number of dead letters to read at a time. The search ends at the first one whose failure is still unresolved.
+/// Number of dead letters to read at a time, when searching them for a failed write that is still unresolved.
 const PAGE: usize = 50;
 
 /// Whether the provider has accepted a write for this resource since `step` failed.
@@ -31,8 +31,9 @@ fn has_succeeded_since(row: &Reconciliation, step: &FinalExecution) -> bool {
 }
 
 impl ListReader {
-    /// Whether all the failed writes to `provider` (an external scheduler) that `failed` counts are resolved. A write
-    /// is resolved if its external job has since been written successfully, or is no longer managed.
+    /// Whether every failed write that is counted in `failed` has been resolved. The writes went to `provider`, an
+    /// external scheduler. A write is resolved if its external job has since been written successfully, or is no longer
+    /// managed.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -84,8 +85,8 @@ impl ListReader {
         let Some(name) = payload.get("name").and_then(|it| it.as_str()) else {
             return Ok(false);
         };
-        // Look the resource up by its name at the provider, because that name stays the same if the resource is
-        // renamed.
+        // Look the resource up by its name in the external scheduler. That name stays the same even if the resource is
+        // renamed in Punctual.
         let key = keys::external(provider, name);
         let row = self.reconciliation_of(read(self.view.as_ref(), Family::Live, &key)?)?;
         Ok(row.is_none_or(|row| has_succeeded_since(&row, step)))

@@ -81,8 +81,8 @@ impl ListReader {
                         .as_ref()
                         .filter(|_| matches!(scope, ScheduleScope::Ungrouped));
                     if let Some(group) = hidden.filter(|_| row.spec.key.is_some()) {
-                        // Skip the rest of this group's keyed schedules. Their ids are the group's prefix plus hex
-                        // digits, so they all sort before the prefix plus `g`.
+                        // Skip all other schedules of this group that have a `schedule_key`. Their ids are the group's
+                        // prefix followed by hex digits, so they all sort before the prefix followed by `g`.
                         let end = ScheduleId::group_prefix(group) + "g";
                         let Some(end) = end.strip_prefix(beginning) else {
                             return Ok(page.ends_at(None));
@@ -105,9 +105,10 @@ impl ListReader {
         }
     }
 
-    /// Reads the schedule with `key`, if it is in the group and queue of `counter`. `counter` identifies the row that
-    /// counts one group's schedules in one queue. Checking the queue ensures that a scan of those rows finds each
-    /// schedule once.
+    /// Reads the schedule that has `key` in one group, but only if the schedule is in one particular queue. Both the
+    /// group and the queue come from `counter`, the key of a row that counts a group's schedules in a queue. A group
+    /// has one such row for each queue, so without the queue check, a scan of these rows would find a schedule several
+    /// times.
     fn with_key(
         &self,
         counter: &[u8],

@@ -20,7 +20,8 @@ use punctual_store::{Direction, Family, KeyRange, keys, value};
 
 /// Maximum number of a tenant's sequences that `sequence_backlogs` scans.
 const SEQUENCES_EXAMINED: usize = 100_000;
-/// `sequence_backlogs` checks whether the next job is due only for this many of a tenant's longest sequences.
+/// `sequence_backlogs` picks this many of a tenant's longest sequences, and checks only those for a next job that is
+/// due.
 const LONGEST_EXAMINED: usize = 100;
 
 /// A sequence whose next job is already due, but must wait for the job before it.

@@ -85,7 +85,8 @@ fn main_program(commands: &[Vec<String>]) -> &str {
     let programs = || commands.iter().filter_map(|words| program(words));
     let main = programs().find(|name| !PREPARATIONS.contains(name) && !REPORTS.contains(name));
     let first = programs().find(|name| !PREPARATIONS.contains(name));
-    // If a script has only commands such as `echo`, and more than one, name it `sh` instead of after its first command.
+    // If a script has several commands but all of them are like `echo`, report its main program as `sh`, not as its
+    // first command.
     let is_script = programs()
         .filter(|name| !PREPARATIONS.contains(name))
         .count()
