@@ -10,9 +10,8 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// Name of the marker file that exists while a restore is in progress and the data is incomplete.
 const RESTORING: &str = "restoring";
-/// The files and directories that a restore creates in the data directory, apart from temporary files. When an
-/// interrupted restore is repeated, it deletes only what the earlier one created, because other entries may be the
-/// user's.
+/// The files and directories that a restore creates in the data directory, apart from temporary files. A restore that
+/// follows an interrupted one first deletes the leftovers. It keeps all other entries, because they may be the user's.
 const RESTORED: [&str; 7] = [
     "state",
     "log",

@@ -25,9 +25,9 @@ use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::identity::NodeIdentity;
 
-/// The leader invites a voter that has no data to rejoin under a new Raft id. A node with `[[peers]]` ignores this many
-/// invitations, because it may just be starting late in a new cluster, and must then keep its id. If the invitations
-/// continue, the node has lost its data and its `[[peers]]` are outdated.
+/// How many invitations a node with `[[peers]]` ignores. An invitation is the leader's request that a voter without
+/// data rejoin under a new Raft id. The first few prove nothing: the node may only be starting late in a new cluster,
+/// and must then keep its id. Further invitations mean that it has lost its data and its `[[peers]]` are outdated.
 const INVITATIONS_IGNORED: u32 = 10;
 
 pub(super) const fn has_generated_id(config: &ServeConfig) -> bool {

@@ -377,8 +377,8 @@ struct RunningRaft {
 }
 
 pub(super) fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
-    // Fail if the Raft log existed before and is now missing. Opening it would create an empty log, which the next
-    // start would mistake for a damaged one.
+    // Fail if the Raft log existed before and is now missing, for example because its disk is not mounted. Opening the
+    // log would create an empty one, and the next start would take that empty log for damage.
     let mut files = data.path().join("log").read_dir().into_iter().flatten();
     let is_empty = files.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"));
     let had_log = ["witness", MEMBERS_FILE].map(|name| data.path().join(name).exists());

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use punctual_raft::Consensus;
 
-/// The delay before the first check. It gives a node with a newly configured address time to store
-/// it in the cluster.
+/// The delay before this node first checks the address that the cluster stores for it. If the node's configured address
+/// has just changed, the delay gives it time to update the stored one.
 const FIRST_CHECK: Duration = Duration::from_secs(3);
-/// The time between checks, because a machine's address can also change while the node runs.
+/// The time between checks of this node's stored address. The check repeats because a machine's address can change
+/// while the node runs.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Regularly checks that this node's stored peer address belongs to this machine, and warns if not.

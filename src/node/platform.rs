@@ -48,8 +48,8 @@ pub fn running_command() -> io::Result<Command> {
     }
 }
 
-/// Like [`running_command`], but uses the program's installed path. The command therefore starts the version that is
-/// installed now, and another process can run it too.
+/// Returns a command that starts this program from its installed path. Unlike [`running_command`], it starts the new
+/// version after an upgrade, and it also works when another process runs it.
 ///
 /// # Errors
 /// The program's file cannot be found.
@@ -57,8 +57,8 @@ pub fn installed_command() -> io::Result<Command> {
     program_path().map(command)
 }
 
-/// Builds the command that starts this program. If the dynamic loader started it, `executable` is
-/// the loader, and the command gets the loader's arguments.
+/// Builds the command that starts this program again. If this process was started through the dynamic loader
+/// (`ld.so ./punctual`), `executable` is the loader, and the loader's arguments are added to the command.
 fn command(executable: PathBuf) -> Command {
     let mut command = Command::new(executable);
     command.args(loader::arguments());

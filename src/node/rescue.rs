@@ -1,11 +1,11 @@
 //! Runs a damaged member of a cluster until it repairs itself or stops. [`punctual_raft::repair`] makes the decisions.
 //!
 //! After a fatal fault, the process re-executes itself, which closes the damaged databases. The new process serves no
-//! requests. If only the state store is damaged, it still votes in Raft. Otherwise it just asks the other nodes what to
-//! do.
+//! requests. If only the state store is damaged, the node still votes in Raft. With any other damage, it runs no Raft,
+//! and only asks the other nodes whether it may repair itself.
 //!
-//! Invariant: any start other than this re-execution tries to open the state store again, so that fixing the disk or
-//! upgrading Punctual takes effect.
+//! Invariant: only the re-executed process skips a damaged state store. Unless other data is damaged too, every other
+//! start tries to open the store again, so the node can recover once its disk is fixed or Punctual is upgraded.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt as _;
@@ -45,7 +45,8 @@ const WAS_RUNNING: &str = "running ";
 /// store again.
 const RETRY_STATE_SECONDS: u32 = 30;
 
-/// The data directory to use when damage is found. If this is `None`, the node does not re-execute itself on damage.
+/// The node's data directory, which `restart_if_damaged` needs. While this is `None`, for example during shutdown,
+/// finding damaged data does not restart the process.
 static DIRECTORY: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 pub(super) fn set_directory(directory: Option<PathBuf>) {
@@ -213,9 +214,9 @@ impl Rescue<'_> {
     async fn await_remedy(&self) -> Result<Remedy, NodeError> {
         let local = self.local_peer()?;
         let is_authenticated = crate::identity::is_authenticated(&local);
-        // Allow a repair only if the node can prove that its data belongs to this cluster. Peer handshakes check both
-        // the cluster id and the data directory id, and either one is proof. Do not require the cluster id, because a
-        // node that has only just joined has not saved it yet.
+        // Allow a repair only if the node can prove that its data belongs to this cluster. It needs either a saved
+        // cluster id or a data directory id from an earlier start, because peers check both ids when it connects. The
+        // directory id must be enough, because a node that has only just joined has not saved the cluster id yet.
         let ids = &local.directory_ids;
         let is_cluster_known = ids.cluster() != 0 || !ids.is_new();
         let obstacle = || match is_cluster_known {
@@ -323,8 +324,9 @@ impl Rescue<'_> {
     }
 }
 
-/// Restarts the process normally once the cluster has had no working leader for `RETRY_STATE_SECONDS`, because this
-/// node's state may be readable again. Returns an error message only if the restart fails.
+/// Waits until the cluster has had no working leader for `RETRY_STATE_SECONDS`, then restarts the process. The new
+/// process tries to open this node's damaged state store, in case it has become readable. Returns an error message only
+/// if the restart fails.
 async fn retry_state_if_needed(node: &TokioNode) -> String {
     let mut seconds = 0;
     while seconds < RETRY_STATE_SECONDS {

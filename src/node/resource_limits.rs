@@ -106,8 +106,8 @@ pub fn free_bytes(path: &Path) -> Option<u64> {
 
 /// Returns a version of [`free_bytes`] that caches its result, because every request that adds work calls it.
 pub(super) fn recent_free_bytes(path: PathBuf, reserve: u64) -> impl Fn() -> Option<u64> {
-    /// With more free disk space than this, a measurement of the free space is cached for longer. No node can write
-    /// this many bytes before the cached value expires.
+    /// The measured free disk space is cached for longer only while it exceeds this many bytes. That is safe, because
+    /// no node can write so much before the cached value expires.
     const AMPLE_BYTES: u64 = 4 << 30;
     let last = Mutex::new((Instant::now(), free_bytes(&path)));
     move || {

@@ -1,8 +1,10 @@
 //! Moves damaged data into the subdirectory `damaged-OLD_ID`, gives the node a new Raft id, and later deletes that copy.
 //!
 //! Invariants:
-//! 1. Creating `repairing-OLD_ID-NEW_ID` commits the repair. Every start finishes it before it opens any data.
-//! 2. The new identity is on disk before that directory gets its final name, so a repaired node never founds a cluster.
+//! 1. A repair is committed once the directory `repairing-OLD_ID-NEW_ID` exists. Every start finishes such a repair
+//!    before it opens any data.
+//! 2. That directory is renamed to `damaged-OLD_ID` only after the new Raft id is on disk. A repaired node therefore
+//!    never mistakes itself for a new node and founds a cluster.
 //! 3. Only the node's own files move. Anything else in the data directory stays.
 
 use std::fs::{self, File};
@@ -28,8 +30,9 @@ const COPY: &str = "damaged-";
 /// A file in the directory of set-aside data. It holds the Unix time in milliseconds at which the
 /// node became a voter again.
 const REJOINED: &str = "rejoined";
-/// The name of a marker file. It exists if a database directory was on a separate mount at the last successful start.
-/// If that mount is missing later, the old files under the mount point would be mistaken for damaged data.
+/// The name of a marker file that exists if `state` or `log` was a link or a mount point at the last successful start.
+/// The marker prevents an automatic repair: if the mount is missing, stale files under the mount point can look like
+/// damaged data.
 const HAD_MOUNTS: &str = "mounts";
 const OWN_FILES: [&str; 14] = [
     "identity",
@@ -87,8 +90,8 @@ pub(super) fn obstacle(config: &ServeConfig) -> Option<String> {
         let why = "`state` or `log` was a link or a mount point at its last start, and is not now";
         return Some(why.to_owned());
     }
-    // Estimate the state's size as that of the largest directory. A sum would be too high, because
-    // checkpoints share their files with the database.
+    // `state` has subdirectories for the database and its checkpoints. Use the size of the largest one as the state's
+    // size. Their sum would be too high, because checkpoints share their files with the database.
     let databases = entries(&directory.join("state"));
     let bytes = |path: &PathBuf| fs::metadata(path).map_or(0, |it| it.len());
     let size = |database: &PathBuf| entries(database).iter().map(bytes).sum::<u64>();
@@ -136,8 +139,8 @@ pub(super) fn finish(directory: &Path, cluster: &str) -> Result<(), NodeError> {
     let failed = |error: io::Error| Fault::storage("set the damaged data aside", error);
     for name in OWN_FILES {
         let (from, to) = (directory.join(name), aside.join(name));
-        // If both paths exist, an interrupted repair has already moved the old file. `from` is then the node's new
-        // identity file, which must stay.
+        // If both paths exist, this repair was interrupted earlier, after it had moved the old identity file to `to`
+        // and written a new one at `from`. Leave the new one in place.
         if from.exists() && !to.exists() {
             fs::rename(from, to).map_err(failed)?;
         }
@@ -162,8 +165,8 @@ fn copies(directory: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// Deletes the set-aside copies of damaged data once `REPAIR_INTERVAL` has passed since the node became a voter again.
-/// Call it only on a voter, because the first call records `now` as that time.
+/// Deletes the damaged data that a repair has set aside, once the node has been a voter again for `REPAIR_INTERVAL`.
+/// The first call starts that interval, so call this only while the node is a voter.
 fn sweep(directory: &Path, now: Timestamp) -> io::Result<()> {
     for copy in copies(directory) {
         let text = fs::read_to_string(copy.join(REJOINED)).unwrap_or_default();
@@ -179,8 +182,8 @@ fn sweep(directory: &Path, now: Timestamp) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes the damaged data that repairs have set aside, once it has been kept long enough. Returns when none is left,
-/// because data is set aside only at startup.
+/// Deletes the damaged data that repairs have set aside, once it has been kept long enough. Returns when none is left.
+/// No more can appear while the node runs, because data is set aside only at startup.
 pub(super) async fn delete_copies(
     directory: PathBuf,
     consensus: Arc<dyn Consensus>,

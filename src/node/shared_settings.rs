@@ -8,8 +8,8 @@ use punctual_api::node_settings::{InheritedBackup, NodeSettings};
 use punctual_config::keys::{Key, Owner, Scope, keys};
 use punctual_config::{PACKAGED_BACKUPS, ServeConfig};
 
-/// The config keys that must be set on all nodes or on none, although their values may differ. Without them, a node
-/// does not know the host name that clients use, and neither does a cluster that is restored from that node's backup.
+/// The config keys that must be set on all nodes or on none, although their values may differ. They tell a node the
+/// host name that clients use. If one node lacks them, a cluster that is restored from its backup lacks them too.
 const SET_ON_ALL_OR_NONE: [&str; 2] = ["api_hosts", "console_url"];
 
 /// Gives `api` the settings that this node reports to the leader and stores in backups. Other machines reuse these

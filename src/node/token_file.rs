@@ -8,7 +8,7 @@ use punctual_store::log::identity::NodeIdentity;
 #[derive(Debug, Default)]
 pub(super) struct TokenFile {
     pub(super) token: Option<String>,
-    /// Set if the node starts although the file is unusable.
+    /// The warning to show if `admin_token_file` is unusable, but the node can start without it.
     pub(super) warning: Option<String>,
 }
 

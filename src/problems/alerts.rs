@@ -1,9 +1,10 @@
 //! Compares each channel's open alerts with the open problems, and decides which messages to send.
 //!
 //! Invariants:
-//! 1. A channel hears only of its own tenant and, if it subscribes to them, of the problems that belong to no tenant.
-//! 2. An alert stays open while its problem is listed, and while the list may be incomplete.
-//! 3. A problem that gets no alert of its own is named in the channel's [`news`].
+//! 1. A notification channel is told only of its own tenant's problems. It can also subscribe to the problems that
+//!    belong to no tenant.
+//! 2. An alert stays open while its problem is in the list of problems, or while that list may be incomplete.
+//! 3. A problem that gets no alert of its own is named in a [`news`] message, which covers several failures at once.
 
 mod bulletins;
 mod followers;
@@ -34,8 +35,9 @@ use punctual_wire::ConcernObject as About;
 
 /// Problems by id.
 type Problems<'a> = BTreeMap<&'a str, &'a FoundProblem>;
-/// Detects flapping alerts, which keep closing and reopening. Maps a tenant and a problem id to the time when the alert
-/// closed or, if the problem has come back, when the problem was last seen.
+/// The alerts that closed recently, by tenant and problem id. They are tracked so that an alert does not keep closing
+/// and reopening. The value is the time when the alert closed or, if its problem has come back, when that was last
+/// seen.
 type Flapping = BTreeMap<(TenantNo, String), Timestamp>;
 
 /// The stored state that the alert rules read on demand: deliveries, muted schedules and job logs.
@@ -77,8 +79,8 @@ struct Review<'a> {
     channel: &'a Follower,
     settings: &'a Notify,
     problems: Problems<'a>,
-    /// The problems of failed one-off jobs that were only counted, as a map from problem id to number of jobs. They
-    /// need no message in this round, so their details were not read and they are not in `problems`.
+    /// The number of failed one-off jobs in each problem that needs no message in this round, by problem id. The
+    /// details of these problems were not read, so they are missing from `problems`.
     counted: &'a BTreeMap<String, u64>,
     growths: &'a Growths,
 }

@@ -32,10 +32,11 @@ pub(crate) struct Case {
     pub(crate) since: Timestamp,
     /// Whether the case is not to be reported now, because it is pending or muted.
     pub(crate) is_held: bool,
-    /// For a one-off job, the hash of its job kind. When a channel is told of this job, it stores this hash too, so
-    /// that the kind counts as reported.
+    /// For a one-off job, the hash of its job kind. A channel that is told of this job stores the hash, to remember
+    /// that it has heard of a failure of this job kind.
     kind: Option<u64>,
-    /// Whether this is the problem's latest one-off job, which the problem's own alert describes.
+    /// Whether this case is the most recently failed one-off job of its problem. The problem's alert describes that
+    /// job.
     is_latest: bool,
 }
 
@@ -49,8 +50,9 @@ pub(crate) struct FailedJob {
     pub(crate) ended_at: Timestamp,
 }
 
-/// Hashes `name`, a one-off job's program or kind, together with the status codes in `error`. With `has_mixed_errors`
-/// (the problem contains unrelated errors), the error's words are hashed too, except for variable parts such as ids.
+/// Returns the hash by which a channel recognises a failed one-off job that it was already told of. It covers `name`
+/// (the job's program or kind) and the status codes in `error`. If the problem contains unrelated errors
+/// (`has_mixed_errors`), it also covers the words of `error`, except for variable parts such as ids.
 fn one_off_mark(name: &str, error: &str, has_mixed_errors: bool, level: u16) -> u64 {
     let variant = match has_mixed_errors {
         // A command job's `name` is normally its program. If the dead letter has expired, the program is unknown and
@@ -170,8 +172,9 @@ impl Case {
         Self::of_one_off(&own, &job.kind, has_mixed_errors)
     }
 
-    /// Splits the failed one-off jobs that `jobs` counts into cases: one for each combination of job kind, program and
-    /// status code. `name` is the key of that stored count. `recent` holds the details of some of the jobs.
+    /// Builds the cases (affected jobs) of a problem of failed one-off jobs: one for each combination of job kind,
+    /// program and status code. `jobs` is the stored row that counts the failures, and `name` is its key. `recent`
+    /// holds the details of some of those failures.
     pub(crate) fn of_failed_jobs(
         problem: &FoundProblem,
         (name, jobs): (&str, &FailedJobs),
@@ -219,9 +222,9 @@ impl Case {
         let mut all = Vec::from_iter(earlier);
         let recent = recent.into_iter();
         all.extend(recent.map(|job| Self::of_failed_job(problem, job, is_mixed)));
-        // Reuse the problem's one-line description, which includes the total number of jobs, only if all the jobs have
-        // the same kind. Do not reuse it for command jobs: they share one kind but can run different programs, so the
-        // total would mislead.
+        // If all the failed jobs have the same kind, describe the latest one with the whole problem's summary line,
+        // which gives the total number of jobs. Command jobs are excluded: they all share one kind but can run
+        // different programs, so a total beside one program's name would mislead.
         if all.is_empty() && jobs.job != command_job::KIND {
             first.line = text::first_line(problem, "");
         }
@@ -234,7 +237,7 @@ impl Case {
         let name = format!("{} on {}", problem.shown.name, host.name);
         let mut own = problem.clone();
         own.description.failed_host = Some(host);
-        // The problem counts the failures of the whole schedule, but this case is about one host.
+        // Reset the failure count to 1. The problem's count covers the whole schedule, but this case covers one host.
         if let Symptom::Failed { count } = &mut own.description.symptom {
             *count = 1;
         }
@@ -251,8 +254,8 @@ impl Case {
         let is_described = move |case: &&Self| match &problem.description.symptom {
             _ if case.error.is_none() || problem.may_name_other_tenants => true,
             Symptom::FailedJobs { .. } => case.is_latest,
-            // An alert about retrying jobs names at most one job kind, but its count includes all the jobs. Treat them
-            // all as described.
+            // Treat every retrying job as already described. The alert names at most one job kind, but the number that
+            // it gives includes them all.
             Symptom::RetryingJobs { .. } => true,
             Symptom::System(SystemSymptom::Managed(group)) => group.names.contains(&case.name),
             _ => case.error == error,

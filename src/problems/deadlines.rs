@@ -1,7 +1,8 @@
 //! Finds the things that stop working on a known date, such as tokens and holiday calendars.
-//! `status`, the console, the metric, warnings and problems all use this module.
+//! `punctual status`, the web console, metrics, warnings and problems all get these dates from this module.
 //!
-//! Invariant: apart from a certificate's, a deadline follows from the replicated state, so it survives a change of leader.
+//! Invariant: deadlines are computed from the replicated state, so they survive a change of leader. Certificate
+//! expiries are the only exception.
 
 use std::sync::Arc;
 
@@ -39,7 +40,8 @@ pub struct Deadline {
     /// For a calendar's deadline, the tenant that owns the calendar. Only `stored_deadlines` fills it in. Other
     /// deadlines belong to the whole cluster.
     pub tenant: Option<(TenantNo, TenantId)>,
-    /// When the deadline passes. Like every `now` in this module, it is calendar time, not the replicated log's time.
+    /// When the deadline passes. This and every `now` in this module is the time that users see. After a clock
+    /// correction, that differs from the replicated log's time.
     pub at: Timestamp,
     pub has_passed: bool,
 }
@@ -88,9 +90,9 @@ impl Deadline {
         Self::if_near(Expiring::Calendar(id.clone(), *last), end, now)
     }
 
-    /// Returns the deadline for updating the time zone data `release`. It is the earlier of two times: a year after
-    /// `activated`, and the time when the year in the name proves that the release is over a year old (1 January 2027
-    /// for `2025b`).
+    /// Returns the deadline for updating the time zone data `release`, which is when the data is a year old. The year
+    /// counts from `activated`, or from the end of the year in the release's name if that is earlier. For example,
+    /// `2025b` is due by 1 January 2027 at the latest.
     fn of_zone_data(release: &str, activated: Option<Timestamp>, now: Timestamp) -> Option<Self> {
         let by_name = iana_version(release).map(|(year, _)| midnight(i64::from(year) + 2, 1, 1));
         let by_use = activated.map(|at| at.plus(YEAR));

@@ -83,7 +83,8 @@ pub struct Finder<'a> {
     /// `described` selects which problems are read in full.
     pub counted: BTreeMap<TenantNo, OnlyCounted>,
     /// The tenants whose channels are also told of new failures within an open problem. For these tenants, the finder
-    /// collects each problem's affected jobs, and samples the failures beyond [`EXAMINED_MAX`].
+    /// collects each problem's affected jobs. If there are more than [`EXAMINED_MAX`] failures, it also examines a
+    /// sample of the rest.
     pub tenants_with_news: BTreeSet<TenantNo>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,

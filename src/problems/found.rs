@@ -33,8 +33,8 @@ pub struct LostWork {
     pub(crate) has_outdated: bool,
     /// Whether a schedule has paused itself after failures. A rerun can resume it.
     pub(crate) has_paused: bool,
-    /// The time of the latest failure among those that were only counted, without reading their details. A rerun that
-    /// began after this time has already covered all of them.
+    /// When the latest failure happened, among the problem's failures whose details were not read. A rerun that began
+    /// after this time has already covered all of those failures.
     pub(crate) unread_at: Option<Timestamp>,
     /// When the latest one-off job expired for lack of a worker, if a rerun can repeat it.
     pub(crate) expired_at: Option<Timestamp>,
@@ -150,9 +150,9 @@ impl FoundProblem {
         )
     }
 
-    /// Builds the summary problem that a channel gets instead of further alerts, once it has reached its limit of open
-    /// alerts. The summary counts the `unsent` problems by cause. `failed` is the number of additional problems of
-    /// failed jobs whose details were not read.
+    /// Builds the summary that a channel gets instead of further alerts, once it has reached its limit of open alerts.
+    /// The summary counts the problems that got no alert, by cause. Those are `unsent`, plus `failed` more problems
+    /// with the cause "failed" whose details were not read.
     pub(crate) fn summary(tenant: TenantNo, unsent: &[&Self], failed: usize) -> Self {
         let mut counts = BTreeMap::new();
         if failed > 0 {

@@ -77,8 +77,8 @@ pub enum NextStep {
     RunFewerJobs(Box<Self>),
     CheckLostWorker(WorkerId),
     CancelIfStuck(ExecutionId),
-    /// Submit the job again after cancelling it. This step is shown together with the advice to cancel. A cancelled
-    /// one-off job is not listed as a problem, so nothing would remind the user later.
+    /// Submit the job again after cancelling it. This step is shown together with the advice to cancel, because the
+    /// problem disappears once a one-off job is cancelled, and no later advice could remind the user.
     SubmitAgain,
     ShowRun(ExecutionId),
     ExplainRun(ExecutionId),

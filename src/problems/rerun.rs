@@ -2,7 +2,7 @@
 //! missed because of it. The API lists that work, and the leader repeats it.
 //!
 //! Invariants:
-//! 1. Work that has been repeated is not found again, so a page can be searched twice.
+//! 1. Work that has already been repeated is not found again, so searching a page twice repeats nothing twice.
 //! 2. A rerun does not repeat the runs that it has created itself, even if they fail while it is still searching.
 
 use std::collections::BTreeSet;
@@ -389,8 +389,8 @@ impl Search<'_> {
         let StoredExecution::Final(done) = found else {
             return false;
         };
-        // Take only jobs that failed before this rerun began. Also exclude the rerun's own replays,
-        // which can fail with the same timestamp.
+        // Take only jobs that failed before this rerun began. The time alone does not exclude the jobs that this rerun
+        // has replayed, because one can fail at the very timestamp at which the rerun began.
         let is_earlier = |rerun: &Operation| {
             done.finished_at <= rerun.created_at && done.execution.operation != Some(rerun.id)
         };

@@ -109,8 +109,8 @@ fn availability_of(
     // that the worker can run every job in its queue.
     if worker.has_claimed {
         let filter = &worker.filter;
-        // For an HTTP job, compare only the kind. `admits` with no labels would mistake the job for an application's
-        // own job of the same kind, which HTTP workers do not take.
+        // For an HTTP job, check only that the worker takes the job's kind. Do not call `admits` with empty labels: it
+        // recognises HTTP jobs by a label, and without that label it would say that no HTTP worker takes the job.
         let takes_kind = match job.requires.is_none_or(http_job::has_label) {
             true => filter
                 .kinds
@@ -290,9 +290,9 @@ impl HostState {
     }
 }
 
-/// Returns the state of a host whose stored record was last updated at `recorded_at`. If none of `workers` was seen
-/// recently, the host is offline once that record is `offline_after` old. Pass zero as `offline_after` if `workers`
-/// lists all of the host's workers, and [`OFFLINE_AFTER`] otherwise.
+/// Returns a host's state, such as online or offline. `recorded_at` is when its stored record was last updated. The
+/// host is offline if none of `workers` was seen recently and that record is at least `offline_after` old. Pass zero as
+/// `offline_after` if `workers` lists all of the host's workers, and [`OFFLINE_AFTER`] otherwise.
 pub fn host_state(
     recorded_at: Option<Timestamp>,
     workers: impl IntoIterator<Item = Contact>,

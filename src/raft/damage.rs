@@ -94,7 +94,8 @@ pub fn advice(damage: &Damage, may_empty: bool) -> String {
 pub(super) struct DamageRecord {
     id: u64,
     pub(super) files: Arc<RecoveryFiles>,
-    /// Set once a read in this process has failed because of the damage.
+    /// Set once this process has failed to read damaged data that it needed. Damage that only a check has found, such
+    /// as a backup's verification, does not set it.
     met: OnceLock<()>,
     pub(super) found: Notify,
 }
@@ -139,8 +140,9 @@ impl SendGate {
         is_damage
     }
 
-    /// Like [`Self::note_failed_read`], but for a fault that a check has found, such as the verification of a backup.
-    /// No request has needed the damaged rows yet.
+    /// Returns whether `fault` proves that the state store is corrupt, and if so, records the damage. Call it for a
+    /// fault from a check, such as a backup's verification. Unlike [`Self::note_failed_read`], it does not record that
+    /// a request needed the damaged rows.
     pub(super) fn note_damage(&self, fault: &Fault) -> bool {
         let found = diagnose(&unreadable(fault));
         let Some(damage) = found.filter(|it| it.part == DamagedPart::State) else {

@@ -6,14 +6,15 @@
 //! | Hung disk | Stops its heartbeats ([`super::step_down`]) | Starts no election |
 //! | Clock | The `leader` crate hands over | |
 //! | Low space | Hands over to a fit voter, if a majority has space | Lets fit voters start an election first |
-//! | No space | The same | The same. The leader sends it no entries while the others are a majority. |
+//! | No space | As for low space | As for low space, and is sent no entries while the others are a majority |
 //! | Damaged state | Hands over to a fit voter | Lets fit voters start an election first |
-//! | No state | Hands over to any voter that has a state | The same |
+//! | No state | Hands over to any voter that has a state | Lets fit voters start an election first |
 //!
-//! An unfit node still leads if nobody else can, for example because it has the longest log. It tells the others its
-//! reason once a second. A node of a release without these messages counts as fit.
+//! An unfit node still leads if nobody else can, for example because it has the longest log. Once a second, an unfit
+//! node tells the others why it is unfit. A node whose release is too old to send these messages counts as fit.
 //!
-//! Invariant: this module only delays or drops messages and starts ordinary transfers, so it cannot affect safety.
+//! Invariant: this module only delays or drops messages and starts ordinary leadership transfers, so it cannot affect
+//! Raft's safety.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,12 +1,12 @@
-//! Fits appends and snapshot chunks to the speed of the link to each node, so that any link that carries the load lets
-//! the node catch up.
+//! Sizes appends and snapshot chunks to suit the speed of the network link to each node. A node can then catch up over
+//! any link that is fast enough for the cluster's write load.
 //!
 //! The leader times its requests. It sends as many bytes at once as the link carries within the usual append timeout,
-//! and extends a request's deadline by the time that its bytes need. An entry cannot be split, so a request that times
-//! out gets several times as long at its next attempt.
+//! and extends a request's deadline by the time needed to send it. A log entry cannot be split into smaller requests,
+//! so after a timeout the next attempt gets a deadline that is several times as long.
 //!
 //! Invariants:
-//! 1. Only the sender takes part, so the receiver may run any release.
+//! 1. All of this happens on the sender, so the receiver may run any release.
 //! 2. No deadline is extended until a large request has been slow or lost. Heartbeats, votes and polls, which reveal a
 //!    dead node, keep their deadlines.
 

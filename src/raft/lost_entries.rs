@@ -79,9 +79,9 @@ pub(super) fn check_purged(
     let applied = machine.applied().position;
     match applied < log.status()?.purged {
         false => Ok(()),
-        // A state store that lacks entries which were purged from the log is damaged. Either RocksDB's manifest was
-        // truncated, or the node ran without its store (with a `StandIn`) and so discarded a snapshot. A completely
-        // empty store is no proof of damage, because a mount may simply be missing.
+        // The state store lacks entries that were purged from the log. Report that as damage if the store has some
+        // data, or is already known to be damaged. Either RocksDB's manifest was truncated, or the node discarded a
+        // snapshot while it ran without its store. An empty store alone proves nothing, because a mount may be missing.
         true if is_damaged || applied.is_some() => {
             Err(super::damage::of_state(Fault::corrupt(what)))
         }

@@ -236,9 +236,9 @@ impl<R: NodeRuntime> PeerClient<R> {
             .transport
             .call(to, address, kind, request, within)
             .await;
-        // If this request failed while earlier ones were in flight, do not use it to measure the link's speed. Its size
-        // includes their bytes, so one lost request would make the link look slow. If the link really is slow, the
-        // earlier requests will show that.
+        // If this request failed while earlier ones were in flight, do not use it to measure the link's speed. `bytes`
+        // includes those earlier requests, so one lost request would make the link look slow. If the link really is
+        // slow, their own measurements will show that.
         let measured = if answer.is_err() && ahead > 0 {
             0
         } else {

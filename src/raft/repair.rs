@@ -1,6 +1,7 @@
 //! Decides what a damaged node does: stay to vote, stop, or repair itself. `docs/internals/cluster.md` says why it is safe.
 //!
-//! The caller, which is the `node` crate or the simulation, owns the data directory and the process. It does this:
+//! The caller (the `node` crate or the simulation) owns the data directory and the process. It must handle these
+//! events:
 //!
 //! | Event | Entry points |
 //! |---|---|
@@ -11,9 +12,9 @@
 //! | Another part is damaged, or there is no stand-in | [`Absentee::await_remedy`], without Raft |
 //! | [`Remedy::Repair`] | Stop Raft, set the data aside, and call [`crate::RaftNode::join_as_voter`] under a [`crate::replacement_id`] |
 //!
-//! The node first asks the leader for a trial, which checks the request without committing anything. If the trial
-//! passes, the node stops voting and acknowledging entries, and asks for the real permit, which [`permit`] commits. If
-//! the node gets no permit, it takes part in Raft again.
+//! A node needs a permit from the leader to repair itself. It first sends a trial request, which the leader checks
+//! without committing anything. If the trial passes, the node stops voting and acknowledging entries, and asks for the
+//! real permit, which [`permit`] commits to the log. If the node gets no permit, it takes part in Raft again.
 //!
 //! Invariant: a node that gets [`Remedy::Repair`] has not taken part in Raft since before its permit was proposed.
 //!
@@ -72,8 +73,8 @@ pub type Obstacle<'a> = &'a (dyn Fn() -> Option<String> + Send + Sync);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RepairRequest {
-    /// The Raft id that the sender wants to give up. It differs from the id under which the request is sent if the
-    /// sender's identity file is damaged.
+    /// The Raft id that the damaged node wants to give up. Normally the node also sends the request under this id. If
+    /// its identity file is damaged, it sends the request under a new id instead.
     node: u64,
     /// Whether the sender runs Raft, and so answers polls.
     is_running: bool,
@@ -115,8 +116,8 @@ impl Applicant<'_> {
             let call = self
                 .transport
                 .call(*id, address, kind, request, POLL_DEADLINE);
-            // Count only voters that have a stored vote. A node with an empty disk can respond
-            // under a voter's id until it learns that it must replace that voter.
+            // Count only voters that have a stored Raft vote, which shows that they still have their data. A node that
+            // has lost its disk also responds under its old voter id, until it learns that it must rejoin.
             let reply = Reply::decode(&call.await.ok()?);
             matches!(reply, Ok(Reply::Clock { own, .. }) if own.vote.is_some()).then_some(*id)
         });
@@ -188,8 +189,9 @@ impl Applicant<'_> {
     }
 
     /// Asks the leader once for permission to repair, and returns whether the node must repair itself or stop. If it
-    /// should keep running instead, returns `Err` with the message to log. With `can_serve` (the node still works
-    /// despite the damage), a rejection stops the node only if it has already repaired itself recently.
+    /// should keep running instead, returns `Err` with the message to log. `can_serve` means that the node still works
+    /// despite the damage. Such a node stops after a rejection only if the reason is that it has repaired itself
+    /// recently.
     async fn decide(
         &self,
         damage: &Damage,
@@ -221,8 +223,8 @@ impl Applicant<'_> {
             "{}. It cannot repair itself now, because {why}",
             advice(damage, is_dispensable)
         );
-        // Keep running if the others need this node's vote. A node that does not run Raft cannot
-        // vote, so it stops.
+        // After a final rejection, stop only if the other voters are a majority without this node, or if it runs no
+        // Raft and so cannot vote anyway. Otherwise keep running, because the cluster needs its vote.
         match is_final && (is_dispensable || self.gate.is_none()) {
             true => Ok(Remedy::Stop(text)),
             false => Err(text),

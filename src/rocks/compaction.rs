@@ -61,9 +61,9 @@ impl RocksStore {
         Ok(next != Running)
     }
 
-    /// Scales the file and level sizes of the column family `live` with the family's total size. If those sizes were
-    /// always at their maximum, a million waiting jobs would fit into one level. Every compaction of the short-lived
-    /// rows in that level would then rewrite all those jobs.
+    /// Adjusts RocksDB's file and level sizes for the column family `live`, so that they grow with the amount of data
+    /// in it. With the maximum sizes, a million waiting jobs would share one level with short-lived rows. Every
+    /// compaction of those rows would then rewrite all the waiting jobs too.
     pub(super) fn scale_levels(&self, live: &RocksInstance) -> Result<(), Fault> {
         let family = live.family(Family::Live)?;
         let size = (live.db()).property_int_value_cf(family, "rocksdb.live-sst-files-size");

@@ -137,7 +137,7 @@ impl RocksInstance {
         bytes: usize,
     ) -> Result<(), Fault> {
         let mut writes = rocksdb::WriteBatch::with_capacity_bytes(bytes);
-        // Look up each handle once, because the lookup is by name.
+        // Look up each column family's handle before the loop, to avoid a lookup by name for every row.
         let handles = PerColumnFamily::try_build(|family| self.family(family))?;
         for (family, key, row) in changes {
             let handle = *handles.get(family);

@@ -35,7 +35,7 @@ fn has_recycled_type(mut block: &[u8]) -> bool {
         let size = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
         match kind {
             5..=8 | 11 | 131 => return true,
-            // RocksDB skips the rest of a block after zeros.
+            // Type 0 marks zero padding. RocksDB skips the rest of the block, so later records cannot make it hang.
             0 => return false,
             _ => block = block.get(size..).unwrap_or_default(),
         }

@@ -10,8 +10,9 @@ const LIBRARY_PATH: &str = "--library-path";
 
 /// The arguments that make the loader start this program again, or none if the program was started directly.
 pub(super) fn arguments() -> Vec<OsString> {
-    // The loader was used only if the process's executable is not the file that contains this code. Extra arguments in
-    // the command line are no proof, because emulators such as Rosetta add some too.
+    // Detect a start through the dynamic loader by comparing two files: the process's executable, and the file that
+    // contains this code. They differ only if the loader was used. Extra arguments in the command line would be no
+    // proof, because emulators such as Rosetta add some too.
     let maps = std::fs::read("/proc/self/maps").unwrap_or_default();
     let maps = String::from_utf8_lossy(&maps);
     let executable = std::env::current_exe().unwrap_or_default();

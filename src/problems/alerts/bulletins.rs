@@ -162,8 +162,8 @@ impl Review<'_> {
         lines: &[Line<'a>],
     ) -> Option<(AlertMessage, Vec<Item<'a>>)> {
         let mut shown = fitting(lines);
-        // Sort the least frequent error first, because the first line becomes the message's title. That error would be
-        // easy to miss among the frequent ones.
+        // Put the least frequent error first, so that it becomes the message's title. Further down, it would be easy to
+        // miss among the frequent errors.
         shown.sort_by_key(|(line, _)| line.others.len());
         let Item { problem, case } = shown.first()?.0.first;
         let told = shown
@@ -172,8 +172,8 @@ impl Review<'_> {
         let told = Vec::from_iter(told.copied());
         let topic = topic(case.name.clone(), NEWS, told.len());
         let message = match told.len() {
-            // If there is only one failure to report, and it is the whole of its problem, send that problem's usual
-            // alert text, which includes advice and a log excerpt.
+            // If the message reports only one failure, and that failure's problem contains no others, send the
+            // problem's usual alert text. That text includes advice and a log excerpt.
             1 if problem.cases.len() == 1 && case.line == text::first_line(problem, "") => {
                 AlertMessage {
                     topic,

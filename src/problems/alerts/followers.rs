@@ -42,8 +42,8 @@ pub(super) struct Follower {
     pub(super) is_failing: bool,
     pub(super) log_lines: Option<u32>,
     pub(super) has_digest: bool,
-    /// When the channel's oldest open alert about a hung job was sent. If that job has since become a dead letter, the
-    /// alert must stay open. To detect this, the details of the dead letters since this time are read.
+    /// When the channel's oldest open alert about a hung job was sent. Dead letters from this time on are read in
+    /// detail, because the hung job may be one of them. Its alert must then stay open.
     pub(super) hung_since: Option<Timestamp>,
 }
 

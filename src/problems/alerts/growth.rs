@@ -1,6 +1,5 @@
-//! Detects a surge: a known problem whose number of affected jobs or schedules multiplies, which
-//! suggests a new outage. Schedule groups use the same rule, but keep their counts in the stored
-//! state.
+//! Detects a surge: a several-fold rise in the number of jobs or schedules that a known problem affects. A surge
+//! suggests a new outage. Surges in schedule groups are detected by the same rule, but from counts in the stored state.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,15 @@
 //! Sends news: one message about the failures that a channel's alerts have not described, such as a new error in a
 //! problem that is already open.
 //!
-//! A case is one affected job within a problem. It is news if the channel has not been told of the problem, or has been
-//! told of neither that job nor its error in the problem. A schedule with a problem of its own is also news if its
-//! error changes. What a channel has been told is stored, so a new leader neither repeats nor loses news.
+//! A job that a problem affects is news to a channel in any of these cases:
+//! - The channel has not been told of the job's problem.
+//! - The channel knows the problem, but has not been told that it includes this job, nor that it includes this error.
+//! - The job is a schedule with a problem of its own, and its error has changed.
 //!
-//! Invariant: a case counts as reported only once a message describes it or counts it. Until then, every round finds it
-//! again.
+//! What a channel has been told is stored, so a new leader neither repeats nor loses news.
+//!
+//! Invariant: a job counts as reported only once a message describes it or includes it in a count. Until then,
+//! every round of alerting finds it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +27,9 @@ const NEWS_EVERY: Millis = Millis::minutes(5);
 /// Maximum number of different errors that are reported for one failing schedule. Some errors
 /// differ in every run, and would otherwise cause a message each time.
 const ERRORS_MAX: usize = 5;
-/// Limit on the stored hashes that record which jobs and errors of one problem a channel was told of. Problems of
-/// one-off jobs or of a single schedule also keep the hashes of jobs and errors that they no longer contain. Above this
-/// limit, those old hashes are dropped.
+/// For each problem, a channel stores hashes of the jobs and errors that it was told of. If it has more hashes than
+/// this, it drops those of jobs and errors that the problem no longer lists. Only problems of one-off jobs or of a
+/// single schedule keep such old hashes at all.
 const FORMER_MARKS_MAX: usize = 256;
 
 /// Changes to the record of what a channel has been told, by problem id. `None` deletes the problem's record.
@@ -127,17 +130,17 @@ impl Review<'_> {
         Ok(changes)
     }
 
-    /// Whether the message about the failures in `items` can be postponed. It can if a summary alert has just counted
-    /// these failures, and other alerts have already shown the same errors. Postponing helps because a channel gets
-    /// only one such message per [`NEWS_EVERY`], and a different failure may need it.
+    /// Whether the news message about the failures in `items` can be postponed. It can if the channel has just got a
+    /// summary alert that counts these failures, and other alerts have already shown the same errors. A channel gets
+    /// only one news message per [`NEWS_EVERY`], so postponing leaves that message free for a different failure.
     fn can_wait(&self, items: &[Item<'_>], actions: &Actions) -> bool {
         let (channel, sent) = (self.channel, sent_now(actions));
         let sent_at = |id: &str| match sent.contains(id) {
             true => Some(self.now),
             false => channel.alerts.get(id).map(|it| it.sent_at),
         };
-        // Postpone only if the summary alert was sent at least `NEWS_EVERY` after the previous news message. Otherwise
-        // these failures may already have waited once.
+        // Avoid postponing the same failures twice. They may already have been postponed if the summary alert was sent
+        // less than `NEWS_EVERY` after the previous news message, so do not postpone them then.
         let latest = channel.bulletins.get(NEWS);
         let is_new = sent_at(&Subject::Summary.id()).is_some_and(|at| {
             self.now.since(at) < NEWS_EVERY
@@ -174,14 +177,15 @@ impl Review<'_> {
             return None;
         }
         let Some(stored) = self.channel.heard.get(id) else {
-            // Alerts that were opened below feature level 7 have no record of what the channel was told. Assume that it
-            // knows all of the problem's affected jobs. Assume the same for an acknowledged problem.
+            // Nothing records what the channel was told of this problem. If an alert is open, it was opened below
+            // feature level 7, which kept no such records. In that case, or if the problem is acknowledged, assume that
+            // the channel knows all of the affected jobs.
             let is_known = has_alert || problem.shown.acknowledged_by.is_some();
             return is_known.then(|| all_marks(problem));
         };
-        // Usually, forget the jobs that are no longer part of the problem, so that they are reported if they fail
-        // again. Problems of one-off jobs or of a single schedule are the exception. They list only their newest jobs
-        // or errors, so one that is no longer listed has not necessarily recovered.
+        // Decide whether the channel remembers jobs that the problem no longer lists. For most problems it forgets
+        // them, so that they are reported if they fail again. A problem of one-off jobs or of a single schedule lists
+        // only its newest jobs or errors. An unlisted job may not have recovered, so there the channel remembers it.
         let keeps_former = (matches!(problem.subject, Subject::FailedJobs(..))
             || is_of_schedule(problem))
             && stored.marks.len() <= FORMER_MARKS_MAX;
@@ -191,9 +195,9 @@ impl Review<'_> {
         })
     }
 
-    /// Call this when a news message could not be delivered. Resets the record of what the channel has been told to
-    /// what its alerts described. All earlier news is then sent again, because the contents of the lost message are not
-    /// stored.
+    /// Makes the channel forget all news messages that it was sent, and remember only what its alerts described. Call
+    /// this when a news message could not be delivered. All earlier news is then sent again, because there is no record
+    /// of which failures were in the lost message.
     fn forget_news(&self) -> HeardChanges {
         let forgotten = self.channel.heard.keys().filter_map(|id| {
             if !self.channel.alerts.contains_key(id) {

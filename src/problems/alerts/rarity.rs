@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A word, or a line's set of common words, is rare if it occurs in at most this many lines, or in at most one of every
-/// [`RARE_SHARE`] lines.
+/// A word counts as rare if it occurs in at most this many error lines, or in at most one of every [`RARE_SHARE`]
+/// lines. A whole line counts as rare if equally few lines match it once all rare words are removed.
 const RARE_LINES: usize = 3;
 const RARE_SHARE: usize = 50;
 

@@ -1,5 +1,5 @@
-//! Decides what to do about alerts that have not arrived. A delivery job retries by itself, so the leader only ends its
-//! backoff early, or replaces a job that has ended.
+//! Decides what to do about alerts that have not been delivered. Each alert is sent by a delivery job, which retries by
+//! itself. The leader only makes that job retry sooner, or starts a new job if the old one has ended without success.
 
 use super::Review;
 use punctual_base::fault::Fault;
@@ -13,8 +13,8 @@ impl Review<'_> {
         ALERT_RETRIES.is_in(self.level)
     }
 
-    /// Whether the alert's delivery job is waiting to retry and can skip that wait. It can if the channel has since
-    /// been corrected, or has delivered another message.
+    /// Whether the job that delivers `alert` is waiting to retry, and should retry immediately instead. It should if
+    /// the channel is no longer failing: its settings have been corrected, or it has delivered another message.
     pub(super) fn can_retry_now(&self, alert: &OpenAlert) -> Result<bool, Fault> {
         if self.channel.is_failing || !self.has_retries() {
             return Ok(false);
@@ -25,8 +25,8 @@ impl Review<'_> {
 
     /// Whether the alert needs a new delivery, because the latest one was cancelled, has expired or has given up.
     pub(super) fn needs_new_delivery(&self, alert: &OpenAlert) -> bool {
-        // Wait longer before resending below feature level 6. At those levels, an email can count as undelivered
-        // although most of its recipients got it.
+        // Below feature level 6, wait a day instead of an hour before resending. At those levels, an email can count as
+        // undelivered although most of its recipients got it, so a resend gives them a duplicate.
         let pause = Millis::hours(if self.has_retries() { 1 } else { 24 });
         alert.is_undelivered && (!self.channel.is_failing || self.now.since(alert.sent_at) >= pause)
     }

@@ -38,8 +38,9 @@ impl Review<'_> {
         Ok((actions, heard))
     }
 
-    /// Whether the channel may be told of the problem: it is not pending or muted, and is not this channel's own
-    /// failure. The caller checks acknowledgements.
+    /// Whether the channel may be told of `problem`. It may not if the problem is muted, is so new that it may still
+    /// end by itself, or is about this channel's own failure. The caller must check whether the problem is
+    /// acknowledged.
     pub(super) fn is_reportable(&self, problem: &FoundProblem) -> bool {
         let is_own_failure = problem.cause() == Some(ProblemCause::Channel)
             && problem.shown.name == self.channel.id.as_str();
@@ -182,8 +183,8 @@ impl Review<'_> {
     }
 }
 
-/// Whether the alert `id` is about resources that are managed at a provider. To find out, it computes the id that such
-/// an alert would have from the cause stored in `alert`, and compares the two ids.
+/// Whether the alert `id` is about resources that are managed at a provider. An alert does not store its subject, so
+/// this builds the id of a resource problem with the alert's cause, and compares it with `id`.
 fn is_of_resources(tenant: TenantNo, id: &str, alert: &OpenAlert) -> bool {
     let subject = |tenant| Subject::Object {
         tenant,

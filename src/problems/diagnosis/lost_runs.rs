@@ -65,8 +65,8 @@ pub(crate) struct Lost {
     pub(crate) bytes: usize,
 }
 
-/// Whether the run failed only because the Kubernetes CronJob for this schedule is not suspended, so Kubernetes still
-/// runs the job itself.
+/// Whether the run failed only because the schedule's Kubernetes CronJob was not suspended. Kubernetes then ran the job
+/// itself, and Punctual failed its own run to avoid doing the work twice.
 pub(super) fn is_done_elsewhere(miss: &Miss) -> bool {
     miss.cause == MissCause::Failed && miss.error.starts_with("CronJobNotSuspended")
 }
@@ -161,8 +161,8 @@ impl Diagnosis<'_> {
             }
         }
         let is_chained = row.spec.rule.parents().is_some();
-        // Some runs can be repeated only while the original run is still stored. No other record has the overrides of a
-        // manual trigger, the runs of parent schedules, or the list of hosts that succeeded.
+        // Check whether repeating this run needs the original run's record, which retention may have removed. Only that
+        // record has a manual trigger's overrides, the runs of parent schedules, and the list of hosts that succeeded.
         let needs_run = host.is_some()
             || (miss.execution.is_some()
                 && (nominal_at.is_none() || is_chained || row.spec.each.is_some()));
@@ -206,9 +206,9 @@ impl Diagnosis<'_> {
         Ok((lost, step))
     }
 
-    /// If `miss` is a manually triggered run with its own payload, finds the scheduled run that
-    /// failed before it. Repeating only the triggered run would resolve the problem, but leave the
-    /// scheduled work undone.
+    /// If the failed run `miss` was triggered manually with a custom payload, finds the scheduled run that failed
+    /// before it. A rerun must repeat that scheduled run: repeating only `miss` would resolve the problem, but leave
+    /// the scheduled work undone.
     fn scheduled_before_other_job(
         &self,
         row: &Schedule,

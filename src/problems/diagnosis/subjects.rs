@@ -13,7 +13,7 @@ use punctual_state::http_target::http_target;
 use punctual_state::problems::ProblemRow;
 use punctual_state::problems::groups::merged_error;
 
-/// The schedule upstream whose problem has stopped a chained schedule.
+/// The upstream schedule whose problem keeps a chained schedule (one that runs after other schedules) from running.
 pub(crate) struct ChainRoot {
     pub(crate) id: ScheduleId,
     pub(crate) finding: Option<Finding>,
@@ -133,9 +133,9 @@ impl Diagnosis<'_> {
         Ok(found)
     }
 
-    /// If the schedule has been edited, returns the host that its failed run called, which may differ from the host in
-    /// the current URL. The problem's id is derived from this host. The id must not change when a user corrects the
-    /// URL, because the suggested commands contain it.
+    /// For an edited schedule, returns the HTTP host that its failed run called, which may differ from the host in the
+    /// current URL. The problem's id is derived from the host. Using the old host keeps that id, and the suggested
+    /// commands that contain it, valid after a user corrects the URL.
     fn called_target(
         &self,
         row: &Schedule,

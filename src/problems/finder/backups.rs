@@ -23,8 +23,8 @@ impl Finder<'_> {
         let mut problem =
             FoundProblem::of_system(NO_TENANT, Subject::Node(None, cause), cause, symptom);
         problem.next_step = next_step;
-        // Give each reason for a missing backup its own incident, so that acknowledging one reason does not hide
-        // another.
+        // An acknowledgement ends when `incident` changes. Use a different value for each reason why a backup is
+        // missing, so that acknowledging one reason does not hide another.
         problem.incident = match &facts.missing_backup {
             None => problem.shown.count.to_string(),
             Some(MissingBackup::NoSchedule(_)) => "unscheduled".to_owned(),

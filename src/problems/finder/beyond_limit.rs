@@ -1,5 +1,5 @@
-//! Samples the rows of the problem index that are beyond the limit of examined rows. Otherwise
-//! thousands of similar failures could keep a different one from being reported.
+//! Examines a sample of the remaining failures when the problem index has too many rows to examine them all. Without
+//! the sample, thousands of similar failures could keep a different one from being reported.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -69,9 +69,9 @@ impl Finder<'_> {
         recent: Vec<FailedJob>,
         kept_groups: Option<&BTreeSet<u64>>,
     ) -> Result<Option<FoundProblem>, Fault> {
-        // Rows written below feature level 7 lack `last_at`, the time of the last failure. Without it, looking up a job
-        // that retention has removed would search the whole history. So skip the lookup if no dead letters with this
-        // error remain.
+        // Avoid a slow lookup of the latest failed job. Rows written below feature level 7 do not say when it failed
+        // (`last_at`), so if retention has removed it, the lookup searches the whole history. For such a row, skip the
+        // lookup if no dead letters with its error remain.
         let group = jobs.error_group.filter(|_| jobs.last_at.is_none());
         let is_gone = kept_groups
             .zip(group)

@@ -1,7 +1,7 @@
 //! Chooses which problems of failed one-off jobs are read in full, and which are only counted.
 //! These problems stay until somebody acknowledges them, so a tenant can have thousands.
 //!
-//! Invariant: a problem that is only counted costs one row of a scan, and no other read.
+//! Invariant: counting a problem reads only its row in the problem index, during a scan, and nothing else.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,8 +50,8 @@ impl Finder<'_> {
         self.counted.values().map(|it| it.count).sum()
     }
 
-    /// Scans the tenant's stored counts of failed one-off jobs. Returns the counts whose problems must be described in
-    /// detail, each with its storage key. The other counts are only added to `self.counted`.
+    /// Scans the problem index rows that count the tenant's failed one-off jobs. Returns the rows whose problems must
+    /// be described in detail, each with its key. The other problems are only counted, in `self.counted`.
     pub(super) fn chosen_rows(
         &mut self,
         tenant: TenantNo,
@@ -66,9 +66,9 @@ impl Finder<'_> {
         let mut first = BTreeMap::<((Reverse<u64>, Timestamp), String), FailedJobs>::new();
         let mut seen_queues = BTreeMap::new();
         let visit = |name: &str, jobs: FailedJobs| {
-            // Always examine a stored count in detail if it has no error group, if it counts Punctual's own provider
-            // jobs, or if some of its jobs are still retrying. Such counts are few, and the details may show that they
-            // are no longer a problem.
+            // Always read a row's details if it has no error group, if it counts Punctual's own provider jobs, or if
+            // some of its jobs are still retrying. Such rows are few, and their details may show that the problem is
+            // over.
             if jobs.error_group.is_none()
                 || jobs.job == punctual_base::system::STEP
                 || retrying.contains(name)

@@ -1,4 +1,4 @@
-//! Makes one problem of the schedules in a schedule group that have the same fault.
+//! Reports the schedules of a schedule group that fail in the same way as a single problem.
 //!
 //! Invariant: the state machine sorts a group's failing schedules into sets with the same
 //! condition, and counts them. Only a few schedules of each set are read here, as a sample.
@@ -107,7 +107,8 @@ fn describe(problem: &mut FoundProblem, group: &GroupPart, can_rerun: bool) {
         _ if retrying > 0 && can_rerun => NextStep::FixRetrying,
         _ if retrying > 0 => NextStep::FixJob.then(NextStep::WaitForRetries),
         _ if failed > 0 => NextStep::WaitForGroup,
-        // A rerun covers the whole schedule group, so do not word this advice as an example for one schedule.
+        // Keep the advice as it is, without "for example". It recommends a rerun, which covers every schedule of the
+        // group.
         own if lost.has_runs && can_rerun => own,
         own => NextStep::ForExample(Box::new(own)),
     };
@@ -177,8 +178,8 @@ impl Finder<'_> {
         problem: &FoundProblem,
         found: &Finding,
     ) {
-        // Leave waiting and running jobs out of the sample from which the group's total is estimated. A separate search
-        // already counts all of those jobs.
+        // Do not count the schedule here if its job is still waiting or running. These counts serve to estimate the
+        // group's total, and a separate search already counts all waiting and running jobs.
         let is_counted = problem.shown.count == 0
             || found.is_waiting
             || matches!(found.description.symptom, Symptom::LostContact { .. });

@@ -1,5 +1,5 @@
-//! When a run on every host fails, lists each failed host separately. Channels are then told of a newly failing host
-//! even while another host's error is still open.
+//! Lists each failed host separately, for a schedule that runs on every host. Channels can then be told that a second
+//! host has begun to fail while the alert about the first is still open.
 
 use crate::FoundProblem;
 use crate::case::Case;

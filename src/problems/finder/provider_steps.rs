@@ -35,8 +35,9 @@ impl Finder<'_> {
         }
     }
 
-    /// Whether `failed` counts only failures of Punctual's own provider jobs that no longer matter, for example because
-    /// the provider was deleted. If so, the leader deletes this count, which is stored under `name`.
+    /// Whether the row `failed` counts only failures that no longer matter, of jobs that Punctual itself runs against a
+    /// provider. For example, the provider may have been deleted. If so, the leader deletes the row, whose key is
+    /// `name`.
     pub(super) fn are_steps_made_good(
         &mut self,
         tenant: TenantNo,

@@ -1,6 +1,6 @@
-//! Reads the latest dead letters of one-off jobs. A [`FailedJobs`] row can count jobs with
-//! different programs and status codes but describes only the latest, so the others would go
-//! unreported.
+//! Reads the latest dead letters of one-off jobs from the history. One [`FailedJobs`] row can count jobs with different
+//! programs and status codes, but it has the details of only the latest job. Without this module, the other programs
+//! and status codes would go unreported.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +27,8 @@ const QUEUES_MAX: usize = 10;
 /// Maximum number of dead letters that are read in the search of one queue.
 const READ_MAX: usize = 1_000;
 
-/// Whether the failures counted in `jobs` may include a recent one besides the latest. `jobs` has the details of only
-/// the latest failure, so any others must be read from the history. `name` is the storage key of `jobs`.
+/// Whether the history may hold recent failures that the row `jobs` counts but does not describe. The row has the
+/// details of only its latest failure. `name` is the row's key.
 pub(crate) fn has_recent_failures(name: &str, jobs: &FailedJobs, now: Timestamp) -> bool {
     jobs.count > 1
         && jobs.error_group.is_some()

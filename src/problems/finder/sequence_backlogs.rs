@@ -1,4 +1,5 @@
-//! Finds the due jobs that wait for their turn in a sequence. They are in no ready queue, but they are a backlog all the same.
+//! Finds the due jobs that wait behind earlier jobs of their sequence (jobs that run in order). They count as a
+//! backlog, although they are not yet in a ready queue.
 
 use super::Finder;
 use crate::diagnosis::{Finding, LATE_IF_BUSY, SharedCause};

@@ -1,7 +1,8 @@
 //! Finds the sequences (jobs that run in order) that are blocked by a dead letter. All such sequences of one tenant and
 //! queue form one problem, because one outage can block thousands.
 //!
-//! Invariant: a blocked sequence costs one row of a scan. Only a few of each queue are kept in memory or read again.
+//! Invariant: the scan reads one row for each blocked sequence. Only a few sequences of each queue are kept in memory
+//! or read a second time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Detects other copies of this cluster: nodes that have its secret or its certificate authority, but another cluster id.
-//! A restore makes such a copy, because it draws a new id.
+//! Restoring a backup makes such a copy, because the restored cluster gets a new id.
 //!
 //! Invariant: without a secret or TLS, nothing counts as a copy, because any caller could claim to be one.
 

@@ -41,8 +41,8 @@ impl Append {
         ahead: u64,
     ) -> AppendResponse<R> {
         let within = match client.kind {
-            // On the control connection, give an append the same deadline as a vote request. A missed deadline closes
-            // the connection, which would also fail the votes and polls that share it.
+            // Votes and polls share the control connection, and any missed deadline closes it. So give an append on
+            // that connection as long as a vote request gets. A shorter deadline could make votes and polls fail too.
             ConnectionKind::Control => client.settings.vote_deadline(),
             _ => client.settings.append_deadline(),
         };
@@ -126,8 +126,9 @@ impl<R: NodeRuntime> PeerClient<R> {
     }
 }
 
-/// Drops an append that carries only a commit index if another append follows within [`COMMIT_LINGER`]. Under load,
-/// this halves the messages. A stream's last append, such as a heartbeat or probe, is sent immediately.
+/// Filters a stream of appends to save messages. An append with no entries, which carries only the commit index, is
+/// dropped if another append follows within [`COMMIT_LINGER`]. Under load, this halves the messages. A stream's last
+/// append, such as a heartbeat or probe, is sent immediately.
 fn skip_empty_appends<T>(
     appends: impl Stream<Item = T> + Unpin,
     is_empty: fn(&T) -> bool,

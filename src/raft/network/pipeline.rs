@@ -1,8 +1,9 @@
-//! Keeps several requests in flight on one connection, so that a distant node does not cost a round trip for each.
+//! Keeps several requests in flight on one connection, so that each need not wait a round trip for the previous one.
 //!
 //! Invariants:
 //! 1. Requests are sent in the order in which they were pushed, and their results are returned in that order.
-//! 2. Below [`PIPELINED_REPLICATION`], only one request is in flight. Older releases may handle them in any order.
+//! 2. Below the feature level [`PIPELINED_REPLICATION`], only one request is in flight, because older releases may
+//!    handle concurrent requests in any order.
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
@@ -11,8 +12,8 @@ use super::PeerClient;
 use crate::transport::ConnectionKind;
 use punctual_base::feature::PIPELINED_REPLICATION;
 
-/// Maximum number of requests in flight. The receiving node stops reading the connection only when twice as many are
-/// pending.
+/// Maximum number of requests in flight on one connection. It is half of the number at which the receiving node stops
+/// reading from the connection.
 const REQUESTS_MAX: usize = 32;
 /// No request is added while this many bytes are in flight.
 const BYTES_MAX: u64 = 8 << 20;

@@ -1,7 +1,7 @@
 //! Decides, on the leader, whether a damaged node may repair itself.
 //!
-//! Invariant: the response is [`Permission::Granted`] only if a new entry is stored on a majority of the voters, not
-//! counting the damaged node.
+//! Invariant: the response is [`Permission::Granted`] only once a majority of the voters, not counting the damaged
+//! node, have stored a log entry that was written after the request arrived.
 
 use std::time::Duration;
 
@@ -110,8 +110,8 @@ fn obstacle<R: NodeRuntime>(
 }
 
 /// Waits until a majority of the voters, not counting the damaged `node`, have log entries after index `end`.
-/// Committing the permit normally guarantees that, but `node` may still be acknowledging entries, for example from a
-/// second process.
+/// Committing the repair's permit is not proof enough: `node` may have been part of that commit's majority, for example
+/// if a second process runs under its id.
 async fn confirm<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     before: &ConsensusStatus,

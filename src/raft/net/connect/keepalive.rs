@@ -24,8 +24,8 @@ const QUIET: Duration = Duration::from_millis(250);
 const QUIET_WHILE_IDLE: Duration = Duration::from_secs(1);
 /// How long a ping may take before a second connection is tried, and again after that one has responded.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// While an append is in flight, a ping may stay unanswered until the append's deadline minus this margin. The ping is
-/// queued behind the append, whose deadline already allows for a slow link.
+/// On a slow link, a ping can be queued behind a large append. The connection then waits for the ping's response until
+/// this long before the append's deadline, because that deadline already allows for the link's speed.
 const BEFORE_DEADLINE: Duration = Duration::from_millis(1_250);
 /// The time to send one byte over the slowest supported link, about 70 kbit/s.
 const SLOWEST_BYTE_MICROS: u64 = 115;
